@@ -25,6 +25,7 @@ from hacore.core.protocol.tables.service_table import SERVICE
 
 STATES = [state.name for state in SERVICE.states]
 STATES_WITHOUT_JOB = {"recovery", "fence", "freeze", "request_start"}
+each_state = pytest.mark.parametrize("state", STATES)
 
 
 def node_duties(*records: ServiceRecord, node_state: str = "online", **fields: Any) -> NodeDuties:
@@ -56,7 +57,7 @@ def make_job(duties: NodeDuties, tries: int = 0, *, executed: bool = False, rest
 # ------------------------------------------------------------------------------------------------------- conditions
 
 
-@pytest.mark.parametrize("state", STATES)
+@each_state
 def test_services_that_may_run_here_are_active(state: str) -> None:
     active = state not in {"stopped", "freeze", "request_start", "recovery"}
     assert duties_in(state).has_active_services() is active
@@ -64,7 +65,7 @@ def test_services_that_may_run_here_are_active(state: str) -> None:
     assert duties_in(state, "n2", target="n3").has_active_services() is False
 
 
-@pytest.mark.parametrize("state", STATES)
+@each_state
 def test_node_is_idle_when_no_service_needs_guarding(state: str) -> None:
     own = LrmStatus("restart", 4)
     assert node_duties(record_in(state, generation=4), lrm_status=own).is_idle() is (state in INACTIVE_STATES)
@@ -77,7 +78,7 @@ def test_only_a_freeze_of_the_same_generation_counts(generation: int, is_idle: b
     assert node_duties(*records, lrm_status=LrmStatus("restart", 4)).is_idle() is is_idle
 
 
-@pytest.mark.parametrize("state", STATES)
+@each_state
 def test_idle_and_unclaimed_services_need_no_guarding(state: str) -> None:
     own = LrmStatus("disarm", 4)
     record = record_in(state, generation=4)
@@ -98,7 +99,7 @@ def test_idle_node_has_no_active_services(records: list[tuple[str, str, int]]) -
     assert duties.has_frozen_services() == any((node, state) == ("n1", "freeze") for node, state, _ in records)
 
 
-@pytest.mark.parametrize("state", STATES)
+@each_state
 def test_service_in_fence_or_marked_node_requests_fencing(state: str) -> None:
     assert duties_in(state).is_fence_requested() is (state == "fence")
     assert duties_in(state, "n2", target="n1").is_fence_requested() is False
@@ -121,7 +122,7 @@ def test_local_records_are_sorted() -> None:
     assert {sid for sid, _ in duties.records} == {"proc:0", "proc:1", "proc:2"}
 
 
-@pytest.mark.parametrize("state", STATES)
+@each_state
 def test_record_determines_its_job(state: str) -> None:
     record = record_in(state, target="n2", timeout_s=5.0)
     job = node_duties(record).make_job("proc:0", record, executed=False, tries=0)

@@ -3,6 +3,7 @@
 from typing import Any, ClassVar
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.crm import Crm
@@ -29,7 +30,7 @@ from hacore.core.protocol.requests import (
 )
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from tests.unit.daemons.drive import drive, fired_rows, select
+from tests.unit.daemons.drive import A, drive, fired_rows, select
 
 DARK = Fact("DARK", FactSource.READ, "It is dark.")
 LOCKED = Fact("LOCKED", FactSource.LOCAL, "The door is locked.")
@@ -96,31 +97,26 @@ class Lamp(LampBase):
     table = LAMP
 
 
-def make_answers(store: Committed | Conflict | Unavailable = COMMITTED, inbox: frozenset[str] = frozenset()) -> Any:
-    def answer(request: Request[Any]) -> Any:
-        return {PendingSignals: inbox, Clock: 50.0, WallClock: 9e8, Transact: store}.get(type(request))
-
-    return answer
+def serve(requests: RequestGenerator[A], store: object = COMMITTED, *signals: str) -> tuple[A, list[Request[Any]]]:
+    answers = {PendingSignals: frozenset(signals), Clock: 50.0, WallClock: 9e8, Transact: store}
+    return drive(requests, lambda request: answers.get(type(request)))
 
 
 # -------------------------------------------------------------------------------------------- what must be bound
 
 
 @pytest.mark.parametrize(
-    ("row", "name"),
+    ("changes", "name"),
     [
-        (Row("lamp.on.new", "on", Fact("WARM", FactSource.DEVICE, "It is warm."), "off"), "WARM"),
-        (Row("lamp.on.new", "on", LOCKED, "off", do=(Action("RING", Scope.DEVICE, "Ring."),)), "RING"),
-        (Row("lamp.on.new", "on", LOCKED, "off", do=(Action("COUNT", Scope.LOCAL, "Count."),)), "COUNT"),
-        (
-            Row("lamp.on.new", "on", LOCKED, "off", (WRITE,), (Fact("YOURS", FactSource.STORE, "It is yours."),)),
-            "YOURS",
-        ),
+        ({"guard": Fact("WARM", FactSource.DEVICE, "It is warm.")}, "WARM"),
+        ({"do": (Action("RING", Scope.DEVICE, "Ring."),)}, "RING"),
+        ({"do": (Action("COUNT", Scope.LOCAL, "Count."),)}, "COUNT"),
+        ({"do": (WRITE,), "given": (Fact("YOURS", FactSource.STORE, "It is yours."),)}, "YOURS"),
     ],
 )
-def test_unbound_fact_or_action_is_refused_when_the_class_is_defined(row: Row, name: str) -> None:
-    rest = [each for each in LAMP.rows if each.id != "lamp.on.stay"]
-    table = Table("lamp", "A lamp.", LAMP.states, (*rest, row, LAMP.by_id["lamp.on.stay"]))
+def test_unbound_fact_or_action_is_refused_when_the_class_is_defined(changes: dict[str, Any], name: str) -> None:
+    row = replace(Row("lamp.on.new", "on", LOCKED, "off"), **changes)
+    table = LAMP.replace_rows({"lamp.on.stay": (row, LAMP.by_id["lamp.on.stay"])})
     with pytest.raises(TypeError, match=f"Broken has no method for {name}"):
         type("Broken", (LampBase,), {"table": table})
 
@@ -152,7 +148,7 @@ def test_every_daemon_runs_the_table_of_the_protocol() -> None:
 
 def test_state_changes_before_actions_and_effects() -> None:
     lamp = Lamp()
-    _, asked = drive(lamp.step(), make_answers())
+    _, asked = serve(lamp.step())
     assert lamp.notes == ["off.asked"]
     assert asked == [
         RowFired("lamp.off.write", "off", "off.asked", ()),
@@ -162,7 +158,7 @@ def test_state_changes_before_actions_and_effects() -> None:
 
 def test_round_ends_with_its_last_row_and_reports_only_public_states() -> None:
     lamp = Lamp()
-    sleep, asked = drive(lamp.run_round(), make_answers())
+    sleep, asked = serve(lamp.run_round())
     assert [type(each) for each in asked[:2]] == [PendingSignals, Clock]
     assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.on", "lamp.on.stay"]
     assert sleep == Sleep(50.0 + lamp.timing.round_s, 0, ("lamps/",))
@@ -174,20 +170,20 @@ def test_round_ends_with_its_last_row_and_reports_only_public_states() -> None:
 def test_facts_that_held_are_in_the_trace() -> None:
     lamp = Lamp()
     lamp.locked = True
-    _, asked = drive(lamp.run_round(), make_answers())
+    _, asked = serve(lamp.run_round())
     assert RowFired("lamp.off.stay", "off", "off", ("LOCKED",)) in asked
 
 
 @pytest.mark.parametrize("answer", [Conflict("lamp"), Unavailable("no quorum")])
 def test_unconfirmed_transaction_is_not_granted(answer: Conflict | Unavailable) -> None:
-    _, asked = drive(Lamp().run_round(), make_answers(answer))
+    _, asked = serve(Lamp().run_round(), answer)
     assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.off"]
 
 
 def test_no_transaction_is_sent_if_a_condition_is_known_to_fail() -> None:
     lamp = Lamp()
     lamp.revisions = None
-    _, asked = drive(lamp.run_round(), make_answers())
+    _, asked = serve(lamp.run_round())
     assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.off"]
     assert select(asked, Transact) == [Transact({}, {heartbeat_key("n1"): {"by": "lamp", "at_s": 9e8}})]
 
@@ -195,7 +191,7 @@ def test_no_transaction_is_sent_if_a_condition_is_known_to_fail() -> None:
 @pytest.mark.parametrize("signal", ["restart", "shutdown", "reboot"])
 def test_daemon_exits_on_request(signal: str) -> None:
     lamp = Lamp()
-    sleep, asked = drive(lamp.run_round(), make_answers(inbox=frozenset({signal})))
+    sleep, asked = serve(lamp.run_round(), COMMITTED, signal)
     assert sleep is None
     assert lamp.is_finished
     assert fired_rows(asked) == ["lamp.off.leave"]

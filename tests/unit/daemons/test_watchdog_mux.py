@@ -36,6 +36,9 @@ TOLERANT = Timing(pause_s=3.0)
 HARDWARE_REQUESTS = (OpenHardware, FeedHardware, ShortenTimeout, CloseHardware)
 
 
+Requests = list[Request[Any]]
+
+
 class MuxHarness:
     """A multiplexer with fake hardware and a clock that the test controls."""
 
@@ -47,7 +50,7 @@ class MuxHarness:
         """How long each request to the hardware takes."""
         self.rows: list[str] = []
 
-    def round(self, message: Message | None = None) -> list[Request[Any]]:
+    def round(self, message: Message | None = None) -> Requests:
         """Run one round; returns the requests to the hardware and the replies to clients."""
 
         def answer(request: Request[Any]) -> Any:
@@ -58,7 +61,7 @@ class MuxHarness:
         self.rows += fired_rows(asked)
         return [each for each in asked if isinstance(each, (Reply, *HARDWARE_REQUESTS))]
 
-    def send(self, verb: str, client: int = 1, ahead_s: float = 10.0) -> list[Request[Any]]:
+    def send(self, verb: str, client: int = 1, ahead_s: float = 10.0) -> Requests:
         return self.round(Message(client, verb, self.now_s + ahead_s if verb in {"open", "keepalive"} else 0.0))
 
     def advance(self, seconds: float) -> "MuxHarness":
@@ -102,7 +105,7 @@ def make_slow(*clients: int) -> MuxHarness:
     return harness
 
 
-def is_refused(requests: list[Request[Any]], client: int = 1) -> bool:
+def is_refused(requests: Requests, client: int = 1) -> bool:
     (reply,) = requests
     return isinstance(reply, Reply) and reply.client == client and isinstance(reply.answer, Refused)
 

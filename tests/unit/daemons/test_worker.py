@@ -152,9 +152,8 @@ CASES = [
     WorkerCase("begin.start", "started", "success", UNFLUSHED, {}, START, STARTED),
     WorkerCase("begin.idle", "request_stop", "success"),
     WorkerCase("begin.idle", "stopped", "success"),
-    WorkerCase("begin.idle", "migrate", "success", job=TO_N2),
-    WorkerCase("begin.idle", "relocate", "success", job=TO_N2),
-    WorkerCase("begin.idle", "request_start_balance", "success", job=TO_N2),
+    *(WorkerCase("begin.idle", state, "success", job=TO_N2)
+      for state in ("migrate", "relocate", "request_start_balance")),
     WorkerCase("starting.retry", "started", "retry", {"starts": False}, {"retries_left": 1}, START,
                (*FAILED_START, "start_retried")),
     WorkerCase("starting.failed", "started", "failed", {"starts": False}, {"retries_left": 0}, START,

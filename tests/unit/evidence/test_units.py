@@ -50,6 +50,7 @@ WRAPPER_LINKS = UnitLinks(consists_of=("db@1.service",), pulls_in=("db@1.service
 WRAPPER = Unit("db.service", "active", type="oneshot", links=WRAPPER_LINKS)
 INSTANCE = Unit("db@1.service", "active", pids=frozenset({7, 8}), main_pid=7, is_main_alive=True)
 INACTIVE = Unit("db@1.service", "inactive")
+QUEUED, ACTIVATING = replace(INACTIVE, has_job=True), replace(INACTIVE, state="activating")
 SCRIPT = Unit("it.service", "active", type="forking", remains_after_exit=True, invocation="1", has_stop_command=True)
 FAILED_STOP = FailedCommand("ExecStop", "/bin/stop", "1", was_killed=False)
 
@@ -73,6 +74,10 @@ def with_processes(
     top = tuple(TopProcess(*item) for item in sessions.items())
     unit = replace(unit, memory=update_memory(unit), command_pids=frozenset({1}))
     return replace(unit, pids=frozenset(sessions), top_processes=top)
+
+
+def find_next_state(unit: Unit, **processes: tuple[int, ...]) -> str:
+    return find_state(with_processes(unit, **processes))
 
 
 DAEMON = with_processes(SCRIPT, leaders=(7,))
@@ -148,7 +153,7 @@ def test_unit_that_only_wants_the_service_is_not_needed_and_gets_its_own_stop() 
         (replace(INACTIVE, state="activating", sub_state="auto-restart"), "broken"),
         (replace(INACTIVE, state="failed"), "broken"),
         (INACTIVE, "broken"),
-        (replace(INACTIVE, has_job=True), "running"),
+        (QUEUED, "running"),
         (replace(INACTIVE, was_skipped=True), "running"),
         (replace(INACTIVE, type="oneshot"), "running"),
     ],
@@ -166,7 +171,7 @@ def test_part_that_the_unit_does_not_start_may_fail() -> None:
     [
         INSTANCE,
         replace(INSTANCE, state="deactivating"),
-        replace(INACTIVE, has_job=True),
+        QUEUED,
         replace(INACTIVE, pids=frozenset({8})),
         replace(INACTIVE, state="a-new-state"),
         Unit("db.socket", "active"),
@@ -180,7 +185,7 @@ def test_service_has_not_ended_before_all_its_parts(part: Unit) -> None:
 
 def test_main_processes_and_pending_starts_are_passed_on() -> None:
     assert MainProcess(is_alive=True, pid=7) in find(WRAPPER, INSTANCE).observations
-    assert PendingStart() in find(WRAPPER, replace(INACTIVE, state="activating")).observations
+    assert PendingStart() in find(WRAPPER, ACTIVATING).observations
 
 
 @pytest.mark.parametrize("state", ["reloading", "active"])
@@ -189,7 +194,7 @@ def test_reload_or_queued_stop_is_no_pending_start(state: str) -> None:
     assert (found.state, PendingStart() in found.observations) == ("running", False)
 
 
-@pytest.mark.parametrize("unit", [replace(INACTIVE, state="activating"), replace(INACTIVE, has_job=True)])
+@pytest.mark.parametrize("unit", [ACTIVATING, QUEUED])
 @pytest.mark.parametrize(("read_s", "state"), [(159, "running"), (160, "broken")])
 def test_start_is_pending_until_its_timeout(unit: Unit, read_s: float, state: str) -> None:
     unit = replace(unit, memory=update_memory(replace(unit, read_s=100)), read_s=read_s)
@@ -199,14 +204,14 @@ def test_start_is_pending_until_its_timeout(unit: Unit, read_s: float, state: st
 
 
 def test_pending_start_does_not_hide_a_failed_stop() -> None:
-    found = find(replace(INACTIVE, state="activating"), after_failed_stop(SCRIPT))
+    found = find(ACTIVATING, after_failed_stop(SCRIPT))
     assert "systemctl reset-failed it.service" in found.ended.reason
 
 
 def test_only_a_unit_that_never_had_a_process_is_not_monitored() -> None:
     assert (find_state(SCRIPT), Unmonitored() in find(SCRIPT).observations) == ("running", True)
     assert Unmonitored() not in find(WRAPPER, INSTANCE).observations
-    assert find_state(with_processes(with_processes(SCRIPT, others=(7, 8)))) == "broken"
+    assert find_next_state(with_processes(SCRIPT, others=(7, 8))) == "broken"
 
 
 @pytest.mark.parametrize("daemon", [DAEMON, with_processes(SCRIPT, others=(7,))])
@@ -214,20 +219,20 @@ def test_children_do_not_replace_their_daemon(daemon: Unit) -> None:
     assert MainProcess(is_alive=True, pid=7) in find(daemon).observations
     orphans = with_processes(daemon, leaders=(8,))
     assert find(orphans).explain() == "unit:it: it.service has lost its main process"
-    assert find_state(with_processes(orphans, leaders=(8,))) == "broken"
+    assert find_next_state(orphans, leaders=(8,)) == "broken"
 
 
 def test_each_daemon_is_needed_but_no_background_job() -> None:
     unit = with_processes(SCRIPT, leaders=(7, 8), others=(9,))
-    assert find_state(with_processes(unit, leaders=(7, 8))) == "running"
-    assert find_state(with_processes(unit, leaders=(7,), others=(9,))) == "broken"
+    assert find_next_state(unit, leaders=(7, 8)) == "running"
+    assert find_next_state(unit, leaders=(7,), others=(9,)) == "broken"
 
 
 @pytest.mark.parametrize("survivor", [7, 8])
 def test_daemons_that_fork_twice_are_needed(survivor: int) -> None:
     unit = with_processes(SCRIPT, forked=(7, 8), others=(9,))
-    assert find_state(with_processes(unit, forked=(7, 8))) == "running"
-    assert find_state(with_processes(unit, forked=(survivor,), others=(9,))) == "broken"
+    assert find_next_state(unit, forked=(7, 8)) == "running"
+    assert find_next_state(unit, forked=(survivor,), others=(9,)) == "broken"
 
 
 def test_orphans_in_the_session_of_a_daemon_or_its_worker_are_not_needed() -> None:
@@ -245,8 +250,8 @@ def test_reload_keeps_the_number_of_daemons(after: tuple[int, ...], needed: tupl
 
 def test_reload_may_replace_the_daemon() -> None:
     reloaded = replace(with_processes(DAEMON, leaders=(7, 20)), reload_pid=19)
-    assert find_state(with_processes(reloaded, leaders=(20,))) == "running"
-    assert find_state(with_processes(reloaded, leaders=(7,))) == "broken"
+    assert find_next_state(reloaded, leaders=(20,)) == "running"
+    assert find_next_state(reloaded, leaders=(7,)) == "broken"
 
 
 @pytest.mark.parametrize(("kind", "state"), [("forking", "broken"), ("oneshot", "running")])
@@ -296,8 +301,8 @@ def test_daemon_that_was_told_to_stop_may_finish() -> None:
 
 def test_background_job_does_not_replace_a_daemon_that_has_outlived_its_reload() -> None:
     reloaded = replace(with_processes(DAEMON, leaders=(7,), others=(9,)), reload_pid=19)
-    assert find_state(with_processes(reloaded, leaders=(7,))) == "running"
-    assert find_state(with_processes(reloaded, others=(9,))) == "broken"
+    assert find_next_state(reloaded, leaders=(7,)) == "running"
+    assert find_next_state(reloaded, others=(9,)) == "broken"
 
 
 @pytest.mark.parametrize(("sub_state", "state"), [("exited", "running"), ("running", "broken")])
@@ -351,7 +356,7 @@ def test_job_belongs_to_its_timer_although_it_is_part_of_another_unit() -> None:
     [
         (INACTIVE, "stopped"),
         (replace(INACTIVE, state="failed"), "stopped"),
-        (replace(INACTIVE, has_job=True), "broken"),
+        (QUEUED, "broken"),
         (replace(INSTANCE, state="activating", has_job=True), "broken"),
         (INSTANCE, "broken"),
     ],

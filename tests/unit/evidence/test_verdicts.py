@@ -120,6 +120,7 @@ def test_main_processes_are_those_that_live_and_are_known() -> None:
     assert judge("a", [MainProcess(False, 6), EMPTY, ALIVE, MainProcess(True, 7)]).list_main_pids() == [7]
 
 
+OTHER_PACKAGE = PackageActivity(["other"])
 UP = Unit("a.service", "active")
 DOWN = Unit("a.service", "inactive", links=UnitLinks(consists_of=("b.service",), pulls_in=("b.service",)))
 
@@ -132,9 +133,9 @@ DOWN = Unit("a.service", "inactive", links=UnitLinks(consists_of=("b.service",),
         (PackageActivity(["unit"]), [UP], True, True),
         (PackageActivity(["other"], ["unit"]), [UP], True, True),
         (PackageActivity(["other"], ["program"]), [UP], True, False),
-        (PackageActivity(["other"]), [DOWN], True, True),
-        (PackageActivity(["other"]), [DOWN], False, False),
-        (PackageActivity(["other"]), [DOWN, Unit("b.service", "failed")], True, False),
+        (OTHER_PACKAGE, [DOWN], True, True),
+        (OTHER_PACKAGE, [DOWN], False, False),
+        (OTHER_PACKAGE, [DOWN, Unit("b.service", "failed")], True, False),
         (PackageActivity(), [DOWN, Unit("b.service", "deactivating", has_job=True)], True, True),
         (PackageActivity(), [DOWN], True, False),
         (PackageActivity(has_just_worked=True), [DOWN], True, True),

@@ -95,6 +95,10 @@ class ClusterState:
     def add_running(self, sid: str, node: str = "n1", request_id: str = REQUEST_ID) -> None:
         self.add(sid, "started", node, request_id, running=True)
 
+    def answer(self, code: str, request_id: str = REQUEST_ID) -> None:
+        """The LRM of n1 has published this result."""
+        self.lrms["n1"].results[request_id] = code
+
     def expire(self, *nodes: str) -> None:
         """The locks of exactly these nodes have expired."""
         self.observe(expired=frozenset(nodes))
@@ -164,6 +168,11 @@ def cluster_with(state: str, node: str = "n1", request_id: str = REQUEST_ID, **f
     cluster = ClusterState()
     cluster.add(WEB, state, node, request_id, **fields)
     return cluster
+
+
+def configured_cluster(**options: Any) -> ClusterState:
+    """Return a cluster in which WEB is configured on n1, and has no record yet."""
+    return ClusterState(resources={WEB: Resource("n1", **options)})
 
 
 def decide(node: str, snapshot: Snapshot, *arguments: Any, **options: Any) -> Decision:

@@ -17,7 +17,7 @@ from hacore.core.documents.schema import (
 from hacore.core.manager.placement.filters import Placement
 
 NODES = ("n1", "n2", "n3")
-GIB = 2**30
+GIB, GB = 2**30, 10**9
 
 
 def record(
@@ -52,3 +52,8 @@ class PlacementCase:
 def fill_nodes(counts: Mapping[str, int]) -> dict[str, ServiceRecord]:
     """Records that put the given number of services on each node."""
     return {f"ct:{node}-{number}": record(node) for node, count in counts.items() for number in range(count)}
+
+
+def size_nodes(*sizes: tuple[int, int]) -> dict[str, Capacity]:
+    """The nodes n1, n2 and so on, with these processors and GB."""
+    return {f"n{number}": Capacity(cpus, gb * GB) for number, (cpus, gb) in enumerate(sizes, 1)}

@@ -31,6 +31,7 @@ from tests.unit.manager.cluster_state import (
     WEB,
     ClusterState,
     cluster_with,
+    configured_cluster,
     event_fields,
     event_kinds,
     only_event,
@@ -195,7 +196,7 @@ def test_move_to_a_forbidden_node_is_refused() -> None:
 def test_service_that_could_not_leave_for_maintenance_stays_where_a_later_command_moves_it() -> None:
     """It has never left its node, so there is none to which it returns."""
     cluster = cluster_with("relocate", "n1", "1", target="n2", maintenance_node="n1")
-    cluster.lrms["n1"].results["1"] = "failed"
+    cluster.answer("failed", "1")
     cluster.add_command("disable-node-maintenance n1")
     snapshot = cluster.settle()
     snapshot = cluster.settle(with_commands(snapshot, f"migrate {WEB} n2"))
@@ -237,6 +238,6 @@ def test_second_command_to_a_service_replaces_the_first_with_a_refusal() -> None
 
 
 def test_command_to_an_unguarded_service_is_refused() -> None:
-    cluster = ClusterState(resources={WEB: Resource("n1")})
+    cluster = configured_cluster()
     cluster.add_command("relocate proc:web n2")
     assert only_event(cluster.decide(), "command_refused")["reason"] == "proc:web is in state new"

@@ -24,7 +24,14 @@ from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.requests import Snapshot
 from hacore.services.registry import describe_service
-from tests.unit.manager.cluster_state import MASTER_NODE, VM, WEB, ClusterState, cluster_with, event_fields
+from tests.unit.manager.cluster_state import (
+    MASTER_NODE,
+    VM,
+    WEB,
+    ClusterState,
+    cluster_with,
+    event_fields,
+)
 from tests.unit.manager.cluster_strategies import clusters
 
 plan = partial(module.plan, describe=describe_service)
@@ -181,7 +188,7 @@ def test_service_in_error_does_not_leave_for_a_maintenance() -> None:
 def test_node_that_does_not_return_from_a_reboot() -> None:
     cluster = cluster_with("freeze", "n1", "1")
     cluster.add(VM, "freeze", "n1", "2")
-    cluster.lrms["n1"].results["1"] = "success"
+    cluster.answer("success", "1")
     cluster.lose_nodes("n1")
     found = plan(cluster.snapshot(), keep_documents, ["n1"])
     assert found.nodes == {WEB: "n2", VM: "n1"}

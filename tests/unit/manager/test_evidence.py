@@ -55,6 +55,7 @@ from tests.unit.manager.cluster_state import (
     WEB,
     ClusterState,
     cluster_with,
+    configured_cluster,
     only_event,
 )
 
@@ -106,8 +107,7 @@ def test_decision_depends_on_the_lock_of_a_node_that_is_down(condition: str) -> 
 
 
 def test_confirmation_is_passed_on() -> None:
-    cluster = make_cluster("lost")
-    state = begin_round(cluster)
+    state = begin_round(make_cluster("lost"))
     state.powered_off.add("n1")
     assert _build_decision(state).confirmed_off == {"n1"}
 
@@ -167,7 +167,7 @@ def test_record_is_kept_while_a_search_would_miss_it(state: str, condition: str,
 
 @pytest.mark.parametrize("is_disarmed", [False, True])
 def test_disarm_or_repeated_decision_admits_changes_but_no_records(is_disarmed: bool) -> None:
-    cluster = ClusterState(resources={WEB: Resource("n1")})
+    cluster = configured_cluster()
     cluster.add("unit:a", "freeze")
     cluster.status.disarm = Disarm("freeze", "disarmed") if is_disarmed else None
     cluster.observe(repeated=not is_disarmed)
@@ -221,19 +221,14 @@ def test_service_waits_until_the_holder_of_its_disk_has_no_record(master: Admiss
     assert master.decide() == {B: "its configuration conflicts with ocf:a"}
     assert [event.fields for event in master.events] == [{"sid": B, "reason": master.decide()[B]}]
     assert not master.events
-    assert B in admit_nothing(master)
+    state = begin_round(master.cluster, {ADMITTED: master.admitted})
+    admit(state, ())  # a decision that creates no records
+    assert B in state.status.held_back
     del master.resources[A]
     assert master.get_effective(B).config == {"disks": "xy"}
     assert ([*master.decide()], [*master.records], [*master.admitted]) == ([B], [A], [A])
     del master.records[A]
     assert (master.decide(), [*master.records]) == ({}, [B])
-
-
-def admit_nothing(master: Admissions) -> dict[str, str]:
-    """Return why services are held back after a decision that creates no records."""
-    state = begin_round(master.cluster, {ADMITTED: master.admitted})
-    admit(state, ())
-    return state.status.held_back
 
 
 @pytest.mark.parametrize("first", [B, "ct:1"])
@@ -448,7 +443,7 @@ def test_reports_count_unless_the_service_has_arrived_by_a_move(arrived: bool) -
 )
 def test_only_an_answer_that_may_fence_waits_for_the_votes(may_fence: bool, is_counting: bool, answer: str) -> None:
     cluster = cluster_with("request_stop", resource=Resource("n1", fence_if_stuck=may_fence))
-    cluster.lrms["n1"].results["7"] = "stuck"
+    cluster.answer("stuck")
     cluster.observe(is_counting_votes=is_counting)
     assert ServiceStep(begin_round(cluster), WEB).answer == answer
 
@@ -505,12 +500,6 @@ def test_request_ids_continue_those_of_earlier_masters() -> None:
 # --------------------------------------------------------------------------------------------------- steps of nodes
 
 
-def begin_node_steps(cluster: ClusterState) -> RoundState:
-    state = begin_round(cluster)
-    state.tables = {"node": CompiledTable(node_table.NODE, nodes.FACTS, nodes.ACTIONS)}
-    return state
-
-
 @pytest.mark.parametrize(("new", "lost"), [("n1", "n2"), ("n2", "n1")])
 def test_changes_of_nodes_are_recorded_online_ones_first(new: str, lost: str) -> None:
     cluster = ClusterState()
@@ -528,7 +517,8 @@ def test_marking_ends_at_a_node_that_can_be_fenced(condition: str) -> None:
     cluster.add("proc:a", "fence")
     cluster.add("proc:b", "fence", "n2", "8")
     cluster.status.services["proc:removed"] = ServiceRecord("fence", "n3", "9")
-    state = begin_node_steps(cluster)
+    state = begin_round(cluster)
+    state.tables = {"node": CompiledTable(node_table.NODE, nodes.FACTS, nodes.ACTIONS)}
     assert state.node_condition("n2").online
     assert nodes.mark_nodes(state) == state.node_condition("n2").online == (condition != "lost")
     assert state.node_state("n3") == "online"
@@ -563,7 +553,7 @@ def test_node_is_not_fenced_before_its_mark_is_written() -> None:
 def test_stuck_service_has_no_node_fenced_that_the_quorum_needs(
     votes: Votes | None, third_node: str, holds: bool
 ) -> None:
-    cluster = ClusterState(resources={WEB: Resource("n1", fence_if_stuck=True)})
+    cluster = configured_cluster(fence_if_stuck=True)
     cluster.status.nodes["n3"] = third_node
     cluster.observe(votes=votes)
     state = begin_round(cluster)

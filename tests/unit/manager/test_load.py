@@ -10,9 +10,7 @@ from hypothesis import strategies as st
 from hacore.core.documents.schema import Capacity, DynamicStats, ServiceRecord, StaticStats, Usage
 from hacore.core.manager.placement.capacity import FULL_LOAD, Load, Loads, topsis_scores
 from hacore.core.manager.placement.selection import choose_node
-from tests.unit.manager.placement_case import GIB, NODES, PlacementCase, record, running_record
-
-GB = 10**9
+from tests.unit.manager.placement_case import GB, GIB, NODES, PlacementCase, record, running_record, size_nodes
 
 
 def naive_scores(cpu: list[float], mem: list[float], extra: list[tuple[float, float]]) -> list[float]:
@@ -177,34 +175,16 @@ def place_services(
     return chosen
 
 
-@pytest.mark.parametrize(
-    ("scheduler", "nodes", "services", "chosen"),
-    [
-        (  # random case 242
-            "static",
-            {
-                "n1": Capacity(16, 300 * GB),
-                "n2": Capacity(32, 300 * GB),
-                "n3": Capacity(16, 200 * GB),
-                "n4": Capacity(16, 100 * GB),
-            },
-            {
-                "ct:105": ("n2!", Capacity(8, 8 * GB)),
-                "vm:101": ("n2!", Capacity(1, 16 * GB)),
-                "fa:530010": ("n3", Capacity(4, 8 * GB)),
-                "vm:103": ("n1", Capacity(1, 8 * GB)),
-            },
-            {"fa:530010": "n1", "vm:103": "n3"},
-        ),
-        (  # random case 117: weights are applied before distances are squared
-            "dynamic",
-            {"n1": Capacity(16, 200 * GB), "n2": Capacity(16, 100 * GB), "n3": Capacity(24, 100 * GB)},
-            {"fa:201010": ("n3", Capacity(4, 4 * GIB)), "vm:101": ("n2", Capacity(4, 4 * GIB))},
-            {"fa:201010": "n1", "vm:101": "n3"},
-        ),
-    ],
-)
-def test_services_start_on_the_same_nodes_as_in_proxmox(
-    scheduler: str, nodes: dict[str, Capacity], services: dict[str, tuple[str, Capacity]], chosen: dict[str, str]
-) -> None:
-    assert place_services(scheduler, nodes, services) == chosen
+def test_services_start_on_the_same_nodes_as_in_proxmox() -> None:
+    """These are the random cases 242 and 117. The second shows that weights apply before distances are squared."""
+    nodes = size_nodes((16, 300), (32, 300), (16, 200), (16, 100))
+    services = {
+        "ct:105": ("n2!", Capacity(8, 8 * GB)),
+        "vm:101": ("n2!", Capacity(1, 16 * GB)),
+        "fa:530010": ("n3", Capacity(4, 8 * GB)),
+        "vm:103": ("n1", Capacity(1, 8 * GB)),
+    }
+    assert place_services("static", nodes, services) == {"fa:530010": "n1", "vm:103": "n3"}
+    nodes = size_nodes((16, 200), (16, 100), (24, 100))
+    services = {"fa:201010": ("n3", Capacity(4, 4 * GIB)), "vm:101": ("n2", Capacity(4, 4 * GIB))}
+    assert place_services("dynamic", nodes, services) == {"fa:201010": "n1", "vm:101": "n3"}

@@ -18,6 +18,7 @@ from tests.unit.manager.test_rules import name_rules
 
 VM = "vm:1"
 ON_N1, ON_N2, ON_N3 = map(record, NODES)
+LEAVING_N1 = record("n1", state="migrate", to="n2")
 
 
 def choose_for_vm(
@@ -143,7 +144,7 @@ def keep_together(*others: str) -> ResourceAffinity:
 
 
 def test_negative_affinity_excludes_nodes_that_others_occupy() -> None:
-    others = {"vm:2": record("n1", state="migrate", to="n2")}
+    others = {"vm:2": LEAVING_N1}
     assert choose_for_vm("best", ON_N1, keep_apart("vm:2"), others=others) == "n3"
     assert choose_for_vm("stay", ON_N2, keep_apart("vm:2"), others=others, failback=False) == "n3"
     assert choose_for_vm("best", ON_N1, keep_apart("vm:2"), others={"vm:2": ON_N3}, online="n3") == ""
@@ -152,7 +153,7 @@ def test_negative_affinity_excludes_nodes_that_others_occupy() -> None:
 def test_blockers_are_services_that_must_be_kept_apart() -> None:
     rules = (keep_apart("vm:2", "vm:4"), ResourceAffinity(["vm:2", "vm:3"], "positive"))
     homes = {
-        "vm:2": record("n1", state="migrate", to="n2"),
+        "vm:2": LEAVING_N1,
         "vm:3": ON_N2,
         "vm:4": record("n3", state="stopped"),
     }
@@ -196,19 +197,14 @@ def test_two_groups_that_a_rule_keeps_apart_find_a_node_each() -> None:
 
     In Proxmox VE HA (scenario resource-affinity-strict-mixed3) both groups leave n1.
     """
-    rules = (
-        ResourceAffinity(["vm:101", "vm:102", "vm:103"], "positive"),
-        ResourceAffinity(["vm:201", "vm:202", "vm:203"], "positive"),
-        ResourceAffinity(["vm:101", "vm:201"], "negative"),
-    )
-    homes = {"vm:101": "n1", "vm:102": "n2", "vm:103": "n1", "vm:201": "n1", "vm:202": "n2", "vm:203": "n1"}
-    cluster = place({sid: record(node) for sid, node in homes.items()}, *rules)
-    expected = {"vm:101": "n1", "vm:102": "n2", "vm:103": "n1", "vm:201": "n3", "vm:202": "n3", "vm:203": "n3"}
-    assert homes | move_services(cluster) == expected
+    first, second = ["vm:101", "vm:102", "vm:103"], ["vm:201", "vm:202", "vm:203"]
+    apart = ResourceAffinity(["vm:101", "vm:201"], "negative")
+    rules = ResourceAffinity(first, "positive"), ResourceAffinity(second, "positive"), apart
+    homes = dict.fromkeys(first + second, ON_N1) | {"vm:102": ON_N2, "vm:202": ON_N2}
+    cluster, pve_cluster = place({**homes}, *rules), place({**homes}, *rules)
+    assert move_services(cluster) == dict.fromkeys(second, "n3")
     assert move_services(cluster) == {"vm:102": "n1"}
-    cluster = place({sid: record(node) for sid, node in homes.items()}, *rules)
-    expected = {"vm:101": "n3", "vm:102": "n3", "vm:103": "n3", "vm:201": "n1", "vm:202": "n2", "vm:203": "n2"}
-    assert homes | move_services(cluster, choose_pve_node) == expected
+    assert move_services(pve_cluster, choose_pve_node) == dict.fromkeys(first, "n3") | {"vm:203": "n2"}
 
 
 def move_services(cluster: PlacementCase, choose: Callable[..., str] = choose_node) -> dict[str, str]:
@@ -281,22 +277,22 @@ def test_services_do_not_return_to_a_node_that_has_failed_recently() -> None:
 
 
 @pytest.mark.parametrize(
-    ("records", "rules", "moves"),
+    ("node", "names", "rules", "moves"),
     [
-        ({"a": "n2", "b": "n2"}, [], {"b": "n1"}),
-        ({"a": "n1", "b": "n1", "c": "n1"}, [], {"b": "n2", "c": "n3"}),
-        ({"a": "n2", "b": "n2"}, [NodeAffinity(["proc:a"], {"n3": 0})], {"a": "n3"}),
-        ({"a": "n2", "b": "n2"}, [NodeAffinity(["proc:b"], {"n2": 0}, strict=True)], {"a": "n1"}),
-        ({"a": "n1", "b": "n1"}, [NodeAffinity(["proc:a", "proc:b"], {"n1": 0, "n2": 0})], {"b": "n2"}),
-        ({"a": "n2", "b": "n2", "d": "n2"}, [ResourceAffinity(["proc:b", "proc:d"], "positive")], {"a": "n1"}),
+        ("n2", "ab", [], {"proc:b": "n1"}),
+        ("n1", "abc", [], {"proc:b": "n2", "proc:c": "n3"}),
+        ("n2", "ab", [NodeAffinity(["proc:a"], {"n3": 0})], {"proc:a": "n3"}),
+        ("n2", "ab", [NodeAffinity(["proc:b"], {"n2": 0}, strict=True)], {"proc:a": "n1"}),
+        ("n1", "ab", [NodeAffinity(["proc:a", "proc:b"], {"n1": 0, "n2": 0})], {"proc:b": "n2"}),
+        ("n2", "abd", [ResourceAffinity(["proc:b", "proc:d"], "positive")], {"proc:a": "n1"}),
     ],
 )
 def test_of_services_to_be_kept_apart_only_those_move_that_must(
-    records: dict[str, str], rules: list[Rule], moves: dict[str, str]
+    node: str, names: str, rules: list[Rule], moves: dict[str, str]
 ) -> None:
-    apart = ResourceAffinity([f"proc:{name}" for name in records if name != "d"], "negative")
-    cluster = place({f"proc:{name}": running_record(node) for name, node in records.items()}, apart, *rules)
-    assert move_services(cluster) == {f"proc:{name}": node for name, node in moves.items()}
+    apart = ResourceAffinity([f"proc:{name}" for name in names if name != "d"], "negative")
+    cluster = place({f"proc:{name}": running_record(node) for name in names}, apart, *rules)
+    assert move_services(cluster) == moves
     assert move_services(cluster) == {}
 
 

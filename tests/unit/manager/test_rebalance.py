@@ -11,7 +11,7 @@ from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
 from hacore.core.documents.schema import Capacity, DynamicStats, StaticStats, Usage
 from hacore.core.manager.placement.capacity import Loads
 from hacore.core.manager.placement.selection import RebalanceMove, imbalance, rebalance
-from tests.unit.manager.placement_case import GIB, NODES, PlacementCase, record, running_record
+from tests.unit.manager.placement_case import GIB, NODES, PlacementCase, record, running_record, size_nodes
 
 
 def crowded_cluster(**rules: Rule) -> PlacementCase:
@@ -159,13 +159,7 @@ def test_four_consecutive_moves_match_proxmox() -> None:
 
 def test_two_moves_by_topsis() -> None:
     """Random case 274: nodes of several sizes, services of 4 processors and 4 GiB."""
-    gb = 10**9
-    nodes = {
-        "n1": Capacity(32, 100 * gb),
-        "n2": Capacity(16, 100 * gb),
-        "n3": Capacity(24, 200 * gb),
-        "n4": Capacity(32, 150 * gb),
-    }
+    nodes = size_nodes((32, 100), (16, 100), (24, 200), (32, 150))
     homes = {"ct:101": "n2", "ct:102": "n1", "fa:200014": "n1", "fa:611011": "n1"}
     records = {sid: running_record(node) for sid, node in homes.items()}
     cluster = PlacementCase(

@@ -23,7 +23,13 @@ from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import assign_first_nodes, plan, with_documents
 from hacore.core.manager.queries import find_shortages
 from hacore.services.registry import describe_service
-from tests.unit.manager.cluster_state import NODES, ClusterState, apply_decision, event_fields, only_event
+from tests.unit.manager.cluster_state import (
+    NODES,
+    ClusterState,
+    apply_decision,
+    event_fields,
+    only_event,
+)
 
 GIB = 1 << 30
 
@@ -59,6 +65,13 @@ class SizedCluster(ClusterState):
 
     def shortages(self) -> dict[str, str]:
         return find_shortages(self.apply())
+
+
+def with_service(state: str, *free_gib: int) -> SizedCluster:
+    """Return a cluster in which proc:a, of 16 GiB, is in this state on n1."""
+    cluster = SizedCluster(*free_gib)
+    cluster.add_sized("proc:a", 16, state)
+    return cluster
 
 
 @pytest.mark.parametrize(("text", "size"), [("48G", 48 * GIB), ("1.5 GiB", 3 << 29), ("512mb", 1 << 29), ("0", 0)])
@@ -187,8 +200,7 @@ def test_nothing_leaves_an_overcommitted_node_or_makes_way_for_a_higher_priority
 
 
 def test_drain_moves_what_fits() -> None:
-    cluster = SizedCluster(64, 16, 8)
-    cluster.add_sized("proc:a", 16)
+    cluster = with_service("started", 64, 16, 8)
     cluster.add_sized("proc:b", 16, priority=1)
     cluster.drain("n1")
     assert cluster.find("proc:a", "proc:b") == "started n1, relocate n1 n2"
@@ -215,9 +227,8 @@ def test_service_occupies_memory_wherever_it_may_run(record: ServiceRecord) -> N
 
 
 def test_failed_start_moves_only_to_a_node_with_room() -> None:
-    cluster = SizedCluster(64, 8, 16)
-    cluster.add_sized("proc:a", 16)
-    cluster.lrms["n1"].results["of proc:a"] = "failed"
+    cluster = with_service("started", 64, 8, 16)
+    cluster.answer("failed", "of proc:a")
     assert cluster.find("proc:a") == "relocate n1 n3"
 
 
@@ -261,14 +272,12 @@ def test_rebalancing_needs_room_and_consent(options: dict[str, Any], target: str
     [((16, 64, 64), "started n1"), ((8, 8, 16), "request_start_balance n1 n3"), ((8, 8, 8), "request_start n1")],
 )
 def test_stopped_service_starts_where_it_fits(free_gib: tuple[int, ...], expected: str) -> None:
-    cluster = SizedCluster(*free_gib)
-    cluster.add_sized("proc:a", 16, "stopped")
+    cluster = with_service("stopped", *free_gib)
     assert cluster.find("proc:a") == expected
 
 
 def test_start_does_not_use_the_room_of_a_drained_node() -> None:
-    cluster = SizedCluster(64, 8, 8)
-    cluster.add_sized("proc:a", 16, "request_start")
+    cluster = with_service("request_start", 64, 8, 8)
     cluster.drain("n1")
     assert cluster.find("proc:a") == "request_start n1"
     cluster.resources["proc:a"].memory = "8G"
@@ -276,15 +285,13 @@ def test_start_does_not_use_the_room_of_a_drained_node() -> None:
 
 
 def test_waiting_start_leaves_a_lost_node() -> None:
-    cluster = SizedCluster(8, 8, 8)
-    cluster.add_sized("proc:a", 16, "request_start")
+    cluster = with_service("request_start", 8, 8, 8)
     cluster.lose_nodes("n1")
     assert cluster.find("proc:a") == "fence n1"
 
 
 def test_waiting_start_can_be_stopped_and_is_not_frozen() -> None:
-    cluster = SizedCluster(8, 8, 8)
-    cluster.add_sized("proc:a", 16, "request_start")
+    cluster = with_service("request_start", 8, 8, 8)
     cluster.add_command("stop proc:a 5")
     assert cluster.find("proc:a") == "request_stop n1"
     cluster.status.disarm = Disarm("freeze", "disarming")

@@ -36,6 +36,7 @@ from tests.unit.manager.cluster_state import (
     WEB,
     ClusterState,
     cluster_with,
+    configured_cluster,
     decide,
     event_fields,
     event_kinds,
@@ -162,7 +163,7 @@ def test_fenced_nodes_services_are_recovered_and_its_lock_freed_in_one_transacti
     before = cluster.snapshot()
     decision = cluster.decide()
     assert set(decision.writes) == {STATUS, RESOURCES, agent_lock_key("n1")}
-    assert decision.basis == {key: before[key].revision for key in (STATUS, RESOURCES, agent_lock_key("n1"))}
+    assert decision.basis == {key: before[key].revision for key in decision.writes}
     assert resources_of(cluster.apply())[WEB].node == "n2"
     assert only_event(decision, "service_recovered") == {"sid": WEB, "node": "n1", "target": "n2"}
 
@@ -257,7 +258,7 @@ def is_eligible(cluster: ClusterState, node: str = MASTER_NODE) -> bool:
 
 def test_node_with_work_that_is_not_being_fenced_can_be_master() -> None:
     assert not is_eligible(ClusterState())
-    assert is_eligible(ClusterState(resources={WEB: Resource("n1")}))
+    assert is_eligible(configured_cluster())
     fencing = cluster_with("fence")
     assert not is_eligible(fencing, "n1")
     assert is_eligible(fencing)
@@ -265,7 +266,7 @@ def test_node_with_work_that_is_not_being_fenced_can_be_master() -> None:
 
 def test_master_clears_the_mark_of_its_own_node() -> None:
     """Otherwise it could never decide again, because an LRM that guards nothing is not reset by its watchdog."""
-    cluster = ClusterState(resources={WEB: Resource("n1")})
+    cluster = configured_cluster()
     cluster.status.nodes[MASTER_NODE] = "fence"
     cluster.give_devices(MASTER_NODE)
     assert cluster.decide().node_to_power_off == "", "that would be the end of the master"
@@ -353,7 +354,7 @@ def test_configured_services_are_pending_work_and_commands_are_not() -> None:
     cluster = ClusterState()
     cluster.add_command("enable-node-maintenance n2")
     assert not has_pending_work(cluster.snapshot())
-    assert has_pending_work(ClusterState(resources={WEB: Resource("n1")}).snapshot())
+    assert has_pending_work(configured_cluster().snapshot())
 
 
 def test_nodes_are_marked_and_fenced_one_at_a_time() -> None:

@@ -414,7 +414,7 @@ def test_case_fails_without_its_row() -> None:
 @pytest.mark.parametrize("fence_if_stuck", [False, True])
 def test_failed_cleanup_may_fence_but_a_failed_monitor_never_does(is_cleanup: bool, fence_if_stuck: bool) -> None:
     cluster = cluster_with("started", "n1", "1", resource=Resource("n1", fence_if_stuck=fence_if_stuck))
-    cluster.lrms["n1"].results["1"] = "unknown"
+    cluster.answer("unknown", "1")
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0, is_cleanup=is_cleanup)
     is_fenced = "fence_started" in event_kinds(cluster.decide())
     assert is_fenced == (is_cleanup and fence_if_stuck)
@@ -423,7 +423,7 @@ def test_failed_cleanup_may_fence_but_a_failed_monitor_never_does(is_cleanup: bo
 def test_releases_last_until_the_service_runs() -> None:
     def step(state: str, **fields: Any) -> list[str]:
         cluster = cluster_with(state, **fields)
-        cluster.lrms["n1"].results[REQUEST_ID] = "success"
+        cluster.answer("success")
         return cluster.decide_status().services[WEB].released_by
 
     assert step("relocate", target="n2", released_by=["n2", "n3"]) == ["n3"]

@@ -25,6 +25,7 @@ JOB = Job("kill", "proc:a", "request_stop", NEW, is_safe_to_kill=True)
 OTHER = replace(JOB, sid="proc:b", config={"name": "other"}, shared_storage=False)
 GROUP = replace(JOB, sid="group:g", config={"members": ["disk", "server"]})
 MISSING, RUNS = NotInstalledError("not installed"), [Processes("7 (sleep)")]
+STOPPED, MOUNTED = [Report("stopped")], Containment(False, "a mount")
 
 
 def resolve(answer: Any) -> Any:
@@ -94,7 +95,7 @@ class FakeNode:
         return resolve(self.findings.get(config["name"], Containment(True, "")))
 
     def observe(self, _: str, config: Config) -> Any:
-        return resolve(self.remains.get(config["name"], [Report("stopped")]))
+        return resolve(self.remains.get(config["name"], STOPPED))
 
     def kill(self, sid: str, config: Config) -> Any:
         self.log.append(f"kill {config['name']}")
@@ -137,7 +138,7 @@ def test_workers_are_cancelled_before_declared_services_are_examined(node: FakeN
 @pytest.mark.parametrize(
     ("finding", "reason"),
     [
-        (Containment(False, "a mount"), "is not contained: a mount"),
+        (MOUNTED, "is not contained: a mount"),
         (Containment(False, ""), "is not contained: its driver gives no reason"),
         (MISSING, "may not be contained: its check failed: not installed"),
         (KeyError(1), "may not be contained: its check failed: KeyError(1)"),
@@ -158,19 +159,19 @@ def test_only_missing_software_excuses_a_service_that_was_not_started(node: Fake
 
 def test_each_part_of_a_group_can_veto(node: FakeNode) -> None:
     assert not node.find_reasons(GROUP)
-    node.findings["server"] = Containment(False, "a mount")
+    node.findings["server"] = MOUNTED
     assert node.find_reasons(GROUP) == "group:g is not contained: server: a mount"
 
 
 def test_declared_side_effect_is_a_veto_unless_the_driver_has_found_one(node: FakeNode) -> None:
     job = replace(JOB, holds=("container:web",))
     assert "is not contained: it holds container:web" in node.find_reasons(job)
-    node.findings["new"] = Containment(False, "a mount")
+    node.findings["new"] = MOUNTED
     assert Service(cast("Any", node), job.sid, NEW, job.holds).check_containment().reason == "a mount"
 
 
 def test_type_that_cannot_be_killed_is_a_veto_and_is_stopped_at_once(node: Any) -> None:
-    driver = SimpleNamespace(stop=Mock(return_value=[Report("stopped")]))
+    driver = SimpleNamespace(stop=Mock(return_value=STOPPED))
     node.get_driver = lambda _: driver
     assert node.find_reasons(JOB) == "proc:a is not contained: hacore cannot kill services of its type"
     assert node.kill_all(JOB)
@@ -361,7 +362,7 @@ def test_orphans_have_ended_only_if_that_is_verified(node: FakeNode, answer: obj
 @pytest.mark.parametrize("job", [JOB, GROUP])
 def test_kill_of_a_started_service_waits_for_no_probe(node: FakeNode, job: Job) -> None:
     node.ended_parts = [JOB.sid]  # only the parts of groups have such records
-    answer = node.remains["new"] = node.remains["disk"] = Mock(return_value=[Report("stopped")])
+    answer = node.remains["new"] = node.remains["disk"] = Mock(return_value=STOPPED)
     assert node.kill_all(job)
     assert (answer.call_count, node.log[-1].split()[0]) == (1, "kill")
 
@@ -376,7 +377,7 @@ def test_stop_is_verified_like_a_kill(node: Any) -> None:
 def test_stop_has_the_requested_timeout_or_that_of_its_type(
     node: Any, requested_s: float | None, timeout_s: float
 ) -> None:
-    node.stop = Mock(return_value=[Report("stopped")])
+    node.stop = Mock(return_value=STOPPED)
     service = Service(node, JOB.sid, NEW)
     service.stop_part(service.parts[0], service.share_stop_timeout_s(requested_s)[JOB.sid])
     node.stop.assert_called_once_with(JOB.sid, NEW, timeout_s)
@@ -384,7 +385,7 @@ def test_stop_has_the_requested_timeout_or_that_of_its_type(
 
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_service_that_has_ended_manages_no_side_effect(node: Any, is_killed: bool) -> None:
-    node.stop = lambda *_: [Report("stopped")]
+    node.stop = lambda *_: STOPPED
     service, part = Service(node, JOB.sid, NEW), Part(JOB.sid, NEW)
     service.footprints.record_start(part, ("mount:/srv",), is_watched=False)
     if is_killed:

@@ -41,6 +41,10 @@ def decide(store: Store, registration: Registration, now_s: float = 0.0) -> Tran
     return registration.decide(snapshot, now_s)
 
 
+def register(store: Store, machine: MachineBoot) -> None:
+    store.transact({}, {"machine/alpha": dump(machine)})
+
+
 def commit(store: Store, request: Transact | None) -> bool:
     assert request
     return isinstance(store.transact(request.checks, request.writes), Committed)
@@ -85,10 +89,10 @@ def test_reload_does_not_end_the_wait_of_an_old_machine(tmp_path: Path, has_serv
 
 
 def test_store_rejects_the_writes_of_a_replaced_machine(store: Store) -> None:
-    store.transact({}, {"machine/alpha": dump(ORIGINAL)})
+    register(store, ORIGINAL)
     own = NodeStore(store, "alpha", ORIGINAL.instance)
     assert isinstance(own.transact({}, HEARTBEAT), Committed)
-    store.transact({}, {"machine/alpha": dump(CLONE)})
+    register(store, CLONE)
     assert own.transact({}, HEARTBEAT) == Conflict("machine/alpha")
     assert isinstance(own.read(("members",)), Unavailable)
     assert own.transact({}, HEARTBEAT) == Conflict("machine/alpha")
@@ -96,7 +100,7 @@ def test_store_rejects_the_writes_of_a_replaced_machine(store: Store) -> None:
 
 @pytest.mark.parametrize("writer", [ORIGINAL, CLONE])
 def test_trace_check_finds_the_write_of_a_clone(store: Store, tmp_path: Path, writer: MachineBoot) -> None:
-    store.transact({}, {"machine/alpha": dump(ORIGINAL)})
+    register(store, ORIGINAL)
     with closing(Trace(tmp_path / "trace/crm.jsonl", "alpha", "crm")) as trace:
         trace.write_start(Timing(), writer.instance)
         trace.write_request(Read(("",)), store.read(("",)))
@@ -144,16 +148,16 @@ def test_node_counts_as_old_until_this_version_has_registered_its_boot(store: St
         return list_old_nodes(read_documents(tmp_path, ""))
 
     assert list_old() == []
-    store.transact({}, {"machine/alpha": dump(ORIGINAL)})
+    register(store, ORIGINAL)
     assert list_old() == ["alpha"]
     assert try_to_register(tmp_path, Registration("alpha", ORIGINAL))
     assert list_old() == []
-    store.transact({}, {"machine/alpha": dump(REBOOTED)})
+    register(store, REBOOTED)
     assert list_old() == ["alpha"]
 
 
 def test_only_the_registration_of_an_old_node_can_be_deleted(store: Store, tmp_path: Path) -> None:
-    store.transact({}, {"machine/alpha": dump(ORIGINAL)})
+    register(store, ORIGINAL)
     transcript = Transcript(tmp_path)
     assert transcript.run("cluster resume") == 1
     transcript.run("status")

@@ -76,12 +76,12 @@ class ScriptedNode:
 
     stop_timeout_s, runs_commands, works_while_alive = 10.0, False, True
 
-    def __init__(self, *members: str) -> None:
+    def __init__(self, *members: str, **shown: Observations) -> None:
         self.sid = GROUP if members else PLAIN
         self.config: dict[str, Any] = {"members": [*members]} if members else {}
         self.started, self.unflushed, self.side_effects = Records(), Records(), SideEffects()
         self.now_s = 0.0
-        self.shown: dict[str, Observations] = {}
+        self.shown = shown
         """By instance: the answer of its monitor."""
         self.effects: dict[str, Callable[[], object]] = {}
         """By call, such as ``start db``: what happens in place of its usual effect."""

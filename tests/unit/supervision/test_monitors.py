@@ -35,8 +35,7 @@ def test_each_check_monitors_all_parts_once_and_at_the_same_time(shop: ScriptedN
 
 @pytest.mark.parametrize("members", [(), ("disk", "db")])
 def test_service_that_runs_already_is_adopted_once(members: tuple[str, ...]) -> None:
-    node = ScriptedNode(*members)
-    node.shown = {"disk": RUNS, "db": RUNS}
+    node = ScriptedNode(*members, disk=RUNS, db=RUNS)
     assert (node.launch().changes, node.calls[-1], node.started.has(node.sid)) == ("", "claim db", True)
     assert node.started.parts == {f"ocf:{name}" for name in members}
     assert not any(task.is_routine for task in node.tasks)
@@ -44,8 +43,7 @@ def test_service_that_runs_already_is_adopted_once(members: tuple[str, ...]) -> 
 
 
 def test_group_whose_first_part_does_not_run_is_stopped_before_its_start() -> None:
-    node = ScriptedNode("disk", "db")
-    node.shown["db"] = RUNS
+    node = ScriptedNode("disk", "db", db=RUNS)
     assert node.launch().changes == "stop db, start disk, start db"
 
 
@@ -127,9 +125,7 @@ def test_exception_in_a_monitor_is_no_answer(node: ScriptedNode) -> None:
 
 
 def test_silence_is_no_failure_of_a_service_that_was_not_started() -> None:
-    node = ScriptedNode()
-    node.shown["db"] = SILENT
-    assert node.work("stopped") == ("unknown", "")
+    assert ScriptedNode(db=SILENT).work("stopped") == ("unknown", "")
 
 
 @pytest.mark.parametrize(
@@ -139,8 +135,7 @@ def test_silence_is_no_failure_of_a_service_that_was_not_started() -> None:
 def test_missing_agent_shows_an_end_only_if_nothing_was_started(
     members: tuple[str, ...], state: str, code: str, monitors: int
 ) -> None:
-    node = ScriptedNode(*members)
-    node.shown["db"] = [Report("missing")]
+    node = ScriptedNode(*members, db=[Report("missing")])
     assert (node.answer(state), len(node.calls)) == (code, monitors)
 
 

@@ -80,9 +80,7 @@ def test_start_is_no_success_if_a_part_that_it_has_not_started_is_unknown() -> N
 
 
 def test_pending_start_is_stopped() -> None:
-    node = ScriptedNode()
-    node.shown["db"] = [PendingStart()]
-    assert node.work("request_stop") == ("success", "stop db")
+    assert ScriptedNode(db=[PendingStart()]).work("request_stop") == ("success", "stop db")
 
 
 @pytest.mark.parametrize("kind", [ServiceError, ZeroDivisionError])
@@ -117,8 +115,7 @@ def test_start_that_no_monitor_confirms_has_failed() -> None:
     ("shown", "changes"), [([*ERROR, Processes("")], "stop db, start db"), ([Unknown("no engine")], "")]
 )
 def test_unknown_part_is_stopped_before_its_start_if_its_agent_answers(shown: Observations, changes: str) -> None:
-    node = ScriptedNode()
-    node.shown["db"] = shown
+    node = ScriptedNode(db=shown)
     assert node.work("stopped") == ("unknown", "")
     assert node.work("started") == ("success" if changes else "unknown", changes)
 
