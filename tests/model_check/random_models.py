@@ -117,20 +117,23 @@ class ModelGenerator:
     # -------------------------------------------------------------------------------------------------------- truths
 
     def truth(self, c: Context, symbols: list[Expr], depth: int) -> Any:  # noqa: PLR0911 - one case per operator
+        def operand(*bound: Expr) -> Any:
+            return self.truth(c, [*symbols, *bound], depth - 1)
+
         if depth == 0 or self.random.random() < 0.3:
             return self.atom(c, symbols)
         match self.random.randrange(6):
             case 0:
-                return self.truth(c, symbols, depth - 1) & self.truth(c, symbols, depth - 1)
+                return operand() & operand()
             case 1:
-                return self.truth(c, symbols, depth - 1) | self.truth(c, symbols, depth - 1)
+                return operand() | operand()
             case 2:
-                return ~self.truth(c, symbols, depth - 1)
+                return ~operand()
             case 3:
-                return some(THING, lambda each: self.truth(c, [*symbols, each], depth - 1))
+                return some(THING, lambda each: operand(each))  # noqa: PLW0108 - the parameter names the symbol
             case 4:
-                return every(THING, lambda each: self.truth(c, [*symbols, each], depth - 1))
-        return ite(*(self.truth(c, symbols, depth - 1) for _ in range(3)))
+                return every(THING, lambda each: operand(each))  # noqa: PLW0108 - the parameter names the symbol
+        return ite(*(operand() for _ in range(3)))
 
     def atom(self, c: Context, symbols: list[Expr]) -> Any:
         field = self.pick(self.fields)

@@ -11,9 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.tables import copy_table, lrm_table
 from model_check.cache import INPUT_DIRS, RESULTS_VARIABLE, ResultCache, digest_program
@@ -32,6 +30,7 @@ from model_check.proof.lint import lint
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Check, Verdict
 from tests.model_check.changed_tables import change_row, remove_rows
+from tests.support.protocol_command import run_protocol
 
 ROW = "lrm.wait.take_lock"
 
@@ -44,7 +43,7 @@ def small_lint(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def run_lint(*options: object) -> tuple[int, bool]:
     """Return the exit code, and whether the result was from the cache."""
-    answer = CliRunner().invoke(main, ["protocol", "check", "--json", "--only", "lint", *map(str, options)])
+    answer = run_protocol("check", "--json", "--only", "lint", *options)
     (check,) = json.loads(answer.stdout)["checks"]
     return answer.exit_code, check["is_cached"]
 
@@ -55,7 +54,7 @@ def test_second_run_is_cached_and_says_so() -> None:
     assert [run_lint("--no-cache"), run_lint(), run_lint(), run_lint("--no-cache")] == [
         (0, is_cached) for is_cached in (False, False, True, False)
     ]
-    line, summary = CliRunner().invoke(main, ["protocol", "check", "--only", "lint"]).stdout.splitlines()
+    line, summary = run_protocol("check", "--only", "lint").stdout.splitlines()
     assert line.endswith(" cached")
     assert "1 from the cache" in summary
     for path in Path(os.environ[RESULTS_VARIABLE]).iterdir():
@@ -87,7 +86,7 @@ def test_nothing_is_stored_if_an_input_was_replaced_during_the_run(tmp_path: Pat
 
 
 def test_selection_without_checks_is_an_error() -> None:
-    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--only", "refine"])
+    answer = run_protocol("check", "--quick", "--only", "refine")
     assert answer.exit_code == 2
     assert "no check 'refine', only lint, explore" in answer.stderr
 

@@ -21,6 +21,7 @@ from model_check.proof.theorem import build_model
 from model_check.report.narration import CONSEQUENCES, abridge
 from model_check.report.outcome import Verdict
 from tests.model_check.changed_tables import change_row
+from tests.model_check.passed_checks import assert_passed
 
 CONFIGS_BY_NAME = {config.name: config for config in DEFAULT_CONFIGS}
 
@@ -28,7 +29,7 @@ CONFIGS_BY_NAME = {config.name: config for config in DEFAULT_CONFIGS}
 @pytest.mark.thorough
 def test_safe_tables_pass_and_fired_rows_are_counted() -> None:
     check = explore_config(CONFIGS_BY_NAME["failover"], TABLES)
-    assert (check.verdict, check.problem) == (Verdict.PASSED, "")
+    assert_passed(check)
     assert check.fired["lrm.wait.take_lock"] > 0
     assert check.fired["lrm.active.end_round"] > 0, "rows that are taken along count, too"
     assert check.fired["service.new.start"] > 0, "rows that a master writes count, too"

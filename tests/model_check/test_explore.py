@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,6 +20,7 @@ from model_check.language.expr import BOOL, Count, Domain, Expr
 from model_check.language.ground import GroundModel, State, evaluate
 from model_check.language.model import Context, Field, Model
 from tests.model_check.random_models import model_strategy
+from tests.support.processes import python_words, run_captured
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -247,5 +246,5 @@ try:
 except MemoryError as error:
     print(error)
 """
-    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
+    done = run_captured(python_words(script), check=True)
     assert done.stdout.startswith("no memory for more than 0 states")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -43,19 +44,20 @@ PHASE = Enum("Phase", ("off", "on", "lost"))
 SHORT, LONG = Duration("SHORT", 1), Duration("LONG", 3)
 
 FIELDS = (
-    Field("up", BOOL, (NODE,), chosen=True),
-    Field("idle", BOOL, chosen=True),
-    Field("phase", PHASE, chosen=True),
-    Field("other", PHASE, chosen=True),
-    Field("who", Ref(NODE, none=True), chosen=True),
-    Field("at", Ref(NODE), chosen=True),
-    Field("count", Count(3), chosen=True),
-    Field("most", Count(3), chosen=True),
-    Field("timer", Timer(4), chosen=True),
-    Field("lease", Timer(4), chosen=True),
+    Field("up", BOOL, (NODE,)),
+    Field("idle", BOOL),
+    Field("phase", PHASE),
+    Field("other", PHASE),
+    Field("who", Ref(NODE, none=True)),
+    Field("at", Ref(NODE)),
+    Field("count", Count(3)),
+    Field("most", Count(3)),
+    Field("timer", Timer(4)),
+    Field("lease", Timer(4)),
 )
-CHOSEN = Model("chosen", FIELDS)
+CHOSEN = Model("chosen", [replace(field, chosen=True) for field in FIELDS])
 GROUND = GroundModel(CHOSEN)
+C = CHOSEN.state()
 
 
 def state_of(ground: GroundModel, **values: Any) -> tuple[int, ...]:
@@ -67,66 +69,66 @@ def state_of(ground: GroundModel, **values: Any) -> tuple[int, ...]:
     return tuple(state)
 
 
-TRUTHS: list[tuple[Callable[[Context], Expr], list[dict[str, Any]], list[dict[str, Any]]]] = [
-    (lambda c: c.idle, [{"idle": True}], [{"idle": False}]),
-    (lambda c: ~c.idle, [{"idle": False}], [{"idle": True}]),
-    (lambda c: c.up[1], [{"up": {1}}], [{"up": {0, 2}}]),
-    (lambda c: c.up[c.at], [{"up": {2}, "at": 2}], [{"up": {0, 1}, "at": 2}]),
-    (lambda c: c.idle & c.up[0], [{"idle": True, "up": {0}}], [{"idle": True}, {"up": {0}}]),
-    (lambda c: c.idle | c.up[0], [{"idle": True}, {"up": {0}}], [{}]),
-    (lambda c: c.idle == c.up[0], [{}, {"idle": True, "up": {0}}], [{"idle": True}]),
-    (lambda c: c.idle != True, [{}], [{"idle": True}]),  # noqa: E712
-    (lambda c: c.phase == "on", [{"phase": "on"}], [{"phase": "off"}]),
-    (lambda c: c.phase != "on", [{"phase": "lost"}], [{"phase": "on"}]),
-    (lambda c: c.phase == c.other, [{"phase": "on", "other": "on"}], [{"phase": "on"}]),
-    (lambda c: c.phase.isin("on", "lost"), [{"phase": "on"}, {"phase": "lost"}], [{"phase": "off"}]),
-    (lambda c: c.who == None, [{"who": None}], [{"who": 0}]),  # noqa: E711
-    (lambda c: c.who == 2, [{"who": 2}], [{"who": None}]),
-    (lambda c: c.who == c.at, [{"who": 1, "at": 1}], [{"at": 1}, {"who": 2, "at": 1}]),
-    (lambda c: some(NODE, lambda n: c.up[n]), [{"up": {2}}], [{}]),
-    (lambda c: every(NODE, lambda n: c.up[n]), [{"up": {0, 1, 2}}], [{"up": {0, 2}}]),
-    (lambda c: some(NODE, lambda n: every(NODE, lambda m: (m == n) | c.up[m])), [{"up": {0, 2}}], [{"up": {1}}]),
-    (lambda c: implies(c.idle, c.up[0]), [{}, {"idle": True, "up": {0}}], [{"idle": True}]),
-    (lambda c: all_of((c.idle, c.up[0], c.up[1])), [{"idle": True, "up": {0, 1}}], [{"up": {0, 1}}]),
-    (lambda c: any_of((c.idle, c.up[0], c.up[1])), [{"up": {1}}], [{"up": {2}}]),
-    (lambda c: ite(c.idle, c.up[0], c.up[1]), [{"idle": True, "up": {0}}, {"up": {1}}], [{"up": {0}}]),
-    (lambda c: ite(c.idle, c.phase, "lost") == "lost", [{}, {"idle": True, "phase": "lost"}], [{"idle": True}]),
-    (lambda c: ite(c.idle, c.who, c.at) == 1, [{"at": 1}, {"idle": True, "who": 1}], [{"idle": True, "at": 1}]),
-    (lambda c: ite(c.idle, c.count, 2) == c.most, [{"most": 2}, {"idle": True}], [{}, {"idle": True, "most": 2}]),
-    (lambda c: c.count < c.most, [{"count": 1, "most": 2}], [{"count": 2, "most": 2}]),
-    (lambda c: c.count > c.most, [{"count": 2, "most": 1}], [{"count": 2, "most": 2}]),
-    (lambda c: c.count < 2, [{"count": 1}], [{"count": 2}]),
-    (lambda c: c.count == 3, [{"count": 3}], [{"count": 2}]),
-    (lambda c: c.count.next() == c.most, [{"count": 1, "most": 2}], [{"count": 2, "most": 2}]),
-    (lambda c: is_ahead(c.timer), [{"timer": 1}], [{"timer": 0}]),
-    (lambda c: is_ahead(c.timer, LONG), [{"timer": 4}], [{"timer": 3}]),
-    (lambda c: has_passed(c.timer), [{"timer": 0}], [{"timer": 1}]),
-    (lambda c: outlasts(c.timer), [{"timer": 2}], [{"timer": 1}]),
-    (lambda c: is_no_later(c.timer, c.lease), [{"timer": 2, "lease": 2}], [{"timer": 3, "lease": 2}]),
-    (lambda c: is_no_later(postpone(c.timer, SHORT), c.lease), [{"timer": 2, "lease": 3}], [{"timer": 2, "lease": 2}]),
-    (lambda c: is_no_later(now_plus(LONG), c.lease), [{"lease": 3}], [{"lease": 2}]),
-    (lambda c: c.timer == TIMER_OFF, [{"timer": 0}], [{"timer": 2}]),
+IDLE, IDLE_AND_UP = {"idle": True}, {"idle": True, "up": {0}}
+TRUTHS: list[tuple[Expr, list[dict[str, Any]], list[dict[str, Any]]]] = [
+    (C.idle, [IDLE], [{"idle": False}]),
+    (~C.idle, [{"idle": False}], [IDLE]),
+    (C.up[1], [{"up": {1}}], [{"up": {0, 2}}]),
+    (C.up[C.at], [{"up": {2}, "at": 2}], [{"up": {0, 1}, "at": 2}]),
+    (C.idle & C.up[0], [IDLE_AND_UP], [IDLE, {"up": {0}}]),
+    (C.idle | C.up[0], [IDLE, {"up": {0}}], [{}]),
+    (C.idle == C.up[0], [{}, IDLE_AND_UP], [IDLE]),
+    (C.idle != True, [{}], [IDLE]),  # noqa: E712
+    (C.phase == "on", [{"phase": "on"}], [{"phase": "off"}]),
+    (C.phase != "on", [{"phase": "lost"}], [{"phase": "on"}]),
+    (C.phase == C.other, [{"phase": "on", "other": "on"}], [{"phase": "on"}]),
+    (C.phase.isin("on", "lost"), [{"phase": "on"}, {"phase": "lost"}], [{"phase": "off"}]),
+    (C.who == None, [{"who": None}], [{"who": 0}]),  # noqa: E711
+    (C.who == 2, [{"who": 2}], [{"who": None}]),
+    (C.who == C.at, [{"who": 1, "at": 1}], [{"at": 1}, {"who": 2, "at": 1}]),
+    (some(NODE, lambda n: C.up[n]), [{"up": {2}}], [{}]),
+    (every(NODE, lambda n: C.up[n]), [{"up": {0, 1, 2}}], [{"up": {0, 2}}]),
+    (some(NODE, lambda n: every(NODE, lambda m: (m == n) | C.up[m])), [{"up": {0, 2}}], [{"up": {1}}]),
+    (implies(C.idle, C.up[0]), [{}, IDLE_AND_UP], [IDLE]),
+    (all_of((C.idle, C.up[0], C.up[1])), [{"idle": True, "up": {0, 1}}], [{"up": {0, 1}}]),
+    (any_of((C.idle, C.up[0], C.up[1])), [{"up": {1}}], [{"up": {2}}]),
+    (ite(C.idle, C.up[0], C.up[1]), [IDLE_AND_UP, {"up": {1}}], [{"up": {0}}]),
+    (ite(C.idle, C.phase, "lost") == "lost", [{}, {"idle": True, "phase": "lost"}], [IDLE]),
+    (ite(C.idle, C.who, C.at) == 1, [{"at": 1}, {"idle": True, "who": 1}], [{"idle": True, "at": 1}]),
+    (ite(C.idle, C.count, 2) == C.most, [{"most": 2}, IDLE], [{}, {"idle": True, "most": 2}]),
+    (C.count < C.most, [{"count": 1, "most": 2}], [{"count": 2, "most": 2}]),
+    (C.count > C.most, [{"count": 2, "most": 1}], [{"count": 2, "most": 2}]),
+    (C.count < 2, [{"count": 1}], [{"count": 2}]),
+    (C.count == 3, [{"count": 3}], [{"count": 2}]),
+    (C.count.next() == C.most, [{"count": 1, "most": 2}], [{"count": 2, "most": 2}]),
+    (is_ahead(C.timer), [{"timer": 1}], [{"timer": 0}]),
+    (is_ahead(C.timer, LONG), [{"timer": 4}], [{"timer": 3}]),
+    (has_passed(C.timer), [{"timer": 0}], [{"timer": 1}]),
+    (outlasts(C.timer), [{"timer": 2}], [{"timer": 1}]),
+    (is_no_later(C.timer, C.lease), [{"timer": 2, "lease": 2}], [{"timer": 3, "lease": 2}]),
+    (is_no_later(postpone(C.timer, SHORT), C.lease), [{"timer": 2, "lease": 3}], [{"timer": 2, "lease": 2}]),
+    (is_no_later(now_plus(LONG), C.lease), [{"lease": 3}], [{"lease": 2}]),
+    (C.timer == TIMER_OFF, [{"timer": 0}], [{"timer": 2}]),
 ]
 
 
 @pytest.mark.parametrize("number", range(len(TRUTHS)))
 def test_meaning_of_operators(number: int) -> None:
     declared, where, where_not = TRUTHS[number]
-    truth = GROUND.encode_expr(declared(CHOSEN.state()))
+    truth = GROUND.encode_expr(declared)
     assert all(evaluate(truth, state_of(GROUND, **values)) for values in where)
     assert not any(evaluate(truth, state_of(GROUND, **values)) for values in where_not)
 
 
 def test_constants_fold() -> None:
-    c = CHOSEN.state()
-    assert (c.idle & TRUE) is c.idle
-    assert (c.idle & FALSE) is FALSE
-    assert (c.idle | TRUE) is TRUE
-    assert (c.idle | FALSE) is c.idle
-    assert ~~c.idle is c.idle
-    assert (c.idle == c.idle) is TRUE
-    assert ite(TRUE, c.phase, "on") is c.phase
-    assert (c.phase == "on") is (c.phase == "on")
+    assert (C.idle & TRUE) is C.idle
+    assert (C.idle & FALSE) is FALSE
+    assert (C.idle | TRUE) is TRUE
+    assert (C.idle | FALSE) is C.idle
+    assert ~~C.idle is C.idle
+    assert (C.idle == C.idle) is TRUE
+    assert ite(TRUE, C.phase, "on") is C.phase
+    assert (C.phase == "on") is (C.phase == "on")
 
 
 # --------------------------------------------------------------------------------------------------------------- steps
@@ -134,10 +136,7 @@ def test_constants_fold() -> None:
 
 def fired_changes(body: Callable[..., None], *, ticks: bool = False, **initial: Any) -> Any:
     """Return the changes of each instance of an action that may fire in a state with these values."""
-    model = Model(
-        "steps",
-        [Field(field.name, field.type, field.domains, initial.get(field.name)) for field in FIELDS],
-    )
+    model = Model("steps", [replace(field, initial=initial.get(field.name)) for field in FIELDS])
     model.add_action("step", body, passes_time=ticks)
     ground = GroundModel(model)
     return [
@@ -245,7 +244,7 @@ def test_two_places_of_a_field_can_be_written() -> None:
 
 
 def test_action_is_named_after_its_function() -> None:
-    model = Model("named", FIELDS)
+    model = Model("named", CHOSEN.fields.values())
 
     @model.action
     def rise(c: Context, n: Expr) -> None:
@@ -261,7 +260,6 @@ def test_action_is_named_after_its_function() -> None:
 
 # --------------------------------------------------------------------------------------------------------- wrong uses
 
-C = CHOSEN.state()
 NO_TRUTH = "a symbolic value has no truth value: write & | ~ ite()"
 
 

@@ -5,12 +5,10 @@ from collections.abc import Iterable
 from itertools import product
 
 import pytest
-from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 from model_check.checks.runner import lint_tables
@@ -18,6 +16,7 @@ from model_check.proof.lint import lint, reachable_states, redundant_facts, shad
 from model_check.report.outcome import Verdict
 from tests.model_check.truth_tables import MAX_FACTS, analyse_table, fact_columns, satisfying_cases
 from tests.pve.pve_variant import PVE_TABLES
+from tests.support.protocol_command import run_protocol
 
 FACTS = A, B, C, D = tuple(Fact(name, FactSource.LOCAL, f"{name} is the case.") for name in "ABCD")
 ALL_ROWS = (1 << 16) - 1
@@ -163,7 +162,7 @@ def test_command_names_the_missing_solver(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setitem(sys.modules, "z3", None)
     monkeypatch.delitem(sys.modules, "model_check.proof.lint")
     monkeypatch.delitem(sys.modules, "model_check.checks.runner")
-    result = CliRunner().invoke(main, ["protocol", "check", "--only", "lint"])
+    result = run_protocol("check", "--only", "lint")
     assert result.exit_code == 1
     assert result.output == "hacore: z3 is not installed: pip install '.[check]' in hacore's sources\n"
 

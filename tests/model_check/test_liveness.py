@@ -28,6 +28,7 @@ from model_check.models.liveness import (
 )
 from model_check.report.outcome import Check, Verdict
 from tests.model_check.changed_tables import change_row, remove_rows
+from tests.model_check.passed_checks import assert_passed
 
 CONFIGS_BY_NAME = {config.name: config for config in QUICK_CONFIGS}
 STEADY = CONFIGS_BY_NAME["steady"]
@@ -136,7 +137,7 @@ COMMAND_ROWS = ("armed.request", "deferred.arm", "disarming.arm", "disarmed.arm"
 @pytest.mark.thorough
 def test_connected_nodes_are_not_reset() -> None:
     check = explore_config(STEADY, TABLES)
-    assert (check.verdict, check.problem) == (Verdict.PASSED, "")
+    assert_passed(check)
     assert check.reached == {"update": True, "thaw": True}
     assert check.fired["lrm.active.deadline_passed"] > 0, "fault episodes do lead to resets"
 

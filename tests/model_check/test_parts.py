@@ -8,17 +8,15 @@ from hacore.core.protocol.tables import part_table as protocol
 from model_check.checks.table_models import PART_MODEL
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
-from model_check.report.outcome import Verdict
 from tests.model_check.changed_tables import change_row
+from tests.model_check.passed_checks import assert_passed_with_every_row
 
 PART, ENDED, ORDER = protocol.PART, "EndedOnlyIfAllParts", "PartsKeepOrder"
 pytestmark = pytest.mark.thorough
 
 
 def test_properties_hold_and_every_row_fires() -> None:
-    check = PART_MODEL.explore(TABLES)
-    assert check.verdict is Verdict.PASSED
-    assert {row for row, count in check.fired.items() if count} >= PART.by_id.keys()
+    assert_passed_with_every_row(PART_MODEL.explore(TABLES), PART)
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from model_check.language.model import Model
 from model_check.models.pmxcfs import Weakness, build_pmxcfs_model
 from model_check.models.pmxcfs_processes import NODE, ProcessWeakness, build_process_model
 from model_check.report.outcome import Verdict
+from tests.model_check.passed_checks import assert_passed
 
 OTHER_PROPERTIES = {Weakness.SHORT_FIRST_BARRIER: "FreshAnswers", Weakness.MINORITY_OVERWRITES: "OneHistory"}
 
@@ -28,8 +29,7 @@ def assert_safe_despite(model: Model, cases: dict[str, Expr]) -> None:
 
 
 def test_clients_of_pmxcfs_are_proved_to_see_a_linearizable_store() -> None:
-    check = PMXCFS_MODEL.prove({})
-    assert (check.verdict, check.problem) == (Verdict.PASSED, "")
+    assert_passed(PMXCFS_MODEL.prove({}))
 
 
 @pytest.mark.thorough

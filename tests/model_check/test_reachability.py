@@ -14,12 +14,13 @@ from model_check.models.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONF
 from model_check.models.properties import REACHABILITY_PROPERTIES
 from model_check.report.outcome import Check, Verdict
 from tests.model_check.changed_tables import remove_rows
+from tests.model_check.passed_checks import assert_passed
 
 ROWS = {row for name in MODELLED_TABLES for row in TABLES[name].by_id}
 CONFIGS_BY_NAME = {config.name: config for config in LONG_CONFIGS}
 
 
-def fake_checks(level: tuple[object, ...] = LONG_CONFIGS, *without: str) -> list[Check]:
+def fake_checks(*without: str, level: tuple[object, ...] = QUICK_CONFIGS) -> list[Check]:
     """Make results of explorations that show all that they must, except that the rows ``without`` never fire."""
     later = {row for config in LONG_CONFIGS if config not in level for row in config.new_rows}
     fired = {row: 1 for row in ROWS - UNREACHABLE_ROWS.keys() - later if row not in without}
@@ -36,22 +37,27 @@ def fake_checks(level: tuple[object, ...] = LONG_CONFIGS, *without: str) -> list
     ]
 
 
+def judge(checks: list[Check]) -> tuple[Verdict, str]:
+    """Return the verdict and the problem of the quick level."""
+    check = check_reachability(QUICK_CONFIGS, checks, TABLES)
+    return check.verdict, check.problem
+
+
 @pytest.mark.parametrize("level", [QUICK_CONFIGS, DEFAULT_CONFIGS, LONG_CONFIGS], ids=["quick", "default", "long"])
 def test_complete_level_passes(level: tuple) -> None:  # type: ignore[type-arg]
-    check = check_reachability(level, fake_checks(level), TABLES)
-    assert (check.verdict, check.problem) == (Verdict.PASSED, "")
+    check = check_reachability(level, fake_checks(level=level), TABLES)
+    assert_passed(check)
     assert check.figures["events"] == len(REACHABILITY_PROPERTIES)
 
 
 def test_row_that_never_fires_is_reported() -> None:
-    check = check_reachability(QUICK_CONFIGS, fake_checks(QUICK_CONFIGS, "lrm.wait.take_lock"), TABLES)
-    assert (check.verdict, check.problem) == (Verdict.LIVENESS, "lrm.wait.take_lock never fires")
+    assert judge(fake_checks("lrm.wait.take_lock")) == (Verdict.LIVENESS, "lrm.wait.take_lock never fires")
 
 
 def test_rows_of_slower_levels_are_not_required() -> None:
     row = CONFIGS_BY_NAME["idle"].new_rows[0]
-    assert check_reachability(QUICK_CONFIGS, fake_checks(QUICK_CONFIGS, row), TABLES).verdict is Verdict.PASSED
-    check = check_reachability(DEFAULT_CONFIGS, fake_checks(DEFAULT_CONFIGS, row), TABLES)
+    assert judge(fake_checks(row)) == (Verdict.PASSED, "")
+    check = check_reachability(DEFAULT_CONFIGS, fake_checks(row, level=DEFAULT_CONFIGS), TABLES)
     assert (check.verdict, set(check.problem.splitlines())) == (
         Verdict.LIVENESS,
         {f"{row} never fires in idle", f"{row} never fires"},
@@ -59,26 +65,21 @@ def test_rows_of_slower_levels_are_not_required() -> None:
 
 
 def test_event_that_never_happens_is_reported() -> None:
-    checks = fake_checks(QUICK_CONFIGS)
+    checks = fake_checks()
     checks[0].reached["recovery"] = False
-    check = check_reachability(QUICK_CONFIGS, checks, TABLES)
-    assert check.verdict is Verdict.LIVENESS
-    assert check.problem == f"never in failover: {REACHABILITY_PROPERTIES['recovery'].sentence}"
+    assert judge(checks) == (Verdict.LIVENESS, f"never in failover: {REACHABILITY_PROPERTIES['recovery'].sentence}")
 
 
 def test_listed_row_that_fires_is_reported() -> None:
-    checks = fake_checks(QUICK_CONFIGS)
+    checks = fake_checks()
     checks[0].fired["worker.begin.arrived"] = 3
-    check = check_reachability(QUICK_CONFIGS, checks, TABLES)
-    assert check.verdict is Verdict.BROKEN
-    assert check.problem == "worker.begin.arrived fires, but is listed as unreachable"
+    assert judge(checks) == (Verdict.BROKEN, "worker.begin.arrived fires, but is listed as unreachable")
 
 
 def test_unfinished_explorations_leave_the_result_open() -> None:
-    checks = fake_checks(QUICK_CONFIGS, "lrm.wait.take_lock")
+    checks = fake_checks("lrm.wait.take_lock")
     checks[0] = replace(checks[0], verdict=Verdict.SAFETY)
-    check = check_reachability(QUICK_CONFIGS, checks, TABLES)
-    assert (check.verdict, check.problem) == (Verdict.BROKEN, "not known, because these did not finish: failover")
+    assert judge(checks) == (Verdict.BROKEN, "not known, because these did not finish: failover")
 
 
 def test_listed_rows_and_events_exist() -> None:

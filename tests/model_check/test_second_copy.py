@@ -6,14 +6,12 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS
 from hacore.core.protocol.tables.copy_table import BELONGS_HERE, COPY, HAS_WORKER, STOP_COPY
 from model_check.checks.table_models import COPY_MODEL
-from model_check.report.outcome import Verdict
 from tests.model_check.changed_tables import change_row
+from tests.model_check.passed_checks import assert_passed_with_every_row
 
 
 def test_properties_hold_and_every_row_fires() -> None:
-    check = COPY_MODEL.explore(TABLES)
-    assert check.verdict is Verdict.PASSED
-    assert {row for row, count in check.fired.items() if count} >= COPY.by_id.keys()
+    assert_passed_with_every_row(COPY_MODEL.explore(TABLES), COPY)
 
 
 @pytest.mark.thorough

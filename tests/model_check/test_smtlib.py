@@ -9,24 +9,24 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-from hacore.admin.cli import main
 from model_check.proof.induction import ProofVerdict
 from model_check.proof.smtlib import SmtLibWriter
 from model_check.proof.theorem import make_prover
 from tests.model_check.changed_tables import change_row
+from tests.support.processes import run_captured
+from tests.support.protocol_command import run_protocol
 from tools import confirm_proof
 
 
 def confirm(directory: Path) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, confirm_proof.__file__, str(directory)]
-    return subprocess.run(command, capture_output=True, text=True, check=False)
+    return run_captured(command)
 
 
 @pytest.mark.thorough
 def test_each_obligation_of_a_row_is_confirmed(tmp_path: Path) -> None:
-    answer = CliRunner().invoke(main, ["protocol", "prove", "lrm.wait.take_lock", "--json", "--smtlib", str(tmp_path)])
+    answer = run_protocol("prove", "lrm.wait.take_lock", "--json", "--smtlib", tmp_path)
     count = json.loads(answer.stdout)["proved"]
     done = confirm(tmp_path)
     assert done.stdout.endswith(f" confirms {count} of {count} obligations\n")
@@ -51,6 +51,6 @@ def test_missing_and_invalid_files_confirm_nothing(tmp_path: Path) -> None:
 
 def test_export_is_not_mixed_with_other_files(tmp_path: Path) -> None:
     (tmp_path / "earlier.smt2").touch()
-    answer = CliRunner().invoke(main, ["protocol", "prove", "--smtlib", str(tmp_path)])
+    answer = run_protocol("prove", "--smtlib", tmp_path)
     assert answer.exit_code == 2
     assert "is not empty" in answer.output

@@ -21,6 +21,7 @@ from model_check.language.ground import GroundModel
 from model_check.language.script import run_script
 from model_check.models.takeover import build_takeover_model
 from model_check.report.outcome import Verdict
+from tests.model_check.passed_checks import assert_passed_with_every_row
 
 BOOT = "machine_boots member_starts"
 NOTE = "member_confirms_probe watching.current"
@@ -94,9 +95,7 @@ def test_only_the_older_of_two_stores_is_given_up(ground: GroundModel) -> None:
 
 @pytest.mark.thorough
 def test_properties_hold_and_every_row_fires() -> None:
-    check = TAKEOVER_MODEL.explore(TABLES)
-    assert check.verdict is Verdict.PASSED
-    assert {row for row, count in check.fired.items() if count} >= TAKEOVER.by_id.keys()
+    assert_passed_with_every_row(TAKEOVER_MODEL.explore(TABLES), TAKEOVER)
 
 
 @pytest.mark.thorough

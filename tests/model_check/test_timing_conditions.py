@@ -69,8 +69,12 @@ def race_model(bars: bool) -> Model:
     return model
 
 
+def run_race(*lines: str) -> SymbolicRun:
+    return SymbolicRun(race_model(bars=False), lines)
+
+
 def test_time_between_steps_is_constrained_by_durations() -> None:
-    run = SymbolicRun(race_model(bars=False), ["begin n=0", "win n=0"])
+    run = run_race("begin n=0", "win n=0")
     assert timing_condition(run) == "lock_ttl_s < 2 * watchdog_s"
     assert timing_condition(run, [Premise((LONG,), (SHORT,))]) == "lock_ttl_s < 2 * watchdog_s"
     assert timing_condition(run, [Premise((LONG,), (SHORT, SHORT))]) == "impossible"
@@ -81,10 +85,8 @@ def test_time_between_steps_is_constrained_by_durations() -> None:
 
 def test_no_time_passes_where_deadlines_forbid_it() -> None:
     both = ["begin n=0", "begin n=1", "win n=0", "win n=1"]
-    assert timing_condition(SymbolicRun(race_model(bars=False), both)) == "lock_ttl_s < 2 * watchdog_s"
-    assert {step.at_s for step in find_example(SymbolicRun(race_model(bars=False), both)).steps[2:]} == {
-        Fraction("9.12")
-    }
+    assert timing_condition(run_race(*both)) == "lock_ttl_s < 2 * watchdog_s"
+    assert {step.at_s for step in find_example(run_race(*both)).steps[2:]} == {Fraction("9.12")}
     still = race_model(bars=False)
     still.actions = [action for action in still.actions if not action.passes_time]
     assert timing_condition(SymbolicRun(still, both)) == "impossible"
@@ -93,12 +95,12 @@ def test_no_time_passes_where_deadlines_forbid_it() -> None:
 def test_unknown_and_impossible_steps_are_reported() -> None:
     for line in ("win", "win m=0", "lose n=0"):
         with pytest.raises(LookupError, match=f"no action '{line}'"):
-            SymbolicRun(race_model(bars=False), [line])
-    late = SymbolicRun(race_model(bars=False), ["begin n=0", "win n=0", "begin n=0", "win n=1"])
+            run_race(line)
+    late = run_race("begin n=0", "win n=0", "begin n=0", "win n=1")
     assert (late.impossible_step, len(late.steps)) == ("step 3, begin n=0", 2)
-    assert not SymbolicRun(race_model(bars=False), ["note n=0"]).impossible_step
+    assert not run_race("note n=0").impossible_step
     with pytest.raises(LangError, match="depends on time"):
-        SymbolicRun(race_model(bars=False), ["begin n=0", "note n=0"])
+        run_race("begin n=0", "note n=0")
 
 
 def test_script_lines_are_parsed() -> None:

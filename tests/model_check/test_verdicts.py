@@ -22,6 +22,7 @@ from model_check.proof.invariants import INVARIANTS
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Verdict
 from tests.model_check.changed_tables import change_row, remove_rows
+from tests.support.protocol_command import run_protocol
 
 SERVICE = TABLES["service"]
 LEFT_OUT = "worker.begin.arrived"
@@ -61,7 +62,7 @@ def test_other_changes_are_left_to_the_proof(tmp_path: Path) -> None:
 @pytest.mark.thorough
 def test_command_claims_no_proof_of_a_row_outside_the_model(tmp_path: Path) -> None:
     path = write_tables(change_row(LEFT_OUT, target="stuck"), tmp_path)
-    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "-q", "--only", "prove", "--tables", str(path)])
+    answer = run_protocol("check", "--quick", "-q", "--only", "prove", "--tables", path)
     assert answer.exit_code == 4, answer.output
     assert LEFT_OUT in answer.output
     assert "Proved" not in answer.output

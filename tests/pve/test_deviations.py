@@ -31,6 +31,7 @@ from model_check.pve.deviations import (
 )
 from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
 from model_check.report.outcome import Verdict
+from tests.model_check.passed_checks import assert_passed
 from tools.pages.pve_deviations import PAGE_PATH, render_page
 
 DEVIATIONS_BY_NAME = {deviation.name: deviation for deviation in DEVIATIONS}
@@ -55,8 +56,7 @@ def test_page_is_up_to_date() -> None:
     [pytest.param(name, marks=() if name in QUICK_DEVIATIONS else pytest.mark.slow) for name in DEVIATIONS_BY_NAME],
 )
 def test_verdict_is_confirmed(name: str) -> None:
-    found = check_deviation(name)
-    assert (found.verdict, found.problem) == (Verdict.PASSED, "")
+    assert_passed(check_deviation(name))
 
 
 @pytest.mark.slow

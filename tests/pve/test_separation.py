@@ -1,8 +1,8 @@
 """The processes of a node load neither the simulator nor the model checker, which has the rows of Proxmox VE HA."""
 
-import subprocess
-import sys
 from pathlib import Path
+
+from tests.support.processes import python_words, run_captured
 
 LIST_MODULES = """
 import sys
@@ -21,8 +21,8 @@ print(*sys.modules)
 
 def list_loaded_modules(directory: Path, *more_commands: str) -> set[str]:
     """Return the modules that the commands of a node, all drivers and ``more_commands`` load."""
-    command = [sys.executable, "-c", LIST_MODULES, *more_commands]
-    result = subprocess.run(command, cwd=directory, input="", capture_output=True, text=True, check=True)
+    command = python_words(LIST_MODULES, *more_commands)
+    result = run_captured(command, cwd=directory, input="", check=True)
     return set(result.stdout.splitlines()[-1].split())
 
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -45,3 +47,11 @@ def run_in_background(stopped: threading.Event, *loops: Callable[[], object]) ->
             stopped.set()
             for task in tasks:
                 task.result()
+
+
+def python_words(source: str, *arguments: object) -> list[str]:
+    """Return the command that runs a Python program."""
+    return [sys.executable, "-c", source, *map(str, arguments)]
+
+
+run_captured = partial(subprocess.run, capture_output=True, text=True, check=False)

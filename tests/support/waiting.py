@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -37,3 +38,11 @@ def wait_for_threads(name: str) -> None:
     for thread in threading.enumerate():
         if thread.name == name:
             thread.join()
+
+
+@contextmanager
+def ends_within(limit_s: float) -> Iterator[None]:
+    """Fail if the block takes this long."""
+    began_s = time.monotonic()
+    yield
+    assert time.monotonic() - began_s < limit_s

@@ -28,6 +28,7 @@ from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.trace.forgeries import FORGERIES, Lines, TraceFiles, find_checked_lines, load, record, write
 from tests.simulation.tracing import untraced
+from tests.support.protocol_command import run_protocol
 
 
 def list_problems(path: Path) -> list[str]:
@@ -289,7 +290,7 @@ def test_process_keeps_its_tokens_after_lost_lines(valid_traces: TraceFiles, tmp
 
 def run_check(directory: Path, exit_code: int = 0) -> str:
     """Run the command, expect this exit code, and return its error message, or else its output."""
-    result = CliRunner().invoke(main, ["protocol", "trace", str(directory)])
+    result = run_protocol("trace", directory)
     assert result.exit_code == exit_code, result.output
     return result.stderr if exit_code == 2 else result.stdout
 

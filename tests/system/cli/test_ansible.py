@@ -2,7 +2,6 @@
 
 import os
 import re
-import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -11,18 +10,16 @@ import pytest
 
 from tests.support.clusters.process_cluster import ROOT, ProcessCluster
 from tests.support.needs import needs
+from tests.support.processes import run_captured
 
 
 def run_playbook(cluster: ProcessCluster, inventory: Path, *options: str) -> int:
     """Return the number of tasks that report a change."""
     variables = ("-e", f"hacore_directory={cluster.directory}")
-    done = subprocess.run(
+    done = run_captured(
         ["ansible-playbook", "-i", inventory, *variables, *options, ROOT / "docs/examples/ansible/playbook.yml"],
         env={**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "LC_ALL": "C.UTF-8"},
         input="",
-        capture_output=True,
-        text=True,
-        check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return int(re.findall(r" changed=(\d+)", done.stdout)[0])

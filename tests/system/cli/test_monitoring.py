@@ -2,7 +2,6 @@
 
 import json
 import re
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -13,6 +12,7 @@ from hacore.core.documents.schema import RESOURCES, STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.needs import needs
+from tests.support.processes import run_captured
 from tests.unit.cli.fake_cluster import FakeCluster, make_report
 
 ALERTS = ROOT / "packaging/monitoring/alerts.yml"
@@ -90,7 +90,7 @@ def make_case(series: Mapping[str, str], query: str, *expected_labels: str, minu
 def run_promtool(directory: Path, cases: list[dict[str, object]]) -> None:
     file = directory / "tests.yml"
     file.write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": cases}))
-    done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
+    done = run_captured(["promtool", "test", "rules", file])
     assert done.returncode == 0, done.stdout + done.stderr
 
 

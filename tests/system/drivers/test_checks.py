@@ -36,19 +36,23 @@ def address() -> Iterator[str]:
         server.shutdown()
 
 
+def run_once(**settings: Any) -> CheckResult:
+    return run_check(Check(**settings))
+
+
 def test_command_passes_fails_or_cannot_be_run() -> None:
     assert run_check(Check(command='test "$A" = b'), {"A": "b"}) == PASSED
-    assert run_check(Check(command="echo no answer; exit 2")) == failed("no answer (exit code 2)")
-    assert run_check(Check(command="sleep 60 # secret", timeout_s=0.05)) == failed("timed out after 0.05 s")
-    assert run_check(Check(command="/no/such/program")).outcome == "unknown"
+    assert run_once(command="echo no answer; exit 2") == failed("no answer (exit code 2)")
+    assert run_once(command="sleep 60 # secret", timeout_s=0.05) == failed("timed out after 0.05 s")
+    assert run_once(command="/no/such/program").outcome == "unknown"
 
 
 def test_unexpected_error_is_no_failure_and_ends_no_thread() -> None:
-    assert run_check(Check(tcp="[1::2::3]:80")).outcome == "unknown"
+    assert run_once(tcp="[1::2::3]:80").outcome == "unknown"
 
 
 def test_command_leaves_no_process(tmp_path: Path) -> None:
-    assert run_check(Check(command=f"sleep 600 & echo $! > {tmp_path}/pid")).outcome == "passed"
+    assert run_once(command=f"sleep 600 & echo $! > {tmp_path}/pid").outcome == "passed"
     child = procfs.read_process(int((tmp_path / "pid").read_text()))
     assert wait_until(lambda: child is None or not procfs.is_alive(child), 30, 0.01)
 
@@ -66,8 +70,8 @@ def test_command_is_not_run_again_while_a_killed_process_is_left(monkeypatch: py
 
 def test_http_status_decides_and_no_proxy_is_used(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
-    assert run_check(Check(http=f"http://{address}?status=302")) == PASSED
-    assert run_check(Check(http=f"http://{address}/?status=503")) == failed(f"HTTP status 503 at {address}")
+    assert run_once(http=f"http://{address}?status=302") == PASSED
+    assert run_once(http=f"http://{address}/?status=503") == failed(f"HTTP status 503 at {address}")
 
 
 @pytest.mark.thorough
@@ -88,7 +92,7 @@ def test_silent_name_server_is_no_failure(tmp_path: Path, resolver_s: int) -> No
 @needs("setpriv", "prlimit", namespaces=True)
 def test_shell_that_cannot_fork_is_no_failure() -> None:
     limited = "exec setpriv --reuid=65534 prlimit --nproc=1 /bin/dash -c '/bin/true | /bin/true'"
-    assert run_check(Check(command=limited)).outcome == "unknown"
+    assert run_once(command=limited).outcome == "unknown"
 
 
 @needs("openssl")
@@ -101,18 +105,16 @@ def test_https_needs_no_valid_certificate(tmp_path: Path) -> None:
     with HTTPServer(("127.0.0.1", 0), StatusHandler) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.handle_request, daemon=True).start()
-        assert run_check(Check(http=f"https://localhost:{server.server_port}/?status=200")) == PASSED
+        assert run_once(http=f"https://localhost:{server.server_port}/?status=200") == PASSED
 
 
 def test_each_address_of_a_name_is_tried(address: str) -> None:
-    assert run_check(Check(tcp=address.replace("127.0.0.1", "localhost"))) == PASSED
+    assert run_once(tcp=address.replace("127.0.0.1", "localhost")) == PASSED
 
 
 def test_server_that_never_answers_passes_only_tcp() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        assert run_check(Check(tcp=address)) == PASSED
-        assert run_check(Check(http=f"http://{address}", timeout_s=0.05)) == failed(
-            f"timed out after 0.05 s at {address}",
-        )
-    assert run_check(Check(tcp=address)) == failed(f"Connection refused at {address}")
+        assert run_once(tcp=address) == PASSED
+        assert run_once(http=f"http://{address}", timeout_s=0.05) == failed(f"timed out after 0.05 s at {address}")
+    assert run_once(tcp=address) == failed(f"Connection refused at {address}")

@@ -241,8 +241,7 @@ def test_later_side_effect_requires_a_reset_but_does_not_prevent_a_stop(machine:
 
 
 def test_workloads_of_users_and_guests_require_a_reset_but_logins_do_not(machine: UnitMachine) -> None:
-    machine.write_unit("it.service", SLEEP)
-    service = machine.open("unit:it").start()
+    service = machine.start_unit()
     for group in ("../session-3.scope", "init.scope", "session.slice/dbus.service", "user.slice/podman-pause-1f.scope"):
         populate(machine, f"{USER_MANAGER}/{group}")
     assert not service.find_escape()
@@ -320,8 +319,7 @@ def test_start_lasts_while_its_command_waits_for_a_daemon_of_root(machine: UnitM
     "settings", [f"{ONESHOT}\nExecStart=/bin/true\nExecStop=/bin/false", f"{SLEEP}\nExecStopPost=/bin/false"]
 )
 def test_failed_stop_command_counts_until_the_unit_is_reset(machine: UnitMachine, settings: str) -> None:
-    machine.write_unit("it.service", settings)
-    service = machine.open("unit:it").start()
+    service = machine.start_unit(settings)
     for _ in range(2):
         assert_stop_fails(service, "/bin/false has failed.*`systemctl reset-failed it.service`", 20)
         machine.run_shell("systemctl daemon-reload")
@@ -330,8 +328,7 @@ def test_failed_stop_command_counts_until_the_unit_is_reset(machine: UnitMachine
 
 
 def test_crash_of_a_plain_unit_is_no_failed_stop(machine: UnitMachine) -> None:
-    machine.write_unit("it.service", f"{SLEEP}\nExecStop=/bin/kill $MAINPID")
-    service = machine.open("unit:it").start()
+    service = machine.start_unit(f"{SLEEP}\nExecStop=/bin/kill $MAINPID")
     machine.run_shell("pkill -x sleep; until systemctl is-failed it; do sleep 0.05; done")
     service.stop(20)
 
@@ -369,8 +366,7 @@ def test_services_that_started_together_share_a_warning_and_all_stop(machine: Un
 def test_mount_that_a_unit_pulls_in_is_a_warning(machine: UnitMachine) -> None:
     machine.run_shell("truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk")
     machine.write_file(f"{UNITS}/run-data.mount", "[Mount]\nWhat=/run/disk\nWhere=/run/data\nOptions=loop\n")
-    machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/run/data")
-    service = machine.open("unit:it").start()
+    service = machine.start_unit(SLEEP, "[Unit]\nRequiresMountsFor=/run/data")
     assert list_warnings(service) == ["mount:/run/data"]
     machine.run_shell("umount /run/data")
     service.stop(20)

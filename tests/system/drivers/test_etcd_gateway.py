@@ -16,7 +16,7 @@ from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore
-from tests.support.waiting import wait_for
+from tests.support.waiting import ends_within, wait_for
 
 pytestmark = pytest.mark.timed
 
@@ -155,10 +155,8 @@ class Client:
 
 
 def call_in_time(call: Callable[[], Any]) -> Any:
-    began_s = time.monotonic()
-    answer = call()
-    assert time.monotonic() - began_s < TIMEOUT_S + SLACK_S
-    return answer
+    with ends_within(TIMEOUT_S + SLACK_S):
+        return call()
 
 
 @pytest.fixture

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -19,7 +18,8 @@ from hacore.node.fence_agents import REFUSED_AGENTS, PowerError, power_off, quer
 from tests.support.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
-from tests.support.waiting import wait_for
+from tests.support.processes import python_words
+from tests.support.waiting import ends_within, wait_for
 
 AGENT_SCRIPT = """
 # Its parameters say what it does: $off and $status are commands.
@@ -80,14 +80,22 @@ def is_running(pid: int) -> bool:
     return process is not None and is_alive(process)
 
 
-def power_off_error(levels: list[list[dict[str, Any]]], within_s: float = MAX_WAIT_S) -> str:
+def switch_off(*levels: list[dict[str, Any]], within_s: float = MAX_WAIT_S) -> str:
+    return power_off([*levels], now_s() + within_s)
+
+
+def read_power(switch: dict[str, Any]) -> str:
+    return query_status(switch, now_s() + MAX_WAIT_S)
+
+
+def power_off_error(*levels: list[dict[str, Any]], **options: float) -> str:
     with pytest.raises(PowerError) as problem:
-        power_off(levels, now_s() + within_s)
+        switch_off(*levels, **options)
     return str(problem.value)
 
 
 def test_status_off_after_power_off_is_evidence(log: Path) -> None:
-    power_off([[device(log)]], now_s() + MAX_WAIT_S)
+    switch_off([device(log)])
     assert logged_calls(log) == ["off a", "status a"]
 
 
@@ -109,7 +117,7 @@ def test_status_off_after_power_off_is_evidence(log: Path) -> None:
     ],
 )
 def test_nothing_else_is_evidence(log: Path, off: str, status: str, because: str) -> None:
-    assert power_off_error([[device(log, off, status)]]) == f"level 1: {because}"
+    assert power_off_error([device(log, off, status)]) == f"level 1: {because}"
     assert logged_calls(log)[0] == "off a"
 
 
@@ -135,7 +143,7 @@ def test_recent_on_is_not_enough(log: Path, agent: str, plug: str, status: str, 
 def test_agent_of_a_bmc_does_not_sleep_by_default(log: Path, agent: str, given: dict[str, str], used: str) -> None:
     script = f'test $action = off && echo "$power_wait" > {log} && exit; {STATUS_OFF}'
     write_fence_agent(log.parent / agent, script, ["power_wait"])
-    power_off([[{"agent": agent, "parameters": given}]], now_s() + MAX_WAIT_S)
+    switch_off([{"agent": agent, "parameters": given}])
     assert logged_calls(log) == [used]
 
 
@@ -147,9 +155,8 @@ def test_metadata_is_cached_until_the_agent_changes(log: Path) -> None:
 
 
 def test_hanging_agent_is_killed_with_its_children(log: Path) -> None:
-    begin_s = now_s()
-    assert power_off_error([[device(log, HANG_SCRIPT)]], 1.0) == "level 1: fence_test off timed out"
-    assert now_s() - begin_s < MAX_WAIT_S / 2
+    with ends_within(MAX_WAIT_S / 2):
+        assert power_off_error([device(log, HANG_SCRIPT)], within_s=1.0) == "level 1: fence_test off timed out"
     child = int((log.parent / "log.child").read_text())
     wait_for("its child to end", lambda: not is_running(child))
 
@@ -158,36 +165,36 @@ def test_agent_is_killed_in_time_even_if_its_starter_died(log: Path) -> None:
     levels, child = [[device(log, HANG_SCRIPT)]], log.parent / "log.child"
     imports = "from hacore.node.fence_agents import power_off; from hacore.linux.clock import now_s"
     script = f"{imports}; power_off({levels!r}, now_s() + 2)"
-    with subprocess.Popen([sys.executable, "-c", script]) as starter:
+    with subprocess.Popen(python_words(script)) as starter:
         wait_for("the agent to hang", lambda: child.exists() and child.read_text().endswith("\n"))
         starter.kill()
     wait_for("it to end", lambda: not is_running(int(child.read_text())))
 
 
 def test_no_agent_is_started_after_the_deadline(log: Path) -> None:
-    assert power_off_error([[device(log)]], 0.0) == "level 1: no time left to run fence_test metadata"
+    assert power_off_error([device(log)], within_s=0.0) == "level 1: no time left to run fence_test metadata"
     assert not log.exists()
 
 
 def test_levels_are_tried_in_order_until_one_works(log: Path) -> None:
     first, second = device(log, "exit 1"), device(log, name="b")
-    power_off([[first], [second], [device(log, name="c")]], now_s() + MAX_WAIT_S)
+    switch_off([first], [second], [device(log, name="c")])
     assert logged_calls(log) == ["off a", "off b", "status b"]
 
 
 def test_hanging_level_leaves_time_for_the_next(log: Path) -> None:
-    power_off([[device(log, HANG_SCRIPT)], [device(log, name="b")]], now_s() + 4.0)
+    switch_off([device(log, HANG_SCRIPT)], [device(log, name="b")], within_s=4.0)
     assert logged_calls(log) == ["off a", "off b", "status b"]
 
 
 def test_slow_level_gets_the_larger_share_of_the_time(log: Path) -> None:
     slow = device(log, "sleep 3", power_timeout="2400")
-    assert "(level 1)" in power_off([[slow], *[[device(log)]] * 19], now_s() + MAX_WAIT_S)
+    assert "(level 1)" in switch_off([slow], *[[device(log)]] * 19)
 
 
 def test_all_devices_of_a_level_are_off_before_their_status_is_queried(log: Path) -> None:
     slow = device(log, 'sleep 0.5; echo "slow done" >> "$log"', name="slow")
-    power_off([[slow, device(log)]], now_s() + MAX_WAIT_S)
+    switch_off([slow, device(log)])
     calls = logged_calls(log)
     assert sorted(calls[:2]) == ["off a", "off slow"]
     assert calls[2] == "slow done"
@@ -197,31 +204,31 @@ def test_all_devices_of_a_level_are_off_before_their_status_is_queried(log: Path
 @pytest.mark.parametrize("first", [True, False])
 def test_level_fails_if_one_device_is_still_on(log: Path, first: bool) -> None:
     both = [device(log, status=STATUS_ON), device(log, name="b")]
-    assert "the status is" in power_off_error([both if first else both[::-1]])
+    assert "the status is" in power_off_error(both if first else both[::-1])
 
 
 def test_secret_is_read_from_its_file(log: Path, tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("s3cret\n")
     switch = device(log, status=f'test "$password" = s3cret && {STATUS_OFF}', password={"file": str(secret)})
-    power_off([[switch]], now_s() + MAX_WAIT_S)
+    switch_off([switch])
     secret.write_text("two\nlines\n")
-    assert power_off_error([[switch]]) == f"level 1: {secret}: more than one line"
+    assert power_off_error([switch]) == f"level 1: {secret}: more than one line"
     secret.unlink()
-    assert power_off_error([[switch]]) == f"level 1: {secret}: No such file or directory"
+    assert power_off_error([switch]) == f"level 1: {secret}: No such file or directory"
 
 
 def test_agent_is_not_run_with_a_parameter_that_it_does_not_know(log: Path) -> None:
     """It would ignore the parameter and use the default, which may be another machine."""
     switch = device(log, stauts=STATUS_ON)
-    assert "there is no parameter 'stauts'; did you mean 'status'?" in power_off_error([[switch]])
+    assert "there is no parameter 'stauts'; did you mean 'status'?" in power_off_error([switch])
     with pytest.raises(PowerError, match="stauts"):
-        query_status(switch, now_s() + MAX_WAIT_S)
+        read_power(switch)
     assert not log.exists()
 
 
 def test_missing_agent_is_reported() -> None:
-    assert power_off_error([[{"agent": "fence_nothing"}]]).startswith("level 1: fence_nothing is not installed")
+    assert power_off_error([{"agent": "fence_nothing"}]).startswith("level 1: fence_nothing is not installed")
 
 
 # --------------------------------------------------------------------------------------------------- real agents
@@ -237,11 +244,11 @@ def test_refused_agent_is_not_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     plug = tmp_path / "plug"
     plug.write_text("on")
     dummy = real_device("fence_dummy", status_file=str(plug))
-    assert "fence_dummy cannot be used: it switches nothing" in power_off_error([[dummy]])
+    assert "fence_dummy cannot be used: it switches nothing" in power_off_error([dummy])
     assert plug.read_text() == "on"
     (tmp_path / "fence_renamed").symlink_to(SBIN / "fence_dummy")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    assert "fence_renamed cannot be used" in power_off_error([[{**dummy, "agent": "fence_renamed"}]])
+    assert "fence_renamed cannot be used" in power_off_error([{**dummy, "agent": "fence_renamed"}])
     assert plug.read_text() == "on"
 
 
@@ -252,7 +259,7 @@ def test_boolean_parameter_can_be_false(tmp_path: Path) -> None:
     tool.write_text("#!/bin/sh\necho Chassis Power is on\n")
     tool.chmod(0o755)
     bmc = real_device("fence_ipmilan", ip="192.0.2.1", ipmitool_path=str(tool), use_sudo="0", sudo_path="/bin/false")
-    assert query_status(bmc, now_s() + MAX_WAIT_S) == "on"
+    assert read_power(bmc) == "on"
 
 
 @needs("fence_apc_snmp")
@@ -266,10 +273,10 @@ def test_every_plug_of_a_list_is_switched_off(tmp_path: Path) -> None:
         outlet.write_text(OUTLET_ON)
     tools = {f"{tool}_path": str(tmp_path / tool) for tool in ("snmpget", "snmpset", "snmpwalk")}
     pdu = real_device("fence_apc_snmp", ip="192.0.2.1", port="1,2", power_wait="0", **tools)
-    assert query_status(pdu, now_s() + MAX_WAIT_S) == "on"
-    power_off([[pdu]], now_s() + MAX_WAIT_S)
+    assert read_power(pdu) == "on"
+    switch_off([pdu])
     assert [outlet.read_text().strip() for outlet in outlets] == [OUTLET_OFF, OUTLET_OFF, OUTLET_ON]
-    assert "nothing to switch off" in power_off_error([[pdu]])
+    assert "nothing to switch off" in power_off_error([pdu])
 
 
 @needs("fence_virsh")
@@ -323,15 +330,15 @@ def test_fence_ipmilan_switches_a_node_off(node: subprocess.Popen[bytes]) -> Non
     with serve_bmcs(switch):
         ipmi = real_device("fence_ipmilan", **switch.parameters)
         wrong = {**ipmi, "parameters": {**switch.parameters, "password": f"not {PASSWORD}"}}
-        assert query_status(ipmi, now_s() + MAX_WAIT_S) == "on"
-        assert "fence_ipmilan off exited with 1" in power_off_error([[wrong]])
+        assert read_power(ipmi) == "on"
+        assert "fence_ipmilan off exited with 1" in power_off_error([wrong])
         assert node.poll() is None
-        power_off([[wrong], [ipmi]], now_s() + MAX_WAIT_S)
+        switch_off([wrong], [ipmi])
         assert [pid for pid in inside if is_running(pid)] == []
         assert switch.commands == ["off"]
-        assert query_status(ipmi, now_s() + MAX_WAIT_S) == "off"
+        assert read_power(ipmi) == "off"
     assert "fence_ipmilan off" in power_off_error(
-        [[{**ipmi, "parameters": {**switch.parameters, "login_timeout": "1"}}]], 4.0
+        [{**ipmi, "parameters": {**switch.parameters, "login_timeout": "1"}}], within_s=4.0
     )
 
 

@@ -16,7 +16,13 @@ from hacore.node.reports.history_writer import HistoryWriter
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import needs_etcd, one_member
-from tests.support.store_locations import MAX_WAIT_S, StoreLocation, becomes_true, committed_revision, read_snapshot
+from tests.support.store_locations import (
+    MAX_WAIT_S,
+    StoreLocation,
+    becomes_true,
+    commit,
+    read_snapshot,
+)
 
 
 def list_services(store: Store) -> list[str]:
@@ -24,7 +30,7 @@ def list_services(store: Store) -> list[str]:
 
 
 def test_full_history_fits_next_to_large_documents(store: Store) -> None:
-    committed_revision(store.transact({}, {"resources": "x" * 900_000}))
+    commit(store, {"resources": "x" * 900_000})
     for key in MAX_BYTES:
         append(store, key, [Entry(float(at_s), key, "added", about={"": "x" * 300}) for at_s in range(500)])
     assert read_history(store).dropped_until_s.keys() == MAX_BYTES.keys()

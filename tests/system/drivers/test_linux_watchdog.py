@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -21,6 +19,7 @@ from hacore.node.watchdogs.watchdog_device import GETPRETIMEOUT, GETTIMELEFT, Li
 from hacore.node.watchdogs.watchdog_info import find_device, find_watchdogs
 from tests.support.machine_files import sysfs_files, write_machine_files
 from tests.support.needs import needs_fuse
+from tests.support.processes import python_words, run_process
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
 
@@ -36,11 +35,15 @@ def make_machine(tmp_path: Path) -> Iterator[MachineFactory]:
         yield lambda **settings: stack.enter_context(watchdog_machine(tmp_path / "machine", **settings))
 
 
-def open_refusal(machine: WatchdogMachine, timeout_s: float = 5.0) -> str:
+def open_watchdog(machine: WatchdogMachine, timeout_s: float = 5.0) -> LinuxWatchdog:
+    return LinuxWatchdog.open(machine.device, timeout_s)
+
+
+def open_refusal(machine: WatchdogMachine) -> str:
     """Return why the watchdog cannot be opened, and check that the attempt does not arm it."""
     before = machine.state()
     with pytest.raises(OSError, match=r".") as caught:
-        LinuxWatchdog.open(machine.device, timeout_s)
+        open_watchdog(machine)
     assert machine.state() == before
     assert caught.value.filename == str(machine.device)
     return caught.value.strerror or ""
@@ -51,7 +54,7 @@ def open_refusal(machine: WatchdogMachine, timeout_s: float = 5.0) -> str:
 def test_opening_arms_feeding_restarts_and_closing_disarms(make_machine: MachineFactory) -> None:
     machine = make_machine(identity="i6300ESB timer", boot_status=0x20)
     assert machine.state() == "inactive"
-    watchdog = LinuxWatchdog.open(machine.device, 3.0)
+    watchdog = open_watchdog(machine, 3.0)
     hardware: HardwareWatchdog = watchdog
     assert (watchdog.identity, watchdog.timeout_s) == ("i6300ESB timer", 3)
     assert str(machine.device) in hardware.description
@@ -67,7 +70,7 @@ def test_opening_arms_feeding_restarts_and_closing_disarms(make_machine: Machine
     assert machine.state() == "inactive"
     with pytest.raises(OSError, match="closed"):
         hardware.feed()
-    LinuxWatchdog.open(machine.device, 4.0).close()
+    open_watchdog(machine, 4.0).close()
     assert machine.state() == "inactive"
 
 
@@ -75,7 +78,7 @@ def test_opening_arms_feeding_restarts_and_closing_disarms(make_machine: Machine
 @pytest.mark.timed
 def test_unfed_watchdog_expires_on_time(make_machine: MachineFactory) -> None:
     machine = make_machine()
-    watchdog = LinuxWatchdog.open(machine.device, 1.0)
+    watchdog = open_watchdog(machine, 1.0)
     for _ in range(4):
         time.sleep(0.4)
         watchdog.feed()
@@ -89,7 +92,7 @@ def test_unfed_watchdog_expires_on_time(make_machine: MachineFactory) -> None:
 @needs_fuse
 def test_second_open_is_refused(make_machine: MachineFactory) -> None:
     machine = make_machine()
-    first = LinuxWatchdog.open(machine.device, 5.0)
+    first = open_watchdog(machine)
     assert holder_pids(machine.device) == [os.getpid()]
     assert "another hacore process" in open_refusal(machine)
     first.close()
@@ -98,7 +101,7 @@ def test_second_open_is_refused(make_machine: MachineFactory) -> None:
     assert "armed" in open_refusal(machine), "detected through sysfs, for any program"
     os.write(foreign, b"V")
     os.close(foreign)
-    LinuxWatchdog.open(machine.device, 5.0).close()
+    open_watchdog(machine).close()
 
 
 HOLD_WATCHDOG_SOURCE = (
@@ -112,20 +115,17 @@ HOLD_WATCHDOG_SOURCE = (
 @pytest.mark.parametrize("ipmi", [False, True])
 def test_killed_process_leaves_watchdog_armed_and_unavailable(make_machine: MachineFactory, ipmi: bool) -> None:
     machine = make_machine(**IPMI if ipmi else {})
-    command = [sys.executable, "-c", HOLD_WATCHDOG_SOURCE, str(machine.device)]
-    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        process.stdout.readline()
-        process.kill()
+    with run_process(*python_words(HOLD_WATCHDOG_SOURCE, machine.device), cwd=ROOT):
+        pass  # it is killed once it is ready
     with pytest.raises(OSError, match="an earlier process left it armed") as caught:
-        LinuxWatchdog.open(machine.device, 5.0)
+        open_watchdog(machine)
     assert caught.value.errno == errno.EBUSY
     marker = machine.root / "run" / "hacore" / machine.device.name
     marker.write_text("another boot's id")
     if not ipmi:
         assert "an earlier process left it armed" in open_refusal(machine), "the kernel's state is preferred"
     else:
-        LinuxWatchdog.open(machine.device, 5.0).close()
+        open_watchdog(machine).close()
         assert marker.read_text() == ""
 
 
@@ -135,7 +135,7 @@ def test_lock_of_a_process_that_died_before_opening_is_ignored(make_machine: Mac
     marker = machine.root / "run" / "hacore" / "watchdog0"
     marker.parent.mkdir(parents=True)
     marker.write_text(Path("/proc/sys/kernel/random/boot_id").read_text())
-    LinuxWatchdog.open(machine.device, 5.0).close()
+    open_watchdog(machine).close()
 
 
 @needs_fuse
@@ -164,10 +164,10 @@ def test_unsupported_timeout_is_refused(
     machine = make_machine(**settings)
     for timeout_s, message in refusals.items():
         with pytest.raises(OSError, match=message) as caught:
-            LinuxWatchdog.open(machine.device, timeout_s)
+            open_watchdog(machine, timeout_s)
         assert "hacore cluster set timing.watchdog_timeout=" in str(caught.value)
     assert machine.expired_s() is None
-    LinuxWatchdog.open(machine.device, 12.0).close()  # so it was left disarmed
+    open_watchdog(machine, 12.0).close()  # so it was left disarmed
 
 
 @needs_fuse
@@ -189,9 +189,9 @@ def test_unreliable_watchdog_is_refused(make_machine: MachineFactory, settings: 
 def test_close_that_does_not_disarm_is_an_error(make_machine: MachineFactory, settings: dict[str, Any]) -> None:
     """IPMI's driver reports no options, and opening it or setting its timeout does not arm it."""
     machine = make_machine(**settings)
-    LinuxWatchdog.open(machine.device, 5.0).close()
+    open_watchdog(machine).close()
     assert machine.state() == "inactive"
-    watchdog = LinuxWatchdog.open(machine.device, 5.0)
+    watchdog = open_watchdog(machine)
     assert machine.state() == "active"
     (machine.root / "fuse/nowayout").write_text("1")
     with pytest.raises(OSError, match="closed but is still armed"):
@@ -214,7 +214,7 @@ def test_other_files_are_not_written_to(tmp_path: Path) -> None:
 def test_watchdog_that_resets_after_two_timeouts_is_given_half(make_machine: MachineFactory) -> None:
     machine = make_machine(identity="iTCO_wdt", timeout_s=30)
     for asked_s, own_s in ((10, 5), (7, 3)):
-        watchdog = LinuxWatchdog.open(machine.device, asked_s)
+        watchdog = open_watchdog(machine, asked_s)
         assert (watchdog.driver_timeout_s, watchdog.timeout_s) == (own_s, 2 * own_s)
         watchdog.close()
 

@@ -15,6 +15,7 @@ from hacore.admin.api.store_access import update
 from hacore.core.documents.schema import RESOURCES
 from tests.support.clusters.process_cluster import ROOT, ProcessCluster
 from tests.support.needs import check_needs, needs
+from tests.support.processes import run_captured
 
 EXAMPLE = ROOT / "docs/examples/hacore-site"
 
@@ -44,7 +45,7 @@ def test_contract_runs_outside_the_checkout(installed: Path, tmp_path: Path, bug
     )
     command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={tmp_path / 'temp'}"]
     variables = {**os.environ, "PYTHONPATH": str(installed), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    result = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+    result = run_captured(command, cwd=tmp_path, env=variables)
     assert summary in result.stdout, result.stdout
 
 

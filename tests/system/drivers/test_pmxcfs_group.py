@@ -11,6 +11,7 @@ import pytest
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.needs import SEARCH_PATH, needs
 from tests.support.pmxcfs.corosync_config import format_corosync_config
+from tests.support.processes import run_captured
 from tests.support.store_locations import becomes_true
 from tests.system.drivers import cpg_member
 
@@ -53,7 +54,7 @@ class CorosyncCluster:
 
         def run() -> str:
             words = [*self.enter(number), *(command or (sys.executable, "-c", QUERY))]
-            done = subprocess.run(words, capture_output=True, text=True, check=False)
+            done = run_captured(words)
             return " ".join([*done.stdout.split(), *done.stderr.splitlines()[-1:]])
 
         assert becomes_true(lambda: text in run()), run()

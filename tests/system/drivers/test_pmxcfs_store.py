@@ -3,7 +3,6 @@
 import ctypes
 import os
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -24,7 +23,9 @@ from hacore.proxmox import pmxcfs, pmxcfs_worker
 from hacore.proxmox.pmxcfs import REMOVALS_KEPT, PmxcfsStore
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import LIBRARIES, NODES, PmxcfsCluster, pmxcfs_cluster
-from tests.support.store_locations import MAX_WAIT_S, becomes_true, committed_revision, read_snapshot
+from tests.support.processes import python_words
+from tests.support.store_locations import MAX_WAIT_S, becomes_true, commit, read_snapshot
+from tests.support.waiting import ends_within
 
 pytestmark = needs_fuse
 
@@ -109,7 +110,7 @@ def unavailable_reason(answer: object) -> str:
 def test_late_transaction_after_another_commit_changes_nothing(cluster: PmxcfsCluster, open_store: Opener) -> None:
     """A transaction is delayed past its deadline, and arrives after another node has committed."""
     slow, other = open_store("pve1", 1.0), open_store("pve2")
-    first = committed_revision(other.transact({}, {"a": 1}))
+    first = commit(other, {"a": 1})
     assert retry_until_answered(lambda: slow.read(("a",)))["a"] == Document(1, first)
     cluster.control(hold="pve1")
     assert "no answer from pmxcfs" in unavailable_reason(slow.transact({"a": first}, {"a": "slow"}))
@@ -149,7 +150,7 @@ def test_checking_and_then_replacing_a_file_is_not_safe(cluster: PmxcfsCluster) 
         f"import os; open({str(file) + '.new'!r}, 'w').write('slow'); os.rename({str(file) + '.new'!r}, {str(file)!r})"
     )
     cluster.control(hold="pve1")
-    slow = subprocess.Popen([sys.executable, "-c", replace])
+    slow = subprocess.Popen(python_words(replace))
     assert becomes_true(cluster.path("pve2", "file.new").exists)
     cluster.path("pve2", "file").write_text("other")
     cluster.control(release="pve1")
@@ -158,10 +159,10 @@ def test_checking_and_then_replacing_a_file_is_not_safe(cluster: PmxcfsCluster) 
 
 
 def test_old_documents_are_removed_unless_a_transaction_may_use_them(path: Path, store: PmxcfsStore) -> None:
-    committed_revision(store.transact({}, {"a": 1}))
+    commit(store, {"a": 1})
     for of in ("0.killed", "1.lost", "2.lost", "3.next", "30.later"):
         (path / f"documents.{of}").touch()
-    committed_revision(store.transact({}, {"a": None}))
+    commit(store, {"a": None})
     left = {file.name for file in path.glob("[dh]*.*")}
     (head,) = (file for file in left if file.startswith("head.2."))
     assert left == {head, head.replace("head", "documents"), "documents.3.next", "documents.30.later"}
@@ -170,7 +171,7 @@ def test_old_documents_are_removed_unless_a_transaction_may_use_them(path: Path,
 def test_small_changes_write_no_file(open_store: Opener, path: Path) -> None:
     large = os.urandom(40_000).hex()
     writer, reader = open_store("pve1"), open_store("pve2")
-    committed_revision(writer.transact({}, {"large": large}))
+    commit(writer, {"large": large})
     (base,) = path.glob("documents.1.*")
     for revision in range(2, 8):
         assert writer.transact({}, {"small": revision}) == Committed(revision)
@@ -185,7 +186,7 @@ def test_read_stores_nothing_and_a_small_transaction_one_change(cluster: PmxcfsC
     version = cluster.read_version()
     read_snapshot(store, "")
     assert cluster.read_version() == version
-    committed_revision(store.transact({}, {"a": 1}))
+    commit(store, {"a": 1})
     assert cluster.read_version() == version + 1
 
 
@@ -194,7 +195,7 @@ def test_read_stores_nothing_and_a_small_transaction_one_change(cluster: PmxcfsC
 
 def test_without_quorum_no_read_is_answered_from_memory(cluster: PmxcfsCluster, open_store: Opener, path: Path) -> None:
     store, rest = open_store("pve1", 1.0), open_store("pve2", 1.0)
-    first = committed_revision(open_store("pve3").transact({}, {"a": 1}))
+    first = commit(open_store("pve3"), {"a": 1})
     for each in (store, rest):
         assert retry_until_answered(partial(each.read, ALL)).revision == first
     cluster.control(cut="pve1", wait_s=2.5)
@@ -256,7 +257,7 @@ def test_lost_write_is_not_returned_by_a_read(
     def lose_write() -> None:
         cluster.control(cut_at_rename="pve1")
         unavailable_reason(open_store("pve1").transact({}, {"a": "lost"}))
-        committed_revision(open_store("pve2").transact({}, {"a": "other"}))
+        commit(open_store("pve2"), {"a": "other"})
         time.sleep(pmxcfs_worker.MIN_REJOIN_S)
 
     with pmxcfs_worker.open_directory(str(path)) as directory:
@@ -346,11 +347,11 @@ def test_lone_process_neither_takes_nor_renews_a_lock(
 def test_commit_does_not_count_if_the_others_stop_during_it(cluster: PmxcfsCluster, open_store: Opener) -> None:
     cluster.control(hold="pve3")
     with ThreadPoolExecutor() as pool:
-        commit = pool.submit(open_store("pve3").transact, {}, {"a": 1})
+        answer = pool.submit(open_store("pve3").transact, {}, {"a": 1})
         cluster.control(await_held="pve3")
         cluster.stop("pve1", "pve2")
         cluster.control(release="pve3")
-    assert "no majority" in unavailable_reason(commit.result())
+    assert "no majority" in unavailable_reason(answer.result())
 
 
 @pytest.fixture
@@ -364,7 +365,7 @@ def witnesses(cluster: PmxcfsCluster, open_store: Opener, path: Path) -> list[Pm
     stores = [open_store("pve1"), open_store("pve2")]
     read_after_recovery(stores[0], path)
     for store, key in zip(stores, "ab", strict=True):
-        committed_revision(store.transact({}, {key: "kept"}))
+        commit(store, {key: "kept"})
     cluster.start("pve3")
     assert [head.name for head in path.glob("head.*")] == ["head.0.new"]
     return stores
@@ -391,7 +392,7 @@ def test_process_that_missed_the_recovery_stops_using_the_store(
     read_after_recovery(other, cluster.path("pve3", name))
     for witness, keys in zip([*witnesses, witnesses[0]], ("", "xyz", "ab"), strict=True):
         for key in keys:
-            committed_revision(other.transact({}, {key: "other"}))
+            commit(other, {key: "other"})
         with pytest.raises(StoreError, match="has lost confirmed writes"):
             witness.read(ALL)
 
@@ -400,7 +401,7 @@ def test_restarts_one_at_a_time_need_no_recovery(cluster: PmxcfsCluster, store: 
     for node in NODES:
         cluster.stop(node)
         cluster.start(node)
-        committed_revision(store.transact({}, {"a": node}))
+        commit(store, {"a": node})
 
 
 # ----------------------------------------------------------------------------------------------- it hangs
@@ -416,13 +417,12 @@ def test_unanswered_write_is_ended(cluster: PmxcfsCluster, open_store: Opener) -
 
 def test_stopped_pmxcfs_is_unavailable_in_time(cluster: PmxcfsCluster, open_store: Opener) -> None:
     store = open_store("pve1", 1.0)
-    committed_revision(open_store("pve2").transact({}, {"a": 1}))
+    commit(open_store("pve2"), {"a": 1})
     assert becomes_true(lambda: store.has_changed(0, ALL))
     cluster.control(stop="pve1")
     for call in (lambda: store.read(ALL), lambda: store.transact({}, {"a": 2}), lambda: store.transact({}, {})):
-        began_s = time.monotonic()
-        unavailable_reason(call())
-        assert time.monotonic() - began_s < 1.0 + SLACK_S
+        with ends_within(1.0 + SLACK_S):
+            unavailable_reason(call())
     began_s = time.monotonic()
     for _ in range(20):
         store.has_changed(0, ALL)
@@ -436,9 +436,8 @@ def test_store_can_be_closed_while_pmxcfs_is_stopped(cluster: PmxcfsCluster, pat
     store.has_changed(0, ALL)
     cluster.control(stop="pve1")
     unavailable_reason(store.read(ALL))
-    began_s = time.monotonic()
-    store.close()
-    assert time.monotonic() - began_s < 5
+    with ends_within(5):
+        store.close()
     cluster.control(resume="pve1")
 
 
@@ -502,11 +501,11 @@ def test_missing_systemctl_is_an_error(open_store: Opener, monkeypatch: pytest.M
 
 
 def test_too_large_documents_are_refused(store: PmxcfsStore) -> None:
-    committed_revision(store.transact({}, {"a": 1}))
+    commit(store, {"a": 1})
     with pytest.raises(StoreError, match="exceed the file size limit of pmxcfs"):
         store.transact({}, {"a": "x" * 1_100_000})
     assert read_snapshot(store, "") == Snapshot({"a": Document(1, 1)}, 1)
-    committed_revision(store.transact({}, {"b": 1}))
+    commit(store, {"b": 1})
 
 
 @pytest.mark.parametrize(
@@ -571,7 +570,7 @@ def test_concurrent_creates_make_one_store(cluster: PmxcfsCluster) -> None:
     expected += [f"member.{node}.{server.pid}" for node, server in cluster.servers.items()]
     assert becomes_true(lambda: {file.name for file in paths[0].iterdir()} == set(expected))
     with closing(PmxcfsStore(paths[0], MAX_WAIT_S)) as store:
-        committed_revision(store.transact({}, {"a": 1}))
+        commit(store, {"a": 1})
         PmxcfsStore.create(paths[1], MAX_WAIT_S)
         assert read_snapshot(store, "").revision == 1
 
@@ -581,10 +580,10 @@ def test_concurrent_creates_make_one_store(cluster: PmxcfsCluster) -> None:
 
 def test_forgotten_removals_count_as_changed(store: PmxcfsStore) -> None:
     passing = {f"passing/{number}": 1 for number in range(REMOVALS_KEPT + 1)}
-    committed_revision(store.transact({}, {"kept": 1, **passing}))
+    commit(store, {"kept": 1, **passing})
     half = dict.fromkeys(list(passing)[:2])
-    committed_revision(store.transact({}, half))
-    committed_revision(store.transact({}, {key: None for key in passing if key not in half}))
+    commit(store, half)
+    commit(store, {key: None for key in passing if key not in half})
     assert becomes_true(lambda: store.has_changed(2, ("passing/",)))
     assert not store.has_changed(2, ("kept",))
     assert store.has_changed(1, ("kept",)), "unknown counts as changed"
@@ -592,11 +591,11 @@ def test_forgotten_removals_count_as_changed(store: PmxcfsStore) -> None:
 
 def test_killed_watch_worker_is_replaced(monkeypatch: pytest.MonkeyPatch, store: PmxcfsStore) -> None:
     monkeypatch.setattr(pmxcfs, "RESTART_DELAY_S", 0.1)
-    committed_revision(store.transact({}, {"a": 1}))
+    commit(store, {"a": 1})
     assert becomes_true(lambda: store.has_changed(0, ("a",)))
     assert store._watch._worker
     process = store._watch._worker.process
     process.kill()
     process.wait()
-    committed_revision(store.transact({}, {"b": 1}))
+    commit(store, {"b": 1})
     assert becomes_true(lambda: store.has_changed(1, ("b",)))

@@ -3,7 +3,6 @@
 import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -14,6 +13,7 @@ import pytest
 from hacore.linux import procfs
 from hacore.linux.procfs import Process, TreeKill, descendants, read_process
 from hacore_lab.local.process_kills import finish_kill, kill_descendants, kill_marked
+from tests.support.processes import python_words
 from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import find_pids
@@ -76,7 +76,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
 
     def start(program: str, *arguments: object, marked: bool = True) -> Child:
         environment = os.environ | {"PYTHONPATH": str(ROOT)} | ({MARK: str(tmp_path)} if marked else {})
-        command = [sys.executable, "-c", program, *map(str, arguments)]
+        command = python_words(program, *arguments)
         process = subprocess.Popen(command, env=environment, stderr=subprocess.DEVNULL)
         started.append(process)
         return process
@@ -197,7 +197,7 @@ def test_unkillable_processes_are_reported(root: Child, monkeypatch: pytest.Monk
 
 def test_marked_orphans_are_killed_with_unmarked_descendants(start: Start, tmp_path: Path) -> None:
     bystander = start("import time; time.sleep(600)", marked=False)
-    sleeper = [sys.executable, "-c", "import os, sys, time; os.setsid(); open(sys.argv[1], 'w'); time.sleep(600)"]
+    sleeper = python_words("import os, sys, time; os.setsid(); open(sys.argv[1], 'w'); time.sleep(600)")
     root = start(
         "import os, subprocess, sys, time\n"
         "if os.fork() == 0:\n"

@@ -13,6 +13,7 @@ from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import MoveFailedError, ServiceError
 from hacore.core.protocol.requests import Busy
 from hacore.proxmox import guests
+from tests.support.service_handle import fails
 from tests.system.drivers.test_proxmox_resource import EACH_SID, TOOLS, FakeProxmox, pve
 
 __all__ = ["pve"]
@@ -49,22 +50,21 @@ def test_lock_without_a_task_names_the_way_out(pve: FakeProxmox, lock: str, advi
 
 
 def test_stop_does_not_power_off_a_guest_whose_backup_has_just_begun(pve: FakeProxmox) -> None:
-    with pve.run_backup(VM, "running"), pytest.raises(ServiceError, match="not powered off during its backup"):
+    with pve.run_backup(VM, "running"), fails("not powered off during its backup"):
         pve.guest().stop(5)
     assert pve.calls("stop") == []
 
 
 @EACH_SID
 def test_guest_with_an_abandoned_lock_is_shut_down_cleanly(pve: FakeProxmox, sid: str) -> None:
-    pve.guest(sid).start()
+    pve.start_guest(sid)
     pve.config(sid).write_text("lock: snapshot\n")
     pve.guest(sid).stop(5)
     assert (pve.state(sid), pve.calls("stop")) == ("stopped", [])
 
 
 def test_aborted_backup_cleans_up(pve: FakeProxmox) -> None:
-    guest = pve.guest(CT)
-    guest.start()
+    guest = pve.start_guest(CT)
     with pve.run_backup(CT, "stopped"):
         guest.unlock(ABORT)
         assert (guest.find_lock(()), pve.state(CT)) == (None, "running")
@@ -72,7 +72,7 @@ def test_aborted_backup_cleans_up(pve: FakeProxmox) -> None:
 
 def test_removal_of_a_lock_leaves_a_backup_that_has_just_begun(pve: FakeProxmox) -> None:
     with pve.run_backup(VM, "running") as task:
-        with pytest.raises(ServiceError, match="not known to be stale"):
+        with fails("not known to be stale"):
             pve.guest().unlock(REMOVE)
         assert task.poll() is None
 
@@ -91,7 +91,7 @@ def test_abort_kills_a_task_that_does_not_end(pve: FakeProxmox, monkeypatch: pyt
 
 
 def test_kill_ends_the_backup_that_would_start_the_guest_again(pve: FakeProxmox) -> None:
-    pve.guest(CT).start()
+    pve.start_guest(CT)
     with pve.run_backup(CT, "stopped") as task:
         pve.guest(CT).kill()
         assert task.poll() == -signal.SIGKILL
@@ -101,7 +101,7 @@ def test_kill_ends_the_backup_that_would_start_the_guest_again(pve: FakeProxmox)
 def test_timeout_ends_the_task_of_the_command(pve: FakeProxmox) -> None:
     pve.write("start.does", "exec sleep 1000")
     with pve.run_task("qmstart", "100") as task:
-        with pytest.raises(ServiceError, match="timed out"):
+        with fails("timed out"):
             guests.VmDriver(pve.directory, "pve1")._run_tool(VM, 0.1, "start")
         assert task.poll() == -signal.SIGKILL
 
@@ -113,7 +113,7 @@ def test_stale_lock_is_removed_on_the_fenced_node(pve: FakeProxmox, offline: str
     pve.write_members(offline=offline)
     guest = pve.guest()
     assert [bool(guest.find_lock([node])) for node in ("pve1", "pve3")] == [True, False]
-    with pytest.raises(ServiceError, match="it is locked on pve1"):
+    with fails("it is locked on pve1"):
         guest.claim(["pve1"])
     guest.unlock(REMOVE)
     assert pve.config(VM).read_text() == "cores: 2\n\n[old]\nlock: snapshot\n"
@@ -131,7 +131,7 @@ def test_lock_of_a_later_backup_or_of_a_restore_stays(pve: FakeProxmox, lock: st
     busy = pve.guest().find_lock(["pve1"])
     assert busy
     assert busy.is_in_progress == (lock == "backup")
-    with pytest.raises(ServiceError, match="not known to be stale"):
+    with fails("not known to be stale"):
         pve.guest().unlock(REMOVE)
 
 

@@ -5,7 +5,6 @@ import os
 import shutil
 import signal
 import subprocess
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass
@@ -30,7 +29,9 @@ from hacore.services.execution import helper_process
 from hacore.services.local_host import LocalHost
 from hacore_lab.testing import ServiceCalls
 from tests.support.other_user import NOBODY_UID, needs_root, open_path
+from tests.support.service_handle import fails
 from tests.support.store_locations import becomes_true
+from tests.support.waiting import ends_within
 
 __all__ = ["open_path"]
 
@@ -165,6 +166,11 @@ class FakeProxmox:
     def guest(self, sid: str = "vm:100", **config: object) -> Guest:
         return Guest(self, sid, config)
 
+    def start_guest(self, sid: str = "vm:100") -> Guest:
+        guest = self.guest(sid)
+        guest.start()
+        return guest
+
     def state(self, sid: str) -> str:
         return (self.directory / f"state.{sid[3:]}").read_text().strip()
 
@@ -276,8 +282,7 @@ def test_process_of_another_user_does_not_pass_for_a_start(
 
 @EACH_SID
 def test_guest_that_does_not_shut_down_is_powered_off(pve: FakeProxmox, sid: str) -> None:
-    guest = pve.guest(sid)
-    guest.start()
+    guest = pve.start_guest(sid)
     pve.write("shutdown.does", "echo 'VM is locked (backup)' >&2; exit 255")
     pve.guest(sid, stop_timeout_s=1).stop(None)
     assert not guest.probe()
@@ -285,8 +290,7 @@ def test_guest_that_does_not_shut_down_is_powered_off(pve: FakeProxmox, sid: str
 
 
 def test_zero_timeout_skips_the_shutdown(pve: FakeProxmox) -> None:
-    guest = pve.guest()
-    guest.start()
+    guest = pve.start_guest()
     guest.stop(0)
     assert pve.calls("shutdown", "stop") == ["qm stop 100 --skiplock 1"]
 
@@ -294,7 +298,7 @@ def test_zero_timeout_skips_the_shutdown(pve: FakeProxmox) -> None:
 def test_guest_that_survives_its_stop_is_reported(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guests, "KILL_WAIT_S", 0.5)
     pve.cgroups.add("/qemu.slice/100.scope")
-    with pytest.raises(ServiceError, match="qm has stopped it, but it still runs"):
+    with fails("qm has stopped it, but it still runs"):
         pve.guest().stop(0)
 
 
@@ -308,23 +312,19 @@ def quick_proxmox(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> FakeProx
 @pytest.mark.parametrize("hangs", ["status", "config", "start"])
 def test_hanging_start_times_out(quick_proxmox: FakeProxmox, hangs: str) -> None:
     quick_proxmox.write(f"{hangs}.does", "exec sleep 1000")
-    began_s = time.monotonic()
-    with pytest.raises(ServiceError, match=f"^vm:100: 'qm {hangs} 100' timed out after 1 s$"):
+    with ends_within(10), fails(f"^vm:100: 'qm {hangs} 100' timed out after 1 s$"):
         quick_proxmox.guest(start_timeout_s=1).start()
-    assert time.monotonic() - began_s < 10
 
 
 def test_hanging_stop_times_out(quick_proxmox: FakeProxmox) -> None:
-    guest = quick_proxmox.guest()
-    guest.start()
+    guest = quick_proxmox.start_guest()
     quick_proxmox.write("stop.does", "exec sleep 1000")
-    with pytest.raises(ServiceError, match=r"^vm:100: 'qm stop 100 --skiplock 1' timed out after 1 s$"):
+    with fails(r"^vm:100: 'qm stop 100 --skiplock 1' timed out after 1 s$"):
         guest.stop(0)
 
 
 def test_hanging_shutdown_is_followed_by_a_forced_stop(quick_proxmox: FakeProxmox) -> None:
-    guest = quick_proxmox.guest()
-    guest.start()
+    guest = quick_proxmox.start_guest()
     quick_proxmox.write("shutdown.does", "exec sleep 1000")
     guest.stop(1)
     assert not guest.probe()
@@ -364,7 +364,7 @@ def test_unclear_state_is_an_error(pve: FakeProxmox, spoil: Callable[[FakeProxmo
     spoil(pve)
     guest = pve.guest()
     for unclear in (guest.probe, guest.start, lambda: guest.stop(0)):
-        with pytest.raises(ServiceError, match=f"^vm:100: {why}"):
+        with fails(f"^vm:100: {why}"):
             unclear()
     assert not (pve.directory / "calls").exists() or pve.calls() == []
 
@@ -399,7 +399,7 @@ def test_guest_that_runs_elsewhere_is_not_moved(pve: FakeProxmox, sid: str) -> N
     pve.set_local_node("pve2")
     guest = pve.guest(sid)
     assert not guest.probe()
-    with pytest.raises(ServiceError, match="pve1 has its configuration, and it may run there"):
+    with fails("pve1 has its configuration, and it may run there"):
         guest.claim(["pve1"])
     assert pve.nodes_with(sid) == ["pve1"]
 
@@ -407,10 +407,10 @@ def test_guest_that_runs_elsewhere_is_not_moved(pve: FakeProxmox, sid: str) -> N
 def test_no_configuration_is_moved_without_quorum(pve: FakeProxmox) -> None:
     pve.set_local_node("pve2")
     pve.write_members(quorate=0, offline="pve1")
-    with pytest.raises(ServiceError, match="has no quorum"):
+    with fails("has no quorum"):
         pve.guest().claim(["pve1"])
     pve.write("pve/.members", "{")
-    with pytest.raises(ServiceError, match="did not print a JSON object"):
+    with fails("did not print a JSON object"):
         pve.guest().claim(["pve1"])
     assert pve.nodes_with("vm:100") == ["pve1"]
 
@@ -418,7 +418,7 @@ def test_no_configuration_is_moved_without_quorum(pve: FakeProxmox) -> None:
 def test_unknown_guest_is_reported(pve: FakeProxmox) -> None:
     guest = pve.guest("vm:999")
     assert not guest.probe()
-    with pytest.raises(ServiceError, match="no node has a guest with this id"):
+    with fails("no node has a guest with this id"):
         guest.claim(["pve1"])
 
 
@@ -430,7 +430,7 @@ def test_configuration_stays_on_a_node_that_has_not_released_it(pve: FakeProxmox
     guest = pve.guest(sid)
     with pytest.raises(ServiceError):
         guest.start()
-    with pytest.raises(ServiceError, match="pve1 has its configuration"):
+    with fails("pve1 has its configuration"):
         guest.claim(["pve3"])
     ties = [guest.read_registration([node]) for node in ("pve3", "pve1")]
     assert ties == [NodeTies("pve1"), NodeTies(is_left_behind=True)]
@@ -438,7 +438,7 @@ def test_configuration_stays_on_a_node_that_has_not_released_it(pve: FakeProxmox
 
 
 def test_guest_is_no_member_of_a_group() -> None:
-    with pytest.raises(ServiceError, match="ct:101 cannot be part of a group"):
+    with fails("ct:101 cannot be part of a group"):
         validate("group:both", {"members": ["ct:101", "vm:100"]})
 
 
@@ -468,16 +468,14 @@ def test_arriving_guest_is_no_second_copy(pve: FakeProxmox) -> None:
 
 
 def test_virtual_machine_migrates_online(pve: FakeProxmox) -> None:
-    guest = pve.guest()
-    guest.start()
+    guest = pve.start_guest()
     assert guest.migrate("pve3")
     assert pve.calls("migrate", "stop", "shutdown") == ["qm migrate 100 pve3 --online 1 --with-local-disks 1"]
     assert not guest.probe()
 
 
 def test_container_is_stopped_and_moved(pve: FakeProxmox) -> None:
-    guest = pve.guest("ct:101")
-    guest.start()
+    guest = pve.start_guest("ct:101")
     assert guest.migrate("pve3")
     assert pve.calls("migrate", "shutdown") == ["pct shutdown 101 --timeout 60"]
     assert (pve.state("ct:101"), pve.nodes_with("ct:101")) == ("stopped", ["pve3"])
@@ -492,13 +490,12 @@ def test_container_is_stopped_and_moved(pve: FakeProxmox) -> None:
     ],
 )
 def test_failed_migration(pve: FakeProxmox, does: str, outcome: Any) -> None:
-    guest = pve.guest()
-    guest.start()
+    guest = pve.start_guest()
     pve.write("migrate.does", does)
     if outcome is False:
         assert guest.migrate("pve3") is False
     else:
-        with pytest.raises(ServiceError, match=f"^vm:100: .*{outcome}"):
+        with fails(f"^vm:100: .*{outcome}"):
             pve.guest(migrate_timeout_s=0.5).migrate("pve3")
     assert guest.probe()
 
@@ -521,8 +518,7 @@ def test_cancelled_migration_ends_when_its_task_has_cleaned_up(pve: FakeProxmox,
 
 
 def test_guest_that_still_runs_here_has_not_migrated(pve: FakeProxmox) -> None:
-    guest = pve.guest()
-    guest.start()
+    guest = pve.start_guest()
     pve.cgroups.add("/qemu.slice/100.scope")
     assert guest.migrate("pve3") is False
 
@@ -534,32 +530,29 @@ def test_guest_that_still_runs_here_has_not_migrated(pve: FakeProxmox) -> None:
 def test_guest_with_onboot_is_refused(pve: FakeProxmox, sid: str) -> None:
     pve.config(sid).write_text("cores: 2\nonboot: 1\n")
     guest = pve.guest(sid)
-    with pytest.raises(
-        ServiceError, match=f"Proxmox starts it when its node boots.* {TOOLS[sid]} set {sid[3:]} --onboot 0"
-    ):
+    with fails(f"Proxmox starts it when its node boots.* {TOOLS[sid]} set {sid[3:]} --onboot 0"):
         guest.start()
     assert not guest.probe()
 
 
 @pytest.mark.parametrize("sid", ["vm:web", "vm:99", "vm:0100", "ct:1e3", "ct:-1", "vm:٣٣٣"])
 def test_guest_ids_are_numbers(sid: str) -> None:
-    with pytest.raises(ServiceError, match=r"such as vm:100|bad service id"):
+    with fails(r"such as vm:100|bad service id"):
         validate(sid, {})
 
 
 def test_unknown_settings_are_refused() -> None:
-    with pytest.raises(ServiceError, match=r"unknown key 'memory' \(known: start_timeout, migrate_timeout, rec"):
+    with fails(r"unknown key 'memory' \(known: start_timeout, migrate_timeout, rec"):
         validate("vm:100", {"memory": 1})
-    with pytest.raises(ServiceError, match="'migrate_timeout' must be a number of seconds"):
+    with fails("'migrate_timeout' must be a number of seconds"):
         validate("vm:100", {"migrate_timeout_s": "long"})
 
 
 def test_kill_powers_a_guest_off_but_is_not_verified_during_a_migration(pve: FakeProxmox) -> None:
-    guest = pve.guest()
-    guest.start()
+    guest = pve.start_guest()
     with (
         subprocess.Popen(["task UPID:pve1:1:2:3:qmigrate:100:root:"], executable="cat", stdin=subprocess.PIPE),
-        pytest.raises(ServiceError, match="its migration is still in progress"),
+        fails("its migration is still in progress"),
     ):
         guest.kill()
     guest.kill()

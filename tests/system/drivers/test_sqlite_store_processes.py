@@ -5,7 +5,6 @@ import random
 import signal
 import sqlite3
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -19,7 +18,12 @@ from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavail
 from hacore.node.stores import Store
 from hacore_lab.local import sqlite
 from hacore_lab.local.sqlite import SqliteStore
+from tests.support.processes import python_words
 from tests.support.store_locations import MAX_WAIT_S, commit, is_intact, read_snapshot
+from tests.support.waiting import ends_within
+from tests.system.drivers.test_sqlite_store import store
+
+__all__ = ["store"]
 
 CHILD = """
 import os, signal, sqlite3, sys, time
@@ -87,14 +91,8 @@ store.transact({}, {"stopped": 1})
 """
 
 
-@pytest.fixture
-def store(path: Path) -> Iterator[Store]:
-    with closing(SqliteStore(path, MAX_WAIT_S)) as opened:
-        yield opened
-
-
 def spawn(program: str, path: Path, name: str) -> subprocess.Popen[bytes]:
-    return subprocess.Popen([sys.executable, "-c", CHILD + program, path, name], stdout=subprocess.PIPE)
+    return subprocess.Popen(python_words(CHILD + program, path, name), stdout=subprocess.PIPE)
 
 
 @contextmanager
@@ -176,9 +174,8 @@ def test_paused_writer_blocks_only_writers(path: Path, end: signal.Signals) -> N
     with closing(SqliteStore(path, 0.2)) as store, spawn_all(STOP_IN_TRANSACTION, path, "") as [child]:
         _, status = os.waitpid(child.pid, os.WUNTRACED)
         assert os.WIFSTOPPED(status)
-        started_s = time.monotonic()
-        assert isinstance(store.transact({}, {"mine": 1}), Unavailable)
-        assert time.monotonic() - started_s < 0.2 + 2
+        with ends_within(0.2 + 2):
+            assert isinstance(store.transact({}, {"mine": 1}), Unavailable)
         assert store.read(("",)) == Snapshot({}, 0)
         assert store.transact({"stopped": 0}, {}) == Committed(0)
         assert not store.has_changed(0, ("",))

@@ -3,7 +3,6 @@
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -22,6 +21,7 @@ from hacore.linux.tasks import map_in_parallel
 from hacore.node.runtime.replica_claims import claim, run_on_store
 from hacore.node.stores import Store, is_selected
 from tests.support.etcd.member import needs_etcd
+from tests.support.processes import python_words
 from tests.support.store_locations import StoreLocation, commit, committed_revision, read_snapshot
 from tests.support.waiting import wait_until
 
@@ -243,7 +243,7 @@ while True:
 def spawn_all(program: str, location: StoreLocation, *names: str) -> Iterator[list[subprocess.Popen[bytes]]]:
     """Yield one process per name; those left at the end are killed."""
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
-    command = [sys.executable, "-c", CHILD + program, location.open_expression()]
+    command = python_words(CHILD + program, location.open_expression())
     children = [subprocess.Popen([*command, name], env=environment) for name in names]
     try:
         yield children

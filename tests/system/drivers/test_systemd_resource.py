@@ -38,12 +38,6 @@ def machine(shared_machine: UnitMachine) -> Iterator[UnitMachine]:
     )
 
 
-def start_unit(machine: UnitMachine, settings: str = SLEEP, more: str = "") -> None:
-    """Write it.service, and start it with hacore."""
-    machine.write_unit("it.service", settings, more)
-    machine.start_service()
-
-
 def write_wrapper(machine: UnitMachine, instance: str) -> None:
     """Write the empty it.service, which wants it@1.service, as Debian does for PostgreSQL."""
     machine.write_unit("it@.service", instance, "[Unit]\nPartOf=it.service\nBefore=it.service")
@@ -54,7 +48,7 @@ def write_wrapper(machine: UnitMachine, instance: str) -> None:
 
 
 def test_details_have_the_control_group(machine: UnitMachine) -> None:
-    start_unit(machine)
+    machine.start_unit()
     assert machine.call("read_details").control_group == "/sys/fs/cgroup/system.slice/it.service"
 
 
@@ -73,7 +67,7 @@ def test_group_waits_for_a_unit_that_starts_slowly(machine: UnitMachine) -> None
 def test_kill_ends_a_unit_that_ignores_sigterm_and_runs_its_stop_command(machine: UnitMachine) -> None:
     machine.call_resource("kill", "unit:unknown", {})
     start = "ExecStart=/usr/bin/env --ignore-signal=TERM sleep 1000\nRestart=always"
-    start_unit(machine, f"{start}\nExecStop=/bin/sh -c 'sleep 0.3; mkdir {UNITS}/it-stopped'")
+    machine.start_unit(f"{start}\nExecStop=/bin/sh -c 'sleep 0.3; mkdir {UNITS}/it-stopped'")
     machine.call("kill")
     assert not machine.is_running()
     machine.run_shell(f"rmdir {UNITS}/it-stopped")
@@ -91,7 +85,7 @@ def test_unit_may_be_named_and_an_instance_or_an_alias(machine: UnitMachine) -> 
 
 
 def test_killed_unit_is_down_and_failed_start_is_explained(machine: UnitMachine) -> None:
-    start_unit(machine)
+    machine.start_unit()
     machine.run_shell("systemctl kill --signal KILL it.service")
     machine.wait_for_state("it", "failed")
     assert not machine.is_running()
@@ -166,14 +160,14 @@ def test_processes_left_by_systemd_are_found_and_killed(machine: UnitMachine, na
     ],
 )
 def test_unit_that_does_not_stop_is_killed(machine: UnitMachine, service: str) -> None:
-    start_unit(machine, service)
+    machine.start_unit(service)
     began_s = time.monotonic()
     machine.open("unit:it", {"stop_timeout_s": 0.5}).stop()
     assert 0.5 <= time.monotonic() - began_s < KILL_WAIT_S
 
 
 def test_restart_by_systemd_between_two_probes_is_a_failure(machine: UnitMachine) -> None:
-    start_unit(machine, "ExecStart=/bin/sleep 1000\nRestart=always")
+    machine.start_unit("ExecStart=/bin/sleep 1000\nRestart=always")
     machine.run_shell("systemctl kill it.service")
     machine.wait_until("systemctl show it | grep -qx NRestarts=1 && systemctl is-active it")
     with fails("has ended, and systemd has restarted it"):
@@ -233,7 +227,7 @@ def test_unit_that_systemd_starts_automatically_is_refused(machine: UnitMachine)
 def test_search_predicts_whether_a_restart_fails(
     machine: UnitMachine, starter: str, content: str, outlasts_stop: bool
 ) -> None:
-    start_unit(machine)
+    machine.start_unit()
     machine.write_file(f"{UNITS}/{starter}", content)
     machine.run("systemctl", "start", starter)
     try:
@@ -287,7 +281,7 @@ def test_stop_of_a_wrapper_ends_all_instances(machine: UnitMachine, action: tupl
 def test_parts_stop_in_the_order_of_systemd(machine: UnitMachine) -> None:
     write_wrapper(machine, f"ExecStart=sleep 1000\nExecStop=rmdir {UNITS}/it-stopped")
     stop = f"ExecStop=sh -c 'sleep 0.3; mkdir {UNITS}/it-stopped'"
-    start_unit(machine, f"{ONESHOT}\nExecStart=true\n{stop}", "[Unit]\nWants=it@1.service")
+    machine.start_unit(f"{ONESHOT}\nExecStart=true\n{stop}", "[Unit]\nWants=it@1.service")
     machine.run_shell("systemd-run --property=PartOf=it.service sleep 1001")
     machine.stop_service()
     assert not machine.has_process("sleep 100.")
@@ -309,7 +303,7 @@ def test_wrapper_fails_with_its_instance(machine: UnitMachine) -> None:
 
 def test_init_script_fails_with_its_daemon_although_a_child_lives(machine: UnitMachine) -> None:
     daemon = "ExecStart=setsid --fork sh -c 'sleep 1001 & exec sleep 1000'"
-    start_unit(machine, f"{INIT_SCRIPT}\n{daemon}\nExecStop=pkill -xf 'sleep 1000'")
+    machine.start_unit(f"{INIT_SCRIPT}\n{daemon}\nExecStop=pkill -xf 'sleep 1000'")
     (pid,) = machine.call("list_main_pids")
     machine.run_shell(f"kill -KILL {pid}; while [ -e /proc/{pid} ]; do sleep 0.02; done")
     with fails(r"it\.service has lost its main process"):
@@ -322,14 +316,14 @@ def test_daemon_may_finish_after_its_init_script_has_returned(machine: UnitMachi
     daemon = f"trap 'sleep 0.5; mkdir {UNITS}/it-saved; exit' TERM; while :; do sleep 0.1; done"
     commands = f"ExecStart=setsid --fork sh {UNITS}/it.sh\nExecStop=pkill -oxf 'sh {UNITS}/it.sh'"
     machine.write_file(f"{UNITS}/it.sh", daemon)
-    start_unit(machine, f"{INIT_SCRIPT}\n{commands}")
+    machine.start_unit(f"{INIT_SCRIPT}\n{commands}")
     machine.stop_service()
     machine.run_shell(f"rmdir {UNITS}/it-saved")
 
 
 @pytest.mark.slow
 def test_stop_succeeds_although_its_command_has_given_up_on_the_daemon(machine: UnitMachine) -> None:
-    start_unit(machine, "Type=forking\nExecStart=setsid --fork sleep 1000\nExecStop=sh -c 'sleep 6; false'")
+    machine.start_unit("Type=forking\nExecStart=setsid --fork sleep 1000\nExecStop=sh -c 'sleep 6; false'")
     machine.stop_service()
 
 
@@ -359,7 +353,7 @@ def test_skipped_start_is_explained(machine: UnitMachine) -> None:
 
 
 def test_unit_whose_file_is_gone_still_runs(machine: UnitMachine) -> None:
-    start_unit(machine)
+    machine.start_unit()
     machine.run_shell(f"rm {UNITS}/it.service; systemctl daemon-reload")
     assert machine.is_running()
     machine.stop_service(5)

@@ -86,8 +86,7 @@ def test_failed_job_is_no_failure_and_a_remaining_timer_is_a_second_copy(machine
 def test_stop_ends_a_timer_that_an_operator_has_started(machine: UnitMachine, between: str) -> None:
     write_backup(machine, "it-job.timer", STUBBORN_JOB, f"Wants={between}")
     machine.write_file(f"{UNITS}/{between}", "[Unit]\nWants=it.service\n[Service]\nExecStart=sleep 1002")
-    machine.write_unit("it.service", SERVER)
-    machine.start_service()
+    machine.start_unit(SERVER)
     machine.run_shell("systemctl start it-job.timer")
     run_job(machine)
     machine.stop_service(0.2)
@@ -128,8 +127,7 @@ def test_service_whose_restart_would_start_the_unit_ends_with_it(machine: UnitMa
     """As Debian's pg_receivewal@.service. The server does not need it."""
     archiver = "ExecStart=false\nRestart=on-failure\nRestartSec=1000"
     machine.write_unit("it-archiver.service", archiver, "[Unit]\nWants=it.service\nAfter=it.service")
-    machine.write_unit("it.service", SERVER, "[Unit]\nWants=it-archiver.service")
-    machine.start_service()
+    machine.start_unit(SERVER, "[Unit]\nWants=it-archiver.service")
     machine.wait_until("systemctl show it-archiver | grep -x SubState=auto-restart")
     assert machine.is_running()
     machine.stop_service()
@@ -142,8 +140,7 @@ def test_service_whose_restart_would_start_the_unit_ends_with_it(machine: UnitMa
 def start_script(machine: UnitMachine, start: str, reload: str = "") -> None:
     machine.write_file(f"{UNITS}/it-start", start)
     machine.write_file(f"{UNITS}/it-reload", reload)
-    machine.write_unit("it.service", f"{INIT_SCRIPT}\nExecStart=sh {UNITS}/it-start\nExecReload=sh {UNITS}/it-reload")
-    machine.start_service()
+    machine.start_unit(f"{INIT_SCRIPT}\nExecStart=sh {UNITS}/it-start\nExecReload=sh {UNITS}/it-reload")
 
 
 def end_process(machine: UnitMachine, command: str) -> None:

@@ -2,7 +2,6 @@
 
 import socket
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -15,10 +14,13 @@ from hacore.core.protocol.requests import Accepted, Message, Refused
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import MAX_CLIENTS, MAX_LINE_BYTES, connect, listen
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient, WatchdogServer
+from tests.support.processes import python_words, run_process
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT
 
 OPEN_LINE = b'{"n": 1, "do": "open", "deadline_s": 2}\n'
+OPENED = Message(1, "open", 2.0)
+"""That line, from the first client."""
 
 
 @pytest.fixture
@@ -262,7 +264,7 @@ def test_only_clients_that_send_invalid_messages_are_disconnected(
 ) -> None:
     with connect(path, 5) as good, connect(path, 5) as bad:
         good.sendall(OPEN_LINE)
-        assert receive(mux) == Message(1, "open", 2.0)
+        assert receive(mux) == OPENED
         bad.sendall(OPEN_LINE)
         assert receive(mux) == Message(2, "open", 2.0)
         bad.sendall(garbage)
@@ -302,7 +304,7 @@ def test_too_many_clients_are_refused(path: Path, mux: WatchdogServer) -> None:
     refused = [link for link in crowd if _is_closed(link)]
     assert refused == crowd[MAX_CLIENTS:]
     crowd[0].sendall(OPEN_LINE)
-    assert receive(mux) == Message(1, "open", 2.0)
+    assert receive(mux) == OPENED
     for link in crowd:
         link.close()
 
@@ -323,16 +325,14 @@ def test_stale_socket_file_is_replaced(path: Path) -> None:
         "import sys; from pathlib import Path; from hacore.node.watchdogs.multiplexer_socket import WatchdogServer\n"
         "mux = WatchdogServer(Path(sys.argv[1])); print(flush=True); mux.receive(float('inf'))"
     )
-    with subprocess.Popen([sys.executable, "-c", program, str(path)], cwd=ROOT, stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        process.stdout.readline()
-        process.kill()
+    with run_process(*python_words(program, path), cwd=ROOT):
+        pass  # it is killed once it is ready
     assert path.exists()
     mux = WatchdogServer(path)
     assert path.stat().st_mode & 0o777 == 0o600
     with connect(path, 5) as link:
         link.sendall(OPEN_LINE)
-        assert receive(mux) == Message(1, "open", 2.0)
+        assert receive(mux) == OPENED
     mux.close()
     assert not path.exists()
 
@@ -342,7 +342,7 @@ def test_killed_client_is_gone(path: Path, mux: WatchdogServer) -> None:
         "import sys; from pathlib import Path; from hacore.node.watchdogs.multiplexer_socket import WatchdogClient\n"
         "client = WatchdogClient(Path(sys.argv[1]), 600.0); client.open(5.0)"
     )
-    with subprocess.Popen([sys.executable, "-c", program, str(path)], cwd=ROOT) as process:
+    with subprocess.Popen(python_words(program, path), cwd=ROOT) as process:
         assert receive(mux) == Message(1, "open", 5.0)
         process.kill()
     assert receive(mux) == Message(1, "gone")

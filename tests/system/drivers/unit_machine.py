@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from tests.support.service_handle import ServiceHandle
 from tests.support.systemd_machine import UNITS, SystemdMachine
 
 SLEEP = "ExecStart=/bin/sleep 1000"
@@ -19,6 +20,11 @@ class UnitMachine(SystemdMachine):
 
     def start_service(self) -> None:
         self.call("start")
+
+    def start_unit(self, settings: str = SLEEP, more: str = "") -> ServiceHandle:
+        """Write it.service, and start it with hacore."""
+        self.write_unit("it.service", settings, more)
+        return self.open(self.sid).start()
 
     def stop_service(self, timeout_s: float | None = None) -> None:
         """Stop the service, and assert that a probe agrees."""

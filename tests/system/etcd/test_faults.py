@@ -1,6 +1,5 @@
 """Three real members under faults: which calls are answered, which are not, and how fast."""
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from typing import TypeVar
@@ -12,7 +11,7 @@ from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import EtcdCluster, call_member, list_others, read_snapshot
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
-from tests.support.waiting import MAX_WAIT_S, wait_for
+from tests.support.waiting import MAX_WAIT_S, ends_within, wait_for
 
 pytestmark = [needs_etcd, needs_namespaces, pytest.mark.timed]
 
@@ -35,10 +34,8 @@ def open_store(cluster: EtcdCluster) -> Iterator[OpenStore]:
 
 def call_in_time(call: Callable[..., A], *arguments: object) -> A:
     """Return the answer, which must arrive by the call's deadline."""
-    began_s = time.monotonic()
-    answer = call(*arguments)
-    assert time.monotonic() - began_s < TIMEOUT_S + SLACK_S
-    return answer
+    with ends_within(TIMEOUT_S + SLACK_S):
+        return call(*arguments)
 
 
 def write(store: EtcdStore, value: object, within_s: float = MAX_WAIT_S) -> None:
@@ -80,16 +77,15 @@ def test_partitioned_leader_answers_nothing_and_the_others_continue(
     minority, majority = open_store(leader), open_store(*list_others(leader))
     write(minority, "before")
     parting(cluster, leader)
-    parted_s = time.monotonic()
-    write(majority, "after", ELECTION_S)
-    if parting is isolate:
-        assert isinstance(call_in_time(minority.read, ("",)), Unavailable)
-        assert isinstance(call_in_time(minority.transact, {}, {"a": "lost"}), Unavailable)
-        assert isinstance(call_in_time(minority.transact, {"a": 1}, {}), Unavailable)
-    else:  # it may learn of the new leader, and forward requests to it
-        answer = call_in_time(minority.read, ("",))
-        assert isinstance(answer, Unavailable) or answer["a"].value == "after"
-    assert time.monotonic() - parted_s < ELECTION_S + 4 * (TIMEOUT_S + SLACK_S)
+    with ends_within(ELECTION_S + 4 * (TIMEOUT_S + SLACK_S)):
+        write(majority, "after", ELECTION_S)
+        if parting is isolate:
+            assert isinstance(call_in_time(minority.read, ("",)), Unavailable)
+            assert isinstance(call_in_time(minority.transact, {}, {"a": "lost"}), Unavailable)
+            assert isinstance(call_in_time(minority.transact, {"a": 1}, {}), Unavailable)
+        else:  # it may learn of the new leader, and forward requests to it
+            answer = call_in_time(minority.read, ("",))
+            assert isinstance(answer, Unavailable) or answer["a"].value == "after"
     assert read_snapshot(majority)["a"].value == "after"
     cluster.net.heal()
     wait_for("the leader of old to be back", lambda: isinstance(minority.read(("",)), Snapshot))

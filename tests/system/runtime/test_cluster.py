@@ -4,7 +4,6 @@ import os
 import re
 import signal
 import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from hacore_lab.local.demo import SERVICES, TIMING
 from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ROOT, ProcessCluster, run_hacore
 from tests.support.needs import needs, needs_priority
+from tests.support.processes import python_words
 from tests.system.runtime.running_clusters import (
     WAIT,
     run_cluster,
@@ -303,7 +303,7 @@ def test_python_example_of_the_readme_moves_a_service(cluster: ProcessCluster, t
     example = (ROOT / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
     (tmp_path / "hacore-cluster").symlink_to(cluster.directory)
     environment = {**os.environ, "HOME": str(tmp_path)}
-    assert subprocess.check_output([sys.executable, "-c", example], env=environment, cwd=ROOT, text=True) == "node3\n"
+    assert subprocess.check_output(python_words(example), env=environment, cwd=ROOT, text=True) == "node3\n"
     assert cluster.status().services["proc:job"].running
     cluster.run_ok("remove", "proc:job", "--stop")
 

@@ -17,6 +17,7 @@ from hacore_lab.local.demo import NODES, SERVICES, Demo, FaultResult
 from hacore_lab.local.event_feed import narrate
 from tests.simulation.trace.test_explain import ask
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
+from tests.support.protocol_command import run_protocol
 
 ACTORS = {
     "hardware",
@@ -97,7 +98,7 @@ def check_story(events: list[Event]) -> None:
 
 def check_with_tlc(directory: Path) -> None:
     """Check the traces against the specification with TLC."""
-    answer = CliRunner().invoke(main, ["protocol", "trace", "--tla", str(directory)])
+    answer = run_protocol("trace", "--tla", directory)
     assert answer.exit_code == 0, answer.output
     assert answer.output.count("steps follow the specification") == len(SERVICES)
 

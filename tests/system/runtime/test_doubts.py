@@ -27,8 +27,7 @@ def test_unreadable_record_requires_a_reset(node: WorkerNode, suffix: str) -> No
     node.workers.started.write(LOCAL.sid, LOCAL.config)
     assert node.find_reasons(LOCAL) == ()
     service_file(node.home, LOCAL.sid, suffix).write_text("x")
-    (reason,) = node.find_reasons(LOCAL)
-    assert "its check failed" in reason
+    assert "its check failed" in node.find_only_reason(LOCAL)
 
 
 def test_service_is_also_examined_as_it_was_started(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -36,15 +35,13 @@ def test_service_is_also_examined_as_it_was_started(node: WorkerNode, monkeypatc
     job = replace(LOCAL, sid="ocf:it", config={"agent": "heartbeat:IPaddr2", "parameters": {"ip": "192.0.2.1"}})
     assert node.find_reasons(job) == ()
     node.workers.started.write(job.sid, {"agent": "unknown:agent"})
-    (reason,) = node.find_reasons(job)
-    assert "no kernel check" in reason
+    assert "no kernel check" in node.find_only_reason(job)
 
 
 def test_service_without_a_driver_is_neither_contained_nor_killed(node: WorkerNode) -> None:
     job = replace(LOCAL, sid="future:it")
     assert not node.kill_all(job)
-    (reason,) = node.find_reasons(job)
-    assert reason.startswith("future:it may not be contained: its check failed")
+    assert node.find_only_reason(job).startswith("future:it may not be contained: its check failed")
 
 
 def test_storage_that_cannot_be_examined_counts_against_writers(
@@ -52,8 +49,9 @@ def test_storage_that_cannot_be_examined_counts_against_writers(
 ) -> None:
     monkeypatch.setattr(shared_storage, "SYSFS", node.home / "unmounted")
     assert (node.find_reasons(LOCAL), node.kill_all(LOCAL), node.kill_all(DECLARED)) == ((), True, False)
-    (reason,) = node.find_reasons(DECLARED)
-    assert reason.startswith("proc:it may have pending writes to storage that cannot be examined")
+    assert node.find_only_reason(DECLARED).startswith(
+        "proc:it may have pending writes to storage that cannot be examined"
+    )
 
 
 # ------------------------------------------------------------------------------------------------------------- kill
@@ -77,14 +75,12 @@ def test_kill_fails_if_the_agent_is_missing_after_a_start(node: WorkerNode) -> N
 
 def test_unreadable_list_of_earlier_storage_requires_a_reset(node: WorkerNode) -> None:
     (node.home / "shared-storage").mkdir()
-    (reason,) = node.find_reasons(DECLARED)
-    assert "storage that cannot be examined" in reason
+    assert "storage that cannot be examined" in node.find_only_reason(DECLARED)
 
 
 def test_unreadable_mount_table_requires_a_reset(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(procfs, "read_mounts", lambda _: [])
-    (reason,) = node.find_reasons(DECLARED)
-    assert "cannot read the mount table" in reason
+    assert "cannot read the mount table" in node.find_only_reason(DECLARED)
     assert not shared_storage.is_local("/")
 
 

@@ -61,14 +61,14 @@ def search(node: WorkerNode, sid: str, config: Config) -> str:
 
 
 def test_order_of_start_restart_and_stop_with_a_changed_member_list(node: WorkerNode) -> None:
-    assert (node.run("started").code, node.calls()) == ("success", "start ip, start disk, start db")
+    assert node.run_and_list_calls("started") == ("success", "start ip, start disk, start db")
     changed = make_group("other", "ip")
     node.set_running("ip", "db")
     outcome = node.run("watch")
     assert (outcome.code, outcome.failed_member) == ("success", "ocf:disk")
     assert node.calls() == "stop db, stop disk, start disk, start db"
-    assert (node.run("request_stop", changed).code, node.calls()) == ("success", "stop db, stop disk, stop ip")
-    assert (node.run("started", changed).code, node.calls()) == ("success", "start other, start ip")
+    assert node.run_and_list_calls("request_stop", changed) == ("success", "stop db, stop disk, stop ip")
+    assert node.run_and_list_calls("started", changed) == ("success", "start other, start ip")
     wait_until(lambda: '"member":"ocf:other"' in node.read("trace"))
     assert SECRET not in node.read("trace")
 
@@ -99,7 +99,7 @@ def test_outcomes_are_true_for_each_subset_of_running_members(node: WorkerNode, 
 def test_failed_restart_of_a_member_stops_the_whole_group(node: WorkerNode) -> None:
     node.set_running("ip", "disk")
     node.write("start-db", 1)
-    assert (node.run("watch").code, node.running()) == ("down", set())
+    assert node.run_and_list_running("watch") == ("down", set())
 
 
 @pytest.mark.parametrize("found", [(), ("ip", "disk")])
@@ -109,10 +109,10 @@ def test_member_that_is_no_longer_found_keeps_the_group_until_its_stop_succeeds(
     node.run("started")
     node.set_running(*found)
     node.write("stop-db", 1)
-    assert (node.run("watch").code, node.running()) == ("unknown", {*found})
-    assert (node.run("relocate").code, node.calls()) == ("stuck", "stop db")
+    assert node.run_and_list_running("watch") == ("unknown", {*found})
+    assert node.run_and_list_calls("relocate") == ("stuck", "stop db")
     node.remove("stop-db")
-    assert (node.run("relocate").code, node.calls()) == ("success", "stop db, stop disk, stop ip")
+    assert node.run_and_list_calls("relocate") == ("success", "stop db, stop disk, stop ip")
 
 
 def test_member_whose_start_and_stop_fail_keeps_the_group(node: WorkerNode) -> None:
@@ -124,19 +124,19 @@ def test_member_whose_start_and_stop_fail_keeps_the_group(node: WorkerNode) -> N
 def test_former_member_is_never_started_again(node: WorkerNode) -> None:
     node.run("started")
     node.set_running("ip", "disk")
-    assert (node.run("watch", make_group("ip", "disk")).code, node.calls()) == ("down", "stop db, stop disk, stop ip")
+    assert node.run_and_list_calls("watch", make_group("ip", "disk")) == ("down", "stop db, stop disk, stop ip")
 
 
 def test_crash_loop_stops_the_whole_group(node: WorkerNode) -> None:
     node.run("started")
     node.set_running("ip", "disk")
-    assert (node.run("watch", crash_looping=True).code, node.running()) == ("failed", set())
+    assert node.run_and_list_running("watch", crash_looping=True) == ("failed", set())
 
 
 def test_member_that_cannot_be_stopped_keeps_its_disk(node: WorkerNode) -> None:
     node.set_running(*NAMES)
     node.write("stop-db", 0)
-    assert (node.run("request_stop").code, node.running()) == ("stuck", {*NAMES})
+    assert node.run_and_list_running("request_stop") == ("stuck", {*NAMES})
     assert not node.kill()
 
 
@@ -174,7 +174,7 @@ def test_kill_ends_a_running_member_that_was_added_since_the_start(node: WorkerN
 @pytest.mark.parametrize("code", [1, 5])
 def test_agent_that_fails_matters_for_a_member_that_was_found_running(node: WorkerNode, code: int) -> None:
     node.set_running(*NAMES)
-    assert (node.run("started").code, node.calls()) == ("success", "")
+    assert node.run_and_list_calls("started") == ("success", "")
     node.set_running("disk", "db")
     node.write("monitor-db", code)
     assert node.run("relocate").code != "success" or node.running() == set()
@@ -183,7 +183,7 @@ def test_agent_that_fails_matters_for_a_member_that_was_found_running(node: Work
 def test_member_with_a_bad_configuration_fails_the_start_and_leaves_nothing(node: WorkerNode) -> None:
     for action in ("validate-all", "monitor", "stop"):
         node.write(f"{action}-db", 6)
-    assert (node.run("started").code, node.running()) == ("failed", set())
+    assert node.run_and_list_running("started") == ("failed", set())
     assert node.run("started", make_group("ip", "disk", "fixed")).code == "success"
 
 
@@ -220,8 +220,8 @@ def test_search_finds_a_member_that_a_start_has_not_reached_yet(node: WorkerNode
 def test_stop_includes_a_running_member_that_was_added_since_the_start(node: WorkerNode) -> None:
     assert node.run("started", make_group("ip", "db")).code == "success"
     node.set_running("ip", "disk", "db", "app")
-    outcome = node.run("request_stop", make_group("ip", "disk", "db", "unused", "app"))
-    assert (outcome.code, node.calls()) == ("success", "stop app, stop db, stop disk, stop ip")
+    config = make_group("ip", "disk", "db", "unused", "app")
+    assert node.run_and_list_calls("request_stop", config) == ("success", "stop app, stop db, stop disk, stop ip")
 
 
 def test_timeouts_of_members_take_effect_at_once() -> None:
@@ -266,7 +266,7 @@ def test_member_with_an_unclear_monitor_hides_no_crash_of_another(node: WorkerNo
     config = make_group(*NAMES, monitor_timeout_s=3)
     outcome = node.run("watch", config)
     assert (outcome.code, outcome.failed_member, node.calls()) == ("success", "ocf:db", "stop db, start db")
-    assert (node.run("relocate", config).code, node.running()) == ("success", set())
+    assert node.run_and_list_running("relocate", config) == ("success", set())
 
 
 def test_crash_is_found_while_the_worker_waits_for_the_monitor_of_another_member(

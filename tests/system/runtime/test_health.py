@@ -38,7 +38,7 @@ def test_group_waits_for_a_member_and_restarts_from_it_when_it_is_unhealthy(node
     outcome = node.run("started", checks=checks)
     assert (outcome.code, node.calls()) == ("success", "start ip, start disk")
     assert outcome.health["ocf:db"] == Health("waiting")
-    assert (node.run("watch", checks=checks).code, node.calls()) == ("success", "")
+    assert node.run_and_list_calls("watch", checks=checks) == ("success", "")
 
     node.write("ready")
     healthy = Health("healthy")
@@ -54,7 +54,7 @@ def test_group_waits_for_a_member_and_restarts_from_it_when_it_is_unhealthy(node
     assert (node.calls(), outcome.failed_member) == ("stop db, stop disk, start disk", "ocf:disk")
     assert outcome.problem
     assert outcome.problem.reason.startswith("ocf:disk: health check failed: cat: ")
-    assert (node.run("request_stop").code, node.calls()) == ("success", "stop disk, stop ip")
+    assert node.run_and_list_calls("request_stop") == ("success", "stop disk, stop ip")
 
 
 @pytest.mark.slow

@@ -1,7 +1,6 @@
 """Nodes of real processes report their size and usage, and the master places services by these reports."""
 
 import shlex
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,12 +13,13 @@ from hacore.linux.control_group import find_root
 from hacore.node.reports.usage import read_machine, read_size
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs_control_groups
+from tests.support.processes import python_words
 from tests.system.runtime.running_clusters import (
     QUICK_TIMING,
 )
 
 HELD_BYTES = 100 << 20
-HOLD = shlex.join([sys.executable, "-c", f"import time; held = b'x' * {HELD_BYTES}; time.sleep(1000)"])
+HOLD = shlex.join(python_words(f"import time; held = b'x' * {HELD_BYTES}; time.sleep(1000)"))
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -15,6 +14,7 @@ import pytest
 from hacore.admin.api.node_queries import ClusterNotRunningError, LocalClusterError, call_cluster
 from hacore.linux.procfs import read_file
 from tests.support.clusters.process_cluster import ROOT, Machines
+from tests.support.processes import python_words
 from tests.support.waiting import wait_until
 
 CLUSTER_SOURCE = """
@@ -76,7 +76,7 @@ class LocalClusterProcess(Machines):
     """A local cluster in its own process."""
 
     def start(self, *nodes: str, init: str = INIT_SOURCE) -> subprocess.Popen[bytes]:
-        command = [sys.executable, "-c", CLUSTER_SOURCE, str(self.directory), init, *nodes]
+        command = python_words(CLUSTER_SOURCE, self.directory, init, *nodes)
         with self.stderr_path.open("wb") as complaints:
             site = subprocess.Popen(command, env=os.environ | {"PYTHONPATH": str(ROOT)}, stderr=complaints)
         self.up_processes.append(site)
@@ -233,15 +233,6 @@ def test_invalid_requests_are_refused(cluster: LocalClusterProcess) -> None:
         cluster.set_power("n9", "off")
     with pytest.raises(LocalClusterError, match="unknown request"):
         cluster.set_power("n1", "sideways")
-
-
-def test_second_cluster_in_a_directory_is_refused(cluster: LocalClusterProcess) -> None:
-    cluster.start_and_wait("n1")
-    assert cluster.start("n1").wait(10) == 1
-    complaint = cluster.stderr_path.read_text()
-    assert f"a local cluster already runs in {cluster.directory} (pid {cluster.up_processes[0].pid})" in complaint
-    assert complaint.count("\n") == 1
-    assert is_alive(cluster.service_pid("n1"))
 
 
 @pytest.mark.parametrize("stubborn", [False, True])

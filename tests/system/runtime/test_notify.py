@@ -1,7 +1,6 @@
 """Notifications: each event is one JSON line, and daemons never wait for the command."""
 
 import json
-import time
 from contextlib import closing
 from pathlib import Path
 
@@ -12,7 +11,7 @@ from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.reports import log
 from hacore.node.reports.log import Notifier
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
-from tests.support.waiting import wait_until
+from tests.support.waiting import ends_within, wait_until
 
 
 def wait_for_lines(path: Path, count: int) -> list[str]:
@@ -37,9 +36,8 @@ def test_hanging_command_does_not_block_the_daemon(tmp_path: Path, monkeypatch: 
         f"read line; echo x >> {tmp_path}/events; sleep 99; echo never >> {tmp_path}/events", "node1", "crm"
     )
     for count in (1, 2):
-        began_s = time.monotonic()
-        notifier.notify(EmitEvent("daemon_state", {}))
-        assert time.monotonic() - began_s < 0.4
+        with ends_within(0.4):
+            notifier.notify(EmitEvent("daemon_state", {}))
         assert wait_for_lines(tmp_path / "events", count) == ["x"] * count, (
             "the second starts after the first is killed"
         )

@@ -1,7 +1,6 @@
 """Another user of the machine can neither hold a lock of the daemons, nor read their traces, nor configure root."""
 
 import os
-import subprocess
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +14,7 @@ from hacore.node.trace.recorder import Trace
 from tests.support.clusters.process_cluster import SECRET
 from tests.support.needs import needs
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
+from tests.support.processes import run_process
 from tests.system.runtime.running_clusters import (
     run_cluster,
 )
@@ -60,16 +60,8 @@ def test_traces_are_private(open_path: Path) -> None:
 
 @needs("flock")
 def test_locked_directory_does_not_keep_sockets_from_being_bound(open_path: Path) -> None:
-    holder = subprocess.Popen(
-        ["flock", open_path, "sh", "-c", "echo held; exec sleep 1000"], stdout=subprocess.PIPE, user=NOBODY_UID
-    )
-    try:
-        assert holder.stdout
-        assert holder.stdout.readline() == b"held\n"
+    with run_process("flock", open_path, "sh", "-c", "echo held; exec sleep 1000", user=NOBODY_UID):
         listen(open_path / "mux.sock").close()
-    finally:
-        holder.kill()
-        holder.wait()
 
 
 # --------------------------------------------------------------------------------------------------- configuration

@@ -4,7 +4,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 from unittest.mock import patch
@@ -18,6 +17,7 @@ from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.own_namespaces import in_own_namespaces, run_shell
+from tests.support.processes import python_words
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT
 from tests.system.runtime.running_clusters import (
@@ -84,7 +84,7 @@ def test_reason_outlasts_its_evidence_and_the_lrm_but_not_the_node(tmp_path: Pat
     (reason,) = node.find_reasons(DECLARED)
     run_shell(f"umount {tmp_path}/share")
     assert node.find_reasons(DECLARED) == WorkerNode(tmp_path).find_reasons() == (reason,)
-    assert subprocess.check_output([sys.executable, "-c", READ_RECORD, tmp_path], cwd=ROOT) == b"()\n"
+    assert subprocess.check_output(python_words(READ_RECORD, tmp_path), cwd=ROOT) == b"()\n"
 
 
 @needs_fuse
@@ -94,8 +94,7 @@ def test_storage_that_an_earlier_lrm_has_seen_requires_a_reset(tmp_path: Path) -
     WorkerNode(tmp_path).killer.record_storage(NodeDuties.of_started("node1", []))
     wait_until((tmp_path / "shared-storage").exists)
     run_shell(f"umount {tmp_path}/share")
-    (reason,) = WorkerNode(tmp_path).find_reasons(DECLARED)
-    assert f"{tmp_path}/share" in reason
+    assert f"{tmp_path}/share" in WorkerNode(tmp_path).find_only_reason(DECLARED)
 
 
 @pytest.mark.parametrize(("server", "client"), [("192.0.2.1", "192.0.2.2"), ("2001:db8::1", "2001:db8::2")])
@@ -108,7 +107,7 @@ def test_unsent_data_of_a_killed_service_never_arrives(tmp_path: Path, server: s
         listener.bind(("::", 7000))
         listener.listen()
         node = WorkerNode(tmp_path)
-        node.run("started", {"command": [sys.executable, "-c", STORAGE_CLIENT, server], "directory": str(tmp_path)})
+        node.run("started", {"command": python_words(STORAGE_CLIENT, server), "directory": str(tmp_path)})
         connection, _ = listener.accept()
     run_shell("nft 'add table inet cut; add chain inet cut in { type filter hook input priority 0; policy drop; }'")
     (tmp_path / "isolated").touch()

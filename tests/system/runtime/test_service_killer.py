@@ -1,7 +1,6 @@
 """Killing services in place of a reset, and ending the commands of a killed LRM, with real processes."""
 
 import subprocess
-import sys
 from collections.abc import Iterator
 
 import pytest
@@ -11,6 +10,7 @@ from hacore.core.protocol.requests import EndOrphans, Job, Migrate
 from hacore.linux.process_search import find_process
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls
+from tests.support.processes import python_words
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT
 from tests.system.runtime.worker_node import WorkerNode
@@ -50,7 +50,7 @@ def is_alive(node: WorkerNode, name: str) -> bool:
 
 def kill_other_lrm(node: WorkerNode, script: str, command: str) -> None:
     """Run the script of an LRM, and kill it when it has started a command."""
-    with subprocess.Popen([sys.executable, "-c", script, str(node.home)], cwd=ROOT) as lrm:
+    with subprocess.Popen(python_words(script, node.home), cwd=ROOT) as lrm:
         try:
             assert is_alive(node, command)
         finally:

@@ -4,7 +4,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import time
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from hacore.linux.own_process import own_command
 from hacore.node.config.machine import CONFIG_NAME
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command
 from tests.support.plugins import write_metadata
+from tests.support.processes import python_words, run_captured, run_process
 from tests.system.runtime.running_clusters import (
     run_cluster,
     share_cluster,
@@ -103,7 +103,7 @@ def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tm
     broken = cluster.directory / CONFIG_NAME
     command = own_command(cluster.directory, "node", "update", "node3", "--", "sh", "-c", f"echo 'nod = 1' > {broken}")
     try:
-        answer = subprocess.run(command, capture_output=True, text=True, timeout=MAX_WAIT_S, check=False, cwd=tmp_path)
+        answer = run_captured(command, timeout=MAX_WAIT_S, cwd=tmp_path)
     finally:
         broken.unlink(missing_ok=True)
     assert answer.returncode == INCOMPLETE, answer.stderr
@@ -137,7 +137,7 @@ def test_installed_version_is_checked_even_if_another_one_updates_the_node(
         cluster.directory, "node", "update", "node3", "--", "rm", str(tmp_path / "hacore" / "__main__.py")
     )
     variables = {**os.environ, "PYTHONPATH": str(tmp_path)}
-    answer = subprocess.run(command, capture_output=True, text=True, timeout=MAX_WAIT_S, check=False, env=variables)
+    answer = run_captured(command, timeout=MAX_WAIT_S, env=variables)
     assert answer.returncode == 0, answer.stderr
     assert cluster.is_settled()
 
@@ -197,13 +197,6 @@ def test_lock_holder_pid(tmp_path: Path) -> None:
     assert lock_holder_pid(path) is None
     imports = "import sys, pathlib, time; from hacore.linux.file_locks import ProcessLock"
     hold = f"{imports}; lock = ProcessLock(pathlib.Path(sys.argv[1]));"
-    with subprocess.Popen(
-        [sys.executable, "-c", f"{hold} print(flush=True); time.sleep(99)", str(path)],
-        stdout=subprocess.PIPE,
-        cwd=ROOT,
-    ) as process:
-        assert process.stdout
-        process.stdout.readline()
+    with run_process(*python_words(f"{hold} print(flush=True); time.sleep(99)", path), cwd=ROOT) as process:
         assert lock_holder_pid(path) == process.pid
-        process.kill()
     assert lock_holder_pid(path) is None

@@ -9,7 +9,6 @@ import select
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -31,6 +30,7 @@ from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import needs_root
+from tests.support.processes import python_words, run_captured
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
 
@@ -119,27 +119,33 @@ def start(tmp_path: Path) -> Iterator[Start]:
         yield start
 
 
+@pytest.fixture
+def node(start: Start) -> MultiplexerNode:
+    """A multiplexer whose client has opened the watchdog."""
+    node = start()
+    node.open()
+    return node
+
+
 @needs_fuse
 def test_second_multiplexer_exits_and_leaves_the_socket_alone(start: Start) -> None:
     node = start(LONG_HARDWARE_S)
     command = own_command(node.directory, "daemon", "watchdog", "alpha")
-    second = subprocess.run(command, env=node.environment, capture_output=True, text=True, timeout=60, check=False)
+    second = run_captured(command, env=node.environment, timeout=60)
     assert (second.returncode, "already running" in second.stderr) == (1, True)
     node.open()
 
 
 def test_emulated_watchdog_needs_no_search_for_plug_ins(tmp_path: Path) -> None:
     command = own_command(tmp_path, "daemon", "watchdog", "alpha", "--spare")
-    spare = subprocess.run(
-        command, env=os.environ | {"PYTHONVERBOSE": "1"}, input="", capture_output=True, text=True, check=True
-    )
+    spare = run_captured(command, env=os.environ | {"PYTHONVERBOSE": "1"}, input="", check=True)
     assert "import 'hacore_lab.local.emulated_watchdog'" in spare.stderr
     assert "import 'importlib.metadata'" not in spare.stderr
 
 
 def test_multiplexer_does_not_start_without_the_timing_of_its_node(tmp_path: Path) -> None:
     command = own_command(tmp_path, "daemon", "watchdog", "alpha")
-    alone = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    alone = run_captured(command, timeout=60)
     assert (alone.returncode, "run `hacore daemon node`" in alone.stderr) == (1, True)
 
 
@@ -164,9 +170,7 @@ def test_multiplexer_imports_only_its_program_and_nothing_later(start: Start) ->
 @needs_fuse
 @pytest.mark.timed
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-def test_killed_or_stopped_multiplexer_resets_the_machine(start: Start, number: int) -> None:
-    node = start()
-    node.open()
+def test_killed_or_stopped_multiplexer_resets_the_machine(node: MultiplexerNode, number: int) -> None:
     time.sleep(HARDWARE_S + 0.5)
     assert node.machine.expired_s() is None, "it was fed"
     node.process.send_signal(number)
@@ -176,10 +180,8 @@ def test_killed_or_stopped_multiplexer_resets_the_machine(start: Start, number: 
 
 @needs_fuse
 @pytest.mark.timed
-def test_killed_multiplexer_does_not_feed_the_watchdog(start: Start) -> None:
+def test_killed_multiplexer_does_not_feed_the_watchdog(node: MultiplexerNode) -> None:
     """The kernel would, as it closes the device, if no other process had it open."""
-    node = start()
-    node.open()
     node.process.send_signal(signal.SIGSTOP)
     stopped_s = now_s()
     time.sleep(HARDWARE_S / 2)
@@ -294,9 +296,7 @@ def test_long_timeout_outlasts_a_pause_and_ends_before_a_deadline(start: Start) 
 
 
 @needs_fuse
-def test_orderly_exit_does_not_reset_the_machine(start: Start) -> None:
-    node = start()
-    node.open()
+def test_orderly_exit_does_not_reset_the_machine(node: MultiplexerNode) -> None:
     node.process.terminate()
     time.sleep(0.5)
     assert node.process.poll() is None, "not while it has a client"
@@ -323,9 +323,7 @@ def test_no_client_is_admitted_if_a_timeout_is_not_supported(
 
 
 @needs_fuse
-def test_failed_close_leaves_the_watchdog_open(start: Start) -> None:
-    node = start()
-    node.open()
+def test_failed_close_leaves_the_watchdog_open(node: MultiplexerNode) -> None:
     (node.machine.root / "fuse/nowayout").write_text("1")
     assert isinstance(node.client.close(), Refused)
     assert node.process.wait(5) == 1
@@ -337,9 +335,7 @@ def test_failed_close_leaves_the_watchdog_open(start: Start) -> None:
 
 
 @needs_fuse
-def test_process_protections_are_applied_or_reported(start: Start) -> None:
-    node = start()
-    node.open()
+def test_process_protections_are_applied_or_reported(node: MultiplexerNode) -> None:
     threads = [int(path.name) for path in Path(f"/proc/{node.process.pid}/task").iterdir()]
     assert len(threads) == 2
     first = {os.sched_getscheduler(thread) == os.SCHED_RR for thread in threads}
@@ -362,9 +358,7 @@ print("\\n".join(protect_process()))
 
 @needs_root
 def test_missing_permissions_are_reported() -> None:
-    warnings = subprocess.run(
-        [sys.executable, "-c", UNPRIVILEGED], capture_output=True, text=True, check=True, cwd=ROOT
-    ).stdout.splitlines()
+    warnings = run_captured(python_words(UNPRIVILEGED), check=True, cwd=ROOT).stdout.splitlines()
     assert [line.split(" (")[0] for line in warnings] == [
         "without real-time priority",
         "without locked memory",
@@ -398,7 +392,7 @@ def test_hanging_disk_does_not_block_the_multiplexer(start: Start, tmp_path: Pat
     """The trace is in a file system that hangs from the first keep-alive on."""
     disk, hung = tmp_path / "cluster/nodes/alpha/trace", tmp_path / "hung"
     disk.mkdir(parents=True)
-    with subprocess.Popen([sys.executable, "-c", HANGING, str(disk), str(hung)], cwd=ROOT) as server:
+    with subprocess.Popen(python_words(HANGING, disk, hung), cwd=ROOT) as server:
         try:
             wait_until(lambda: server.poll() is None and os.path.ismount(disk))
             node = start()

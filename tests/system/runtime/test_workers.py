@@ -73,6 +73,11 @@ def run_at(node: WorkerNode, state: str, ip: str = "old") -> str:
     return node.run(state, {"agent": "test:address", "parameters": {"ip": ip}}, ADDRESS).code
 
 
+def check_stop_at(node: WorkerNode, ip: str) -> None:
+    """Stop the service, whose configuration now has this address. No instance may be left."""
+    assert (run_at(node, "request_stop", ip), node.running()) == ("success", set())
+
+
 def has_failed_cleanup(node: WorkerNode) -> bool:
     return bool(node.outcome.problem and node.outcome.problem.is_cleanup)
 
@@ -269,8 +274,7 @@ def test_operator_can_declare_the_end_by_deleting_the_record(node: WorkerNode) -
 def test_service_is_stopped_with_the_configuration_it_was_started_with(node: WorkerNode) -> None:
     assert run_at(node, "started") == "success"
     assert run_at(node, "watch", "new") == "success", "the old instance runs"
-    assert run_at(node, "request_stop", "new") == "success"
-    assert not node.running()
+    check_stop_at(node, "new")
     assert run_at(node, "started", "new") == "success"
     assert node.running() == {"new"}
 
@@ -278,30 +282,27 @@ def test_service_is_stopped_with_the_configuration_it_was_started_with(node: Wor
 def test_adopted_service_is_stopped_with_the_configuration_it_was_found_with(node: WorkerNode) -> None:
     node.write("up-old")
     assert run_at(node, "new") == "success"
-    assert run_at(node, "request_stop", "new") == "success"
-    assert not node.running()
+    check_stop_at(node, "new")
 
 
 def test_service_that_was_restarted_by_hand_is_found(node: WorkerNode) -> None:
     run_at(node, "started")
     node.set_running("new")
     assert run_at(node, "watch", "new") == "success"
-    assert run_at(node, "request_stop", "newest") == "success"
-    assert not node.running()
+    check_stop_at(node, "newest")
 
 
 def test_stop_includes_the_instance_of_a_changed_configuration(node: WorkerNode) -> None:
     run_at(node, "started")
     node.write("up-new")
-    assert (run_at(node, "request_stop", "new"), node.running()) == ("success", set())
+    check_stop_at(node, "new")
 
 
 def test_record_is_private_and_outlives_the_process(node: WorkerNode) -> None:
     run_at(node, "started")
     assert node.workers.started.path(ADDRESS).stat().st_mode & 0o777 == 0o600
     node.restart_lrm()
-    run_at(node, "request_stop", "new")
-    assert not node.running()
+    check_stop_at(node, "new")
     assert not node.workers.started.path(ADDRESS).exists()
 
 
@@ -326,8 +327,7 @@ def test_malformed_record_is_reported_and_replaced(node: WorkerNode, text: bytes
     node.workers.started.path(ADDRESS).write_bytes(text)
     assert run_at(node, "watch") == "success"
     assert "cannot read" in "".join(list_problems(node))
-    assert run_at(node, "request_stop", "new") == "success"
-    assert not node.running()
+    check_stop_at(node, "new")
 
 
 def test_service_is_not_started_if_its_configuration_cannot_be_recorded(node: WorkerNode) -> None:

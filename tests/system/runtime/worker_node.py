@@ -58,6 +58,14 @@ class WorkerNode:
         self.spawn(state, config, sid, **more)
         return self.await_outcome()
 
+    def run_and_list_calls(self, *job: Any, **more: Any) -> tuple[str, str]:
+        """Return the code of the job, and the calls of the agent."""
+        return self.run(*job, **more).code, self.calls()
+
+    def run_and_list_running(self, *job: Any, **more: Any) -> tuple[str, set[str]]:
+        """Return the code of the job, and what runs after it."""
+        return self.run(*job, **more).code, self.running()
+
     def await_outcome(self) -> Outcome:
         """Return the outcome of the next job that ends, and drop the notices."""
         wait_until(lambda: any(it.request_id for it in self.workers.peek_outcomes()))
@@ -78,6 +86,10 @@ class WorkerNode:
 
     def find_reasons(self, *jobs: Job) -> tuple[str, ...]:
         return self.killer.find_reset_reasons(FindResetReasons(jobs, now_s() + 60))
+
+    def find_only_reason(self, job: Job) -> str:
+        (reason,) = self.find_reasons(job)
+        return reason
 
     def write(self, file: str, text: object = "") -> None:
         (self.home / file).write_text(str(text))
