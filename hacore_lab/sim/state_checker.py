@@ -159,7 +159,7 @@ class SafetyChecker:
             if key.startswith("lock/agent/") and value["owner"] == FENCING_OWNER:
                 node = self.nodes.get(key.removeprefix("lock/agent/"))  # None if it has left the cluster
                 if node and (left := self.find_guarded_services(node)):
-                    self.fail(FENCE_BEFORE_RECOVER, f"{node.name} is considered fenced, but runs {left}")
+                    self.fail(FENCE_BEFORE_RECOVER, f"{node.name} is considered fenced, but runs {', '.join(left)}")
         if STATUS in writes:
             if process and token and (lock.get("owner") != process.node.name or lock.get("token") != token.token):
                 self.fail(ONE_MASTER, f"{process} writes as master with token {token.token}, the lock is {lock}")

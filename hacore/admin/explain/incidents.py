@@ -303,7 +303,7 @@ def explain_move(history: ClusterHistory, sid: str, move: Entry, now_s: float) -
     earlier = [
         it for it in history.find(sid, "command", "start_failed", "service_state") if it.revision < chain[0].revision
     ]
-    trigger = [it for it in earlier[-1:] if it.event != "service_state"]
+    trigger = [it for it in earlier[-1:] if it.event != "service_state" and chain[0].at_s - it.at_s < INCIDENT_S]
     steps = describe_course(history, [*trigger, mark, *chain, start], sid)
     return Incident(text, move.at_s, _describe_circumstances(history, mark) + steps, missing)
 

@@ -37,7 +37,9 @@ def has_fallen_back(device: str, home: Path) -> bool:
 
     ``device`` is the configured watchdog.
     """
-    trusted = _list_trusted() if device == "auto" and (home / HARDWARE_MARK).exists() else []
+    if device != "auto" or not (home / HARDWARE_MARK).exists():
+        return False
+    trusted = _list_trusted()
     return any(it.is_softdog and (len(trusted) == 1 or (it.active and choose_default(trusted) != it)) for it in trusted)
 
 
