@@ -27,7 +27,7 @@ SCOPE = {
     "codes": 110,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
-    "trusted lines, rounded up to hundreds": 14_800,
+    "trusted lines, rounded up to hundreds": 14_600,
 }
 
 
