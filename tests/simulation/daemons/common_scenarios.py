@@ -10,7 +10,6 @@ from itertools import product
 from typing import Any
 
 from hacore.core.documents.schema import SETTINGS, Resource
-from hacore.core.protocol.locks import agent_lock_key
 from hacore_lab.sim.node_links import fencing_setting
 from tests.simulation.daemons import rare_interleavings
 from tests.simulation.daemons.outage_scenarios import OutageCluster, replace_an_lrm_that_awaits_a_reset
@@ -23,7 +22,7 @@ def _request_release(cluster: CheckedCluster, reason: str) -> None:
         cluster.update_lrm("n1")
     elif reason == "shutdown":
         cluster.set_settings(shutdown_policy="failover")
-        cluster.sim.shut_down("n1", "shutdown")
+        cluster.shut_down("n1")
     else:
         cluster.give_command("disarm-ha freeze" if reason == "disarm" else "enable-node-maintenance n1")
 
@@ -56,7 +55,7 @@ def release_with_a_busy_worker(reason: str, *, loses_lease: bool = False, **opti
 def release_with_a_stuck_service(reason: str, **options: Any) -> None:
     """Then the node is cut off."""
     cluster = CheckedCluster("ct:1", **options)
-    cluster.services.stuck.add("ct:1")
+    cluster.block_stops("ct:1")
     _request_release(cluster, reason)
     cluster.run(3)
     cluster.cut("n1")
@@ -66,7 +65,7 @@ def release_with_a_stuck_service(reason: str, **options: Any) -> None:
 def release_too_late(reason: str, **options: Any) -> None:
     """The release of the lock is delayed until the node guards its service again."""
     cluster = CheckedCluster("ct:1", **options)
-    released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    released = cluster.hold_release()
     _request_release(cluster, reason)
     cluster.wait_until(10, lambda: released)
     cluster.give_command("arm-ha")
@@ -92,8 +91,7 @@ def move_a_guest(command: str, state: str, *, is_stuck: bool, **options: Any) ->
     """The target is idle, and ``state`` is requested during the move."""
     cluster = CheckedCluster("vm:1", **options)
     cluster.services.stuck.update(["vm:1"] if is_stuck else [])
-    cluster.give_command(f"{command} vm:1 n2")
-    cluster.wait_for_state("vm:1", command)
+    cluster.begin_move("vm:1", "n2", command)
     cluster.request("vm:1", state)
     cluster.run(8)
     assert is_stuck or cluster.service_state("vm:1") == state
@@ -103,7 +101,7 @@ def balance_a_running_guest(**options: Any) -> None:
     """Rebalancing on start must leave it where it runs."""
     cluster = CheckedCluster("vm:1", **options)
     cluster.set_settings(rebalance_on_start=True)
-    cluster.nodes["n1"].running.add("vm:2")
+    cluster.start_by_hand("vm:2", "n1")
     cluster.configure("vm:2", Resource("n1"))
     cluster.run(8)
 
@@ -119,7 +117,7 @@ def shut_down_with_a_removed_service(**options: Any) -> None:
 
 def disable_a_stuck_service(**options: Any) -> None:
     cluster = CheckedCluster("ct:1", **options)
-    cluster.services.stuck.add("ct:1")
+    cluster.block_stops("ct:1")
     cluster.request("ct:1", "disabled")
     cluster.run(5)
 
@@ -127,7 +125,7 @@ def disable_a_stuck_service(**options: Any) -> None:
 def cut_off_during_a_stop(**options: Any) -> None:
     """The service cannot be killed. The stop is requested when the node no longer reads it."""
     cluster = OutageCluster(**options)
-    cluster.services.stuck.add("ct:2")
+    cluster.block_stops("ct:2")
     cluster.lose_store("n2")
     cluster.request("ct:2", "disabled")
     cluster.run(2)
@@ -156,32 +154,23 @@ def refuse_reads_after_a_spawn(**options: Any) -> None:
 def empty_a_node(**options: Any) -> None:
     cluster = CheckedCluster("ct:1", **options)
     _request_release(cluster, "maintenance")
-    cluster.wait_until(20, lambda: not cluster.nodes["n1"].armed)
+    cluster.wait_for_release("n1", 20)
 
 
-def move_a_crashed_guest(**options: Any) -> None:
+def move_a_crashed_guest(*, is_noticed: bool, **options: Any) -> None:
+    """Until a check has noticed the crash, the guest counts as broken."""
     cluster = CheckedCluster("vm:1", **options)
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_for_state("vm:1", "migrate")
+    cluster.begin_move("vm:1", "n2")
     cluster.crash("vm:1")
-    del cluster.nodes["n1"].started["vm:1"]
-    cluster.wait_for_running("vm:1", within_s=20)
-
-
-def move_a_broken_guest(**options: Any) -> None:
-    """The guest has crashed, and no check has found that yet."""
-    cluster = CheckedCluster("vm:1", **options)
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_for_state("vm:1", "migrate")
-    cluster.crash("vm:1")
-    cluster.wait_for_running("vm:1", within_s=20)
+    if is_noticed:
+        del cluster.nodes["n1"].started["vm:1"]
+    cluster.wait_for_all(20)
 
 
 def move_a_guest_that_probes_miss(**options: Any) -> None:
     """Probes find the guest again just after its cleanup has failed."""
     cluster = CheckedCluster("vm:1", **options)
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_for_state("vm:1", "migrate")
+    cluster.begin_move("vm:1", "n2")
     cluster.services.hidden.add("vm:1")
     cluster.on_row("n1/worker", "worker.cleaning.stuck", lambda _: cluster.services.hidden.clear())
     cluster.wait_for_running("vm:1", within_s=20)
@@ -190,7 +179,7 @@ def move_a_guest_that_probes_miss(**options: Any) -> None:
 def add_a_running_service(state: str, **options: Any) -> None:
     """Its node is not guarded yet."""
     cluster = CheckedCluster("ct:1", **options)
-    cluster.nodes["n2"].running.add("ct:2")
+    cluster.start_by_hand("ct:2", "n2")
     cluster.pause("n2", "lrm", 2)
     cluster.configure("ct:2", Resource("n2", state))
     cluster.run(6)
@@ -203,7 +192,7 @@ def depose_a_master(row: str, **options: Any) -> None:
     sim.write(SETTINGS, {"fencing": fencing_setting(sim.nodes)} if "powered_off" in row else {})
     sim.fence_devices.behaviours = ("works",)
     cluster.on_row("n1/crm", row, lambda crm: sim.pause(crm, 60))
-    sim.power_off("n2", "power")
+    cluster.power_off("n2")
     cluster.wait_until(20, lambda: master.paused)
     cluster.wait_until(20, lambda: cluster.find_master() == "n3")
     cluster.pause("n3", "crm", 1)
@@ -223,6 +212,7 @@ COMMON_SCENARIOS: tuple[partial[None], ...] = (
         partial(move_a_guest, command, state, is_stuck=is_stuck)
         for command, state, is_stuck in product(("migrate", "relocate"), STATES, (False, True))
     ),
+    *(partial(move_a_crashed_guest, is_noticed=is_noticed) for is_noticed in (True, False)),
     *(partial(add_a_running_service, state) for state in STATES),
     *(partial(depose_a_master, f"crm.master.{row}") for row in ("write", "take_agent_lock", "take_powered_off_lock")),
     *map(
@@ -235,8 +225,6 @@ COMMON_SCENARIOS: tuple[partial[None], ...] = (
             cut_off_after_a_spawn,
             refuse_reads_after_a_spawn,
             empty_a_node,
-            move_a_crashed_guest,
-            move_a_broken_guest,
             move_a_guest_that_probes_miss,
             replace_an_lrm_that_awaits_a_reset,
             rare_interleavings.start_on_a_node_in_maintenance,

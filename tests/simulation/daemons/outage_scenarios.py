@@ -9,10 +9,9 @@ from typing import Any
 
 from hacore.core.documents.schema import MEMBERS
 from hacore.core.protocol.locks import agent_lock_key, expiry_key
-from hacore.core.protocol.requests import AskPeers, Request, Transact
+from hacore.core.protocol.requests import AskPeers, Transact
 from hacore_lab.sim.node_state import Node, SimProcess
 from tests.simulation.daemons.rare_interleavings import CheckedCluster
-from tests.simulation.daemons.simulated_cluster import SIDS
 
 
 class OutageCluster(CheckedCluster):
@@ -46,12 +45,7 @@ class OutageCluster(CheckedCluster):
         self.boot(name)
 
     def listed_peers(self, name: str) -> list[str]:
-        return list(self.sim.store[agent_lock_key(name)].value.get("peers", ()))
-
-    def assert_uninterrupted(self, duration_s: float) -> None:
-        nodes = self.nodes.values()
-        running = [node.running.copy() for node in nodes]
-        self.assert_never(duration_s, lambda: [node.running for node in nodes] != running)
+        return list(self.read(agent_lock_key(name)).get("peers", ()))
 
     def wait_for_failover(self, sid: str, name: str) -> float:
         """Run until the service runs on another node than this one. Returns the time it took."""
@@ -63,7 +57,7 @@ def isolate_from_the_store(**options: Any) -> None:
     cluster = OutageCluster(**options)
     cluster.lose_store("n2")
     assert cluster.wait_for_failover("ct:2", "n2") > cluster.timing.isolation_s
-    assert [it["node"] for it in cluster.sim.events.entries if it["event"] == "watchdog_reset"] == ["n2"]
+    assert cluster.list_event_nodes("watchdog_reset") == ["n2"]
 
 
 def replace_the_master_during_an_extension(**options: Any) -> None:
@@ -71,7 +65,7 @@ def replace_the_master_during_an_extension(**options: Any) -> None:
     cluster = OutageCluster(**options)
     cluster.lose_store("n2")
     cluster.assert_uninterrupted(cluster.timing.lock_ttl_s + 2)
-    cluster.services.stuck.add("ct:2")
+    cluster.block_stops("ct:2")
     cluster.cut("n2")
     cluster.run(cluster.timing.round_s / 2)
     cluster.sim.disable_daemon("n1", "crm")
@@ -85,7 +79,7 @@ def end_an_outage_except_for_one_node(**options: Any) -> None:
     cluster.run(cluster.timing.round_s)  # every CRM reads the last renewal
     cluster.lose_store()
     cluster.assert_uninterrupted(cluster.timing.lock_ttl_s)
-    cluster.services.stuck.add("ct:2")
+    cluster.block_stops("ct:2")
     cluster.cut("n2")
     cluster.run(cluster.timing.round_s)
     cluster.regain_store()
@@ -111,7 +105,7 @@ def join_during_an_outage(**options: Any) -> None:
     assert cluster.find_master() == "n4"
     cluster.regain_store()
     cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 2, 2, 1])  # they read their marks
-    cluster.wait_for_running(*SIDS, within_s=60)
+    cluster.wait_for_all(60)
 
 
 def fence_through_a_report(**options: Any) -> None:
@@ -121,7 +115,7 @@ def fence_through_a_report(**options: Any) -> None:
     cluster.join("n4")
     cluster.elect("n4")
     assert "n4" not in cluster.listed_peers("n2")
-    cluster.wait_until(30, lambda: any(cluster.sim.store[expiry_key(name)].value for name in ("n1", "n3")))
+    cluster.wait_until(30, lambda: any(cluster.read(expiry_key(name)) for name in ("n1", "n3")))
     assert cluster.service_state("ct:2") == "fence"
     cluster.wait_for_failover("ct:2", "n2")
 
@@ -131,11 +125,11 @@ def list_a_peer_without_an_answer(**options: Any) -> None:
     cluster = OutageCluster(**options)
     n2 = cluster.nodes["n2"]
 
-    def lose_answer(_: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, Transact) and "n4" in request.writes.get(agent_lock_key("n2"), {}).get("peers", ()):
+    def lose_answer(_: SimProcess, request: Transact) -> None:
+        if "n4" in request.writes.get(agent_lock_key("n2"), {}).get("peers", ()):
             n2.loses_answers = True
 
-    cluster.sim.before_request = lose_answer
+    cluster.on_request(Transact, lose_answer)
     n2.unreachable_peers.add("n4")
     cluster.join("n4")
     cluster.wait_until(10, lambda: "n4" in cluster.listed_peers("n2"))
@@ -152,11 +146,11 @@ def repeat_an_old_agreement(**options: Any) -> None:
     cluster.wait_until(5, lambda: "n1" in lrm.lease_messages)
     agreement = lrm.lease_messages["n1"]
 
-    def repeat(process: SimProcess, request: Request[Any]) -> None:
-        if process is lrm and isinstance(request, AskPeers):
+    def repeat(process: SimProcess, _: AskPeers) -> None:
+        if process is lrm:
             lrm.lease_messages["n1"] = agreement
 
-    cluster.sim.before_request = repeat
+    cluster.on_request(AskPeers, repeat)
     lrm.node.unreachable_peers.add("n1")
     cluster.wait_for_failover("ct:2", "n2")
 

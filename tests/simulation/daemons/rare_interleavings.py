@@ -20,7 +20,7 @@ from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.node_state import Deferral, SimProcess
 from hacore_lab.sim.state_checker import SafetyChecker
 from tests.simulation.daemons.invariant_checker import InvariantChecker
-from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster
 
 
 class CheckedCluster(SimulatedCluster):
@@ -39,6 +39,10 @@ class CheckedCluster(SimulatedCluster):
         self.sim.defer_write = defer_write
         return held
 
+    def hold_release(self) -> list[Callable[[], None]]:
+        """The same for the next release of the lock of n1."""
+        return self.hold_write(agent_lock_key("n1"), lambda it: not it["owner"])
+
     def kill_with_an_orphan(self, lrm: SimProcess) -> None:
         """Kill an LRM that leaves a command which cannot be killed, so that the next LRM does not resume."""
         self.services.hanging.add("ct:removed")
@@ -51,7 +55,7 @@ class RunningGuestCluster(CheckedCluster):
 
     def start(self) -> None:
         super().start()
-        self.nodes["n1"].running.add("vm:1")
+        self.start_by_hand("vm:1", "n1")
 
 
 def arm_again_after_an_lrm_was_killed(**options: Any) -> None:
@@ -64,15 +68,13 @@ def arm_again_after_an_lrm_was_killed(**options: Any) -> None:
     cluster.wait_until(5, lambda: cluster.nodes["n1"].daemons.get("lrm") not in {None, killed})
     cluster.run(0.5)
     cluster.give("arm-ha", 30)
-    assert cluster.is_running("ct:1", "ct:2", "ct:3")
+    assert cluster.is_running(*SIDS)
 
 
 def disarm_with_a_service_in_error(**options: Any) -> None:
     """The service cannot be stopped, and keeps running. Its LRM is killed while the cluster is being disarmed."""
     cluster = CheckedCluster(**options)
-    cluster.services.stuck.add("ct:1")
-    cluster.request("ct:1", "stopped")
-    cluster.wait_for_state("ct:1", "error")
+    cluster.put_into_error("ct:1")
     cluster.give_command("disarm-ha freeze")
     cluster.wait_for_state("ct:2", "freeze")
     cluster.kill_with_an_orphan(cluster.get_daemon("n1", "lrm"))
@@ -88,14 +90,14 @@ def shut_down_while_a_removed_service_starts(**options: Any) -> None:
         cluster.wait_for_state("ct:4", "started")
         cluster.run(1)
         cluster.request("ct:4", "ignored")
-        cluster.sim.shut_down("n1", request)
+        cluster.shut_down("n1", request)
         cluster.run(30)
 
 
 def release_late(**options: Any) -> None:
     """A node enters maintenance. The release of its lock is delayed until the LRM has taken the lock again."""
     cluster = CheckedCluster(**options)
-    released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    released = cluster.hold_release()
     cluster.give_command("enable-node-maintenance n1")
     cluster.wait_until(60, lambda: released)
     cluster.give_command("disable-node-maintenance n1")
@@ -107,10 +109,10 @@ def release_late(**options: Any) -> None:
 def release_late_after_a_disarm(**options: Any) -> None:
     """The first release of a lock is lost. The second one is delayed until HA is armed again."""
     cluster = CheckedCluster(**options)
-    lost = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    lost = cluster.hold_release()
     cluster.give_command("disarm-ha freeze")
     cluster.wait_until(20, lambda: lost)
-    released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    released = cluster.hold_release()
     cluster.run(5)
     cluster.give_command("arm-ha")
     cluster.wait_for_state("ct:1", "started")
@@ -159,7 +161,7 @@ def disarm_as_maintenance_ends(**options: Any) -> None:
         cluster.give_command(f"disable-node-maintenance {node}")
     cluster.give("disarm-ha freeze", 5)
     cluster.give("arm-ha", 30)
-    assert cluster.is_running("ct:1", "ct:2", "ct:3")
+    assert cluster.is_running(*SIDS)
 
 
 def leave_while_a_publish_is_delayed(**options: Any) -> None:
@@ -169,18 +171,18 @@ def leave_while_a_publish_is_delayed(**options: Any) -> None:
 
     def disconnect_and_restart(_: SimProcess) -> None:
         cluster.cut("n1")
-        cluster.sim.schedule(cluster.timing.call_timeout_s + 0.05, lambda: cluster.heal("n1"))
+        cluster.sim.schedule(cluster.timing.call_timeout_s + 0.05, cluster.heal, "n1")
         cluster.update_lrm("n1")
 
     cluster.update_lrm("n1")
-    cluster.wait_until(30, lambda: "lrm" not in n1.daemons)
+    cluster.wait_for_lrm_exit("n1")
     held = cluster.hold_write("lrm/n1", lambda status: status["mode"] == "active")
     cluster.wait_until(30, lambda: held)
     cluster.on_row("n1/lrm", "lrm.active.renew_lock", disconnect_and_restart)
     cluster.sim.run(6, lambda: "lrm" not in n1.daemons)
     held.pop()()
     cluster.run(20)
-    assert cluster.is_running("ct:1", "ct:2", "ct:3")
+    assert cluster.is_running(*SIDS)
 
 
 def start_on_a_node_in_maintenance(**options: Any) -> None:
@@ -188,7 +190,7 @@ def start_on_a_node_in_maintenance(**options: Any) -> None:
     cluster = CheckedCluster(**options)
     cluster.stop("ct:2")
     cluster.give_command("enable-node-maintenance n2")
-    cluster.wait_until(20, lambda: cluster.sim.store["lrm/n2"].value["mode"] == "maintenance")
+    cluster.wait_until(20, lambda: cluster.read("lrm/n2")["mode"] == "maintenance")
     cluster.set_settings(rebalance_on_start=True)
     cluster.request("ct:2", "started")
     cluster.run(10)
@@ -198,9 +200,7 @@ def start_on_a_node_in_maintenance(**options: Any) -> None:
 def stop_a_frozen_service(**options: Any) -> None:
     """An update restarts the LRM of the node with most services. Afterwards it must stop one of them."""
     cluster = CheckedCluster(**options)
-    for sid in ("ct:4", "ct:5"):
-        cluster.configure(sid, Resource("n1"))
-    cluster.wait_for_running("ct:4", "ct:5")
+    cluster.add("ct:4", "ct:5")
     cluster.update_lrm("n1")
     cluster.wait_for_state("ct:1", "freeze")
     cluster.stop("ct:1")
@@ -221,7 +221,7 @@ def fail_to_stop_where_that_fences_the_node(**options: Any) -> None:
     """No random run configures a service like this."""
     cluster = CheckedCluster(**options)
     cluster.configure("ct:1", Resource("n1", fence_if_stuck=True))
-    cluster.services.stuck.add("ct:1")
+    cluster.block_stops("ct:1")
     cluster.request("ct:1", "stopped")
     cluster.wait_for_state("ct:1", "fence")
     cluster.wait_for_state("ct:1", "stopped")
@@ -230,7 +230,7 @@ def fail_to_stop_where_that_fences_the_node(**options: Any) -> None:
 def isolate_with_a_service_that_survives_its_kill(**options: Any) -> None:
     """The service is declared safe to kill. The network returns with the kill, so the lock could be released."""
     cluster = CheckedCluster(if_isolated="kill", **options)
-    cluster.services.stuck.add("ct:1")
+    cluster.block_stops("ct:1")
     cluster.on_row("n1/lrm", "lrm.lost.kill", lambda _: cluster.heal("n1"))
     cluster.cut("n1")
     cluster.wait_for_move("ct:1", "n1", 60)
@@ -239,7 +239,7 @@ def isolate_with_a_service_that_survives_its_kill(**options: Any) -> None:
 def add_a_service_that_runs_elsewhere(**options: Any) -> None:
     """Random runs add a running service only on its own node."""
     cluster = CheckedCluster("ct:1", **options)
-    cluster.nodes["n3"].running.add("ct:4")
+    cluster.start_by_hand("ct:4", "n3")
     cluster.configure("ct:4", Resource("n1"))
     cluster.run(5)
     assert cluster.service_state("ct:4") == "new"
@@ -258,7 +258,7 @@ def cut_off_the_source_of_a_live_move(**options: Any) -> None:
     cluster = CheckedCluster("vm:1", "vm:2", "vm:3", **options)
     source = "n2" if cluster.find_master() == "n1" else "n1"
     sid = f"vm:{source[1]}"
-    cluster.services.stuck.add(sid)
+    cluster.block_stops(sid)
     cluster.on_row(f"{source}/worker", "worker.begin.move", lambda _: cluster.cut(source))
     cluster.give_command(f"migrate {sid} n3")
     cluster.wait_for_state(sid, "fence")
@@ -269,8 +269,7 @@ def relocate_a_guest_to_an_idle_node(**options: Any) -> None:
     """The guest could move live, but the target has no watchdog yet, and its LRM is slow to arm it."""
     cluster = CheckedCluster("vm:1", **options)
     cluster.pause("n2", "lrm", 4)
-    cluster.give_command("relocate vm:1 n2")
-    cluster.wait_for_node("vm:1", "n2", 20)
+    cluster.move("vm:1", "n2", 20)
     cluster.wait_for_running("vm:1", within_s=5)
 
 
@@ -324,7 +323,7 @@ def repeat_a_live_move_whose_target_is_overdue(**options: Any) -> None:
     cluster = CheckedCluster("vm:1", timing=Timing(isolation_s=60), **options)
     _kill_the_lrm_after_a_live_move(cluster)
     cluster.nodes["n2"].store_is_full = True
-    cluster.sim.write("lrm/n2", {**cluster.sim.store["lrm/n2"].value, "mode": "idle"})
+    cluster.sim.write("lrm/n2", {**cluster.read("lrm/n2"), "mode": "idle"})
     cluster.wait_until(30, lambda: cluster.service_state("vm:1") != "migrate")
     assert cluster.service_state("vm:1") == "new"
 
@@ -332,8 +331,7 @@ def repeat_a_live_move_whose_target_is_overdue(**options: Any) -> None:
 def move_a_guest_to_a_target_that_never_guards(**options: Any) -> None:
     cluster = CheckedCluster("vm:1", **options)
     cluster.pause("n2", "lrm", 30)
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_for_state("vm:1", "migrate")
+    cluster.begin_move("vm:1", "n2")
     cluster.wait_for_state("vm:1", "started", 20)
 
 
@@ -369,7 +367,7 @@ def add_a_service_on_a_node_that_was_off(**options: Any) -> None:
     cluster.run(2)
     cluster.cut("n3")
     cluster.boot("n3")
-    cluster.nodes["n3"].running.add("ct:4")
+    cluster.start_by_hand("ct:4", "n3")
     cluster.configure("ct:4", Resource("n3"))
     cluster.run(3)
     assert cluster.service_state("ct:4") == "new"
@@ -378,7 +376,7 @@ def add_a_service_on_a_node_that_was_off(**options: Any) -> None:
 def release_late_after_a_kill(**options: Any) -> None:
     """A node kills its service in a network outage. The release of its lock is delayed until the service runs again."""
     cluster = CheckedCluster("ct:1", if_isolated="kill", **options)
-    released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
+    released = cluster.hold_release()
     for name in cluster.nodes:  # so that no master marks n1
         cluster.cut(name)
     cluster.wait_until(20, lambda: released)
@@ -394,7 +392,7 @@ def return_from_an_update_without_a_multiplexer(**options: Any) -> None:
     cluster.services.on_shared_storage.add("ct:1")
     n1.disabled_daemons.update({"lrm", "mux"})
     cluster.update_lrm("n1")
-    cluster.wait_until(30, lambda: "lrm" not in n1.daemons)
+    cluster.wait_for_lrm_exit("n1")
     cluster.kill("n1", "mux")
     cluster.sim.enable_daemon("n1", "lrm")
     cluster.run(2)
@@ -404,8 +402,7 @@ def return_from_an_update_without_a_multiplexer(**options: Any) -> None:
     cluster.sim.enable_daemon("n1", "mux")
     cluster.kill("n1", "lrm")
     cluster.wait_for_state("ct:1", "started")
-    cluster.give_command("relocate ct:1 n2")
-    cluster.wait_for_node("ct:1", "n2", 20)
+    cluster.move("ct:1", "n2", 20)
 
 
 def fence_a_node_with_a_pending_write(**options: Any) -> None:
@@ -428,9 +425,9 @@ def _check_only_for_double_runs(sid: str, **options: Any) -> CheckedCluster:
 
 def _run_the_guest_on_n3(cluster: SimulatedCluster) -> None:
     """Move and start it without hacore."""
-    cluster.nodes["n1"].running.discard("guest:1")
+    cluster.stop_by_hand("guest:1", "n1")
     cluster.services.owners["guest:1"] = "n3"
-    cluster.nodes["n3"].running.add("guest:1")
+    cluster.start_by_hand("guest:1", "n3")
 
 
 def move_a_guest_by_hand_to_a_lost_node(**options: Any) -> None:
@@ -498,7 +495,7 @@ def move_a_service_by_hand_during_a_disarm(**options: Any) -> None:
     cluster = CheckedCluster("ct:1", **options)
     cluster.disarm("ignore")
     cluster.change_service("ct:1", "manual-migrate", "n3")
-    cluster.nodes["n3"].running.add("ct:1")
+    cluster.start_by_hand("ct:1", "n3")
     cluster.run(2)
     cluster.give_command("arm-ha")
     cluster.wait_until(30, lambda: not cluster.status.get("disarm") and cluster.is_running("ct:1"))
@@ -509,8 +506,7 @@ def edit_the_node_during_a_relocation(**options: Any) -> None:
     """The worker refuses the move, so the service keeps running on its source, in state error."""
     cluster = CheckedCluster("ct:1", **options)
     cluster.pause("n1", "lrm", 1.5)
-    cluster.give_command("relocate ct:1 n2")
-    cluster.wait_for_state("ct:1", "relocate")
+    cluster.begin_move("ct:1", "n2", "relocate")
     cluster.configure("ct:1", Resource("n3"))
     cluster.wait_for_state("ct:1", "error")
     cluster.run(5)
@@ -519,9 +515,7 @@ def edit_the_node_during_a_relocation(**options: Any) -> None:
 
 def let_a_service_in_error_become_stoppable(**options: Any) -> None:
     cluster = CheckedCluster("ct:1", **options)
-    cluster.services.stuck.add("ct:1")
-    cluster.request("ct:1", "stopped")
-    cluster.wait_for_state("ct:1", "error")
+    cluster.put_into_error("ct:1")
     cluster.services.stuck.clear()
     cluster.run(5)
     assert cluster.find_nodes("ct:1") == ["n1"]

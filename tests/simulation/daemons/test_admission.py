@@ -1,19 +1,18 @@
 """Of two services with one device, only the incumbent uses it. The simulator fails if both do."""
 
-from functools import partial
 from random import Random
 
 import pytest
 
-from hacore.core.documents.schema import ADMITTED, RESOURCES, STATIC_STATS, Resource
+from hacore.core.documents.schema import ADMITTED, RESOURCES, Resource
 from hacore.core.manager import admission
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds, violates
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
 OWNER, OTHER = "disk:owner", "disk:newcomer"
 """The newcomer's id sorts first."""
+FIRST, BOTH = {OWNER: "sda"}, {OWNER: "sda", OTHER: "sdb"}
 
 
 class DiskCluster(SimulatedCluster):
@@ -22,7 +21,7 @@ class DiskCluster(SimulatedCluster):
     def __init__(self, seed: int = 1) -> None:
         super().__init__("ct:1", seed=seed)
         self.write(OWNER, "sda", "n1")
-        self.wait_for({OWNER: "sda"})
+        self.wait_for(FIRST)
 
     def write(self, sid: str, device: str, node: str = "n2", state: str = "started", *, restart: bool = False) -> None:
         old = self.resources.get(sid, Resource(node))
@@ -37,7 +36,7 @@ class DiskCluster(SimulatedCluster):
     def wait_for(self, devices: dict[str, str]) -> None:
         self.wait_until(60, lambda: self.find_devices() == devices)
 
-    def assert_devices_stay(self, devices: dict[str, str]) -> None:
+    def assert_devices_stay(self, devices: dict[str, str] = FIRST) -> None:
         self.assert_never(15, lambda: self.find_devices() != devices)
 
 
@@ -45,10 +44,10 @@ class DiskCluster(SimulatedCluster):
 def test_added_service_waits_while_the_incumbent_is_recovered(node: str) -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sda", node)
-    cluster.assert_devices_stay({OWNER: "sda"})
+    cluster.assert_devices_stay()
     cluster.kill(cluster.find_master(), "crm")
     cluster.power_off("n1")
-    cluster.wait_for({OWNER: "sda"})
+    cluster.wait_for(FIRST)
     cluster.request(OWNER, "stopped")
     cluster.wait_for({})
     cluster.assert_devices_stay({})
@@ -62,8 +61,7 @@ def test_no_room_is_kept_for_a_stopped_service_that_is_held_back() -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sdb")
     cluster.stop(OTHER)
-    sizes = {"n1": 1, "n2": 2**30, "n3": 1}
-    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": sizes[node]} for node in sizes}})
+    cluster.set_memory(n1=1, n2=2**30, n3=1)
     cluster.write(OTHER, "sda")
     cluster.change(OTHER, memory="800M", priority=5)
     cluster.request(OTHER, "started")
@@ -72,21 +70,24 @@ def test_no_room_is_kept_for_a_stopped_service_that_is_held_back() -> None:
 
 
 def test_changed_service_is_recovered_with_its_admitted_configuration() -> None:
-    cluster, both = DiskCluster(), {OWNER: "sda", OTHER: "sdb"}
+    cluster = DiskCluster()
     cluster.write(OTHER, "sdb")
-    cluster.wait_for(both)
+    cluster.wait_for(BOTH)
     cluster.write(OTHER, "sda", restart=True)
-    cluster.assert_devices_stay(both)
+    cluster.assert_devices_stay(BOTH)
     cluster.power_off("n2")
-    cluster.wait_for(both)
+    cluster.wait_for(BOTH)
 
 
-def test_stopped_service_starts_only_with_its_change() -> None:
+@pytest.mark.parametrize("are_admissions_lost", [False, True])
+def test_stopped_service_starts_only_with_its_change(are_admissions_lost: bool) -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sdb", state="stopped")
     cluster.wait_for_state(OTHER, "stopped", 20)
+    if are_admissions_lost:  # then the running service wins the conflict
+        cluster.sim.write(ADMITTED, {})
     cluster.write(OTHER, "sda")
-    cluster.assert_devices_stay({OWNER: "sda"})
+    cluster.assert_devices_stay()
     cluster.write(OTHER, "sdc")
     cluster.wait_for({OWNER: "sda", OTHER: "sdc"})
 
@@ -96,7 +97,7 @@ def test_service_holds_its_old_device_until_it_has_stopped(stop: str) -> None:
     cluster = DiskCluster()
     cluster.write(OWNER, "sdb")
     cluster.write(OTHER, "sda", "n1")  # its own node does not search for a new service
-    cluster.assert_devices_stay({OWNER: "sda"})
+    cluster.assert_devices_stay()
     if stop == "restart":
         cluster.write(OWNER, "sdb", restart=True)
     else:
@@ -105,12 +106,12 @@ def test_service_holds_its_old_device_until_it_has_stopped(stop: str) -> None:
 
 
 def test_change_waits_while_it_runs_unmanaged_on_another_node() -> None:
-    cluster, both = DiskCluster(), {OWNER: "sda", OTHER: "sdb"}
+    cluster = DiskCluster()
     cluster.write(OTHER, "sdb")
-    cluster.wait_for(both)
+    cluster.wait_for(BOTH)
     cluster.configure(OWNER, None)
     cluster.write(OTHER, "sda", restart=True)
-    cluster.assert_devices_stay(both)
+    cluster.assert_devices_stay(BOTH)
     assert cluster.status["held_back"] == {OTHER: "its new configuration already runs on n1"}
     cluster.crash(OWNER)
     cluster.wait_for({OTHER: "sda"})
@@ -119,17 +120,8 @@ def test_change_waits_while_it_runs_unmanaged_on_another_node() -> None:
 def test_service_with_an_invalid_configuration_holds_its_device() -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sda", "n1")
-    cluster.sim.write(RESOURCES, {**cluster.sim.store[RESOURCES].value, OWNER: "invalid"})
-    cluster.assert_devices_stay({OWNER: "sda"})
-
-
-def test_running_service_wins_a_conflict_after_the_admissions_are_lost() -> None:
-    cluster = DiskCluster()
-    cluster.write(OTHER, "sdb", state="stopped")
-    cluster.wait_for_state(OTHER, "stopped", 20)
-    cluster.sim.write(ADMITTED, {})
-    cluster.write(OTHER, "sda")
-    cluster.assert_devices_stay({OWNER: "sda"})
+    cluster.sim.write(RESOURCES, {**cluster.read(RESOURCES), OWNER: "invalid"})
+    cluster.assert_devices_stay()
 
 
 def write_at_random(seed: int) -> None:
@@ -140,8 +132,7 @@ def write_at_random(seed: int) -> None:
         cluster.write(sid, f"sd{random.choice('abcde')}", node, state, restart=random.random() < 0.5)
         match random.randrange(8):
             case 0:
-                cluster.cut(node)
-                cluster.sim.schedule(random.uniform(1, 15), partial(cluster.sim.heal, node))
+                cluster.cut_briefly(random.uniform(1, 15), node)
             case 1 | 2 if daemon := cluster.nodes[node].daemons.get(random.choice(["crm", "lrm"])):
                 cluster.sim.pause(daemon, random.uniform(0, 10))
             case 3:
@@ -157,5 +148,5 @@ def test_random_writes_during_faults(seed: int) -> None:
 
 def test_device_is_used_twice_without_the_rule(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admission.Holdings, "find_conflict", lambda *_: None)
-    with pytest.raises(ViolationError, match="SingleOwner"):
+    with violates("SingleOwner"):
         write_at_random(0)

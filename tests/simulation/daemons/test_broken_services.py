@@ -11,8 +11,7 @@ from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables.worker_table import BROKEN, RUNNING, WORKER
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import FaultRun
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -31,7 +30,7 @@ def test_members_before_a_failed_one_keep_running(position: int) -> None:
     cluster.crash(GROUP, GROUP_PARTS[position])
     cluster.assert_never(20, lambda: list_running(cluster)[:position] != GROUP_PARTS[:position])
     assert list_running(cluster) == GROUP_PARTS
-    assert cluster.sim.store[lrm_key("n1")].value["exits"] == {GROUP: 1, member_key(GROUP, GROUP_PARTS[position]): 1}
+    assert cluster.read(lrm_key("n1"))["exits"] == {GROUP: 1, member_key(GROUP, GROUP_PARTS[position]): 1}
 
 
 def test_exit_notices_hasten_restarts_but_not_a_crash_loop() -> None:
@@ -50,8 +49,8 @@ def test_exit_notices_hasten_restarts_but_not_a_crash_loop() -> None:
 def test_timer_is_left_alone_and_stays_while_its_job_cannot_be_stopped() -> None:
     timer = "unit:1.timer"
     cluster = SimulatedCluster(timer)
-    cluster.assert_never(30, lambda: cluster.sim.store[lrm_key("n1")].value.get("exits"))
-    cluster.services.stuck.add(timer)
+    cluster.assert_never(30, lambda: cluster.read(lrm_key("n1")).get("exits"))
+    cluster.block_stops(timer)
     cluster.crash(timer)
     cluster.give_command(f"relocate {timer} n2")
     cluster.assert_runs_on(30, timer, "n1")
@@ -82,7 +81,7 @@ def test_group_stays_while_one_member_cannot_be_stopped() -> None:
 def test_service_that_probes_miss_is_not_moved(sid: str) -> None:
     cluster = SimulatedCluster(sid)
     cluster.services.hidden.add(sid)
-    cluster.sim.schedule(20, lambda: cluster.give_command(f"migrate {sid} n2"))
+    cluster.sim.schedule(20, cluster.give_command, f"migrate {sid} n2")
     cluster.assert_runs_on(60, sid, "n1")
     cluster.services.hidden.clear()
     cluster.wait_for_running(sid, within_s=cluster.timing.max_start_pause_s + 10)
@@ -92,8 +91,8 @@ def test_failed_stop_in_a_shutdown_keeps_the_lock() -> None:
     cluster = SimulatedCluster(GROUP)
     cluster.set_settings(shutdown_policy="failover")
     cluster.services.hidden.add(GROUP)
-    cluster.sim.shut_down("n1", "shutdown")
-    cluster.wait_until(300, lambda: cluster.sim.store[agent_lock_key("n1")].value["owner"] != "n1")
+    cluster.shut_down("n1")
+    cluster.wait_until(300, lambda: cluster.read(agent_lock_key("n1"))["owner"] != "n1")
     assert list_running(cluster) == ()
 
 
@@ -117,5 +116,5 @@ def run_faults(worker: Table) -> None:
 @pytest.mark.thorough
 def test_random_faults_find_a_worker_that_hands_over_a_broken_service_without_a_stop() -> None:
     run_faults(WORKER)
-    with pytest.raises(ViolationError, match="SingleOwner"):
+    with violates("SingleOwner"):
         run_faults(change_row(WORKER, "worker.begin.hand_over", guard=RUNNING & ~BROKEN))

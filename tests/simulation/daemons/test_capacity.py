@@ -8,11 +8,8 @@ from hacore.core.documents.schema import STATIC_STATS, Capacity, Resource, Stati
 from hacore.core.manager.queries import find_shortages
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.scenario_runner import ScenarioRun
-from hacore_lab.trace_check.checker import find_problems
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
-from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.simulator.make_scenario import make_scenario
-from tests.simulation.tracing import untraced
 
 GIB = 1 << 30
 SHORTAGE = "it needs 48G of memory, but only 16G is free on n2"
@@ -21,13 +18,11 @@ SHORTAGE = "it needs 48G of memory, but only 16G is free on n2"
 class FullCluster(SimulatedCluster):
     """Three nodes of 64 GiB, each with a guest of 48 GiB."""
 
-    def __init__(self, *, is_traced: bool = False) -> None:
-        self.is_traced = is_traced
+    def __init__(self) -> None:
         super().__init__("vm:1", "vm:2", "vm:3")
 
     def start(self) -> None:
-        self.traces = record_in_memory(self.sim) if self.is_traced else None
-        self.sim.start_cluster({})
+        super().start()
         guests = {f"vm:{number}": Capacity(4, 48 * GIB) for number in (1, 2, 3)}
         self.sim.write(STATIC_STATS, dump(StaticStats(dict.fromkeys(self.nodes, Capacity(16, 64 * GIB)), guests)))
 
@@ -48,7 +43,7 @@ def test_drain_leaves_the_guest_running_until_room_appears() -> None:
 def test_shutdown_with_the_policy_migrate_ends_although_the_guest_does_not_fit() -> None:
     cluster = FullCluster()
     cluster.set_settings(shutdown_policy="migrate")
-    cluster.sim.shut_down("n1", "shutdown")
+    cluster.shut_down("n1")
     cluster.wait_for_state("vm:1", "recovery", 120)
     cluster.wait_for_power_off("n1", 120)
     assert cluster.shortages() == {"vm:1": SHORTAGE}
@@ -62,22 +57,19 @@ def test_cluster_shutdown_does_not_wait_for_a_guest_that_fits_nowhere() -> None:
     cluster.wait_until(30, lambda: {*map(cluster.service_state, cluster.resources)} == {"stopped"})
 
 
-@untraced
 def test_failover_waits_until_the_node_returns_and_the_wait_is_explained() -> None:
-    cluster = FullCluster(is_traced=True)
+    cluster = FullCluster()
     cluster.power_off("n1")
     cluster.wait_for_state("vm:1", "recovery", 60)
     cluster.assert_runs_on(3, "vm:1")
-    assert cluster.traces
     assert SHORTAGE in explain(ClusterView(cluster.snapshot, 0), ClusterHistory(), "vm:1").text
-    assert [*find_problems(cluster.traces)] == []
     cluster.boot("n1")
     cluster.wait_for_node("vm:1", "n1", 60)
 
 
 def test_new_service_waits_for_room_unless_it_runs_already() -> None:
     cluster = FullCluster()
-    cluster.nodes["n2"].running.add("ct:5")
+    cluster.start_by_hand("ct:5", "n2")
     cluster.configure("ct:4", Resource("n1", memory="32G"))
     cluster.configure("ct:5", Resource("n2", memory="32G"))
     cluster.assert_never(20, lambda: [cluster.find_nodes(sid) for sid in ("ct:4", "ct:5")] != [[], ["n2"]])
@@ -88,9 +80,8 @@ def test_new_service_waits_for_room_unless_it_runs_already() -> None:
 
 def test_node_starts_services_of_higher_priority_first() -> None:
     cluster = SimulatedCluster()
-    for number in range(10, 20):
-        cluster.configure(f"ct:{number}", Resource("n1", priority=int(number == 19)))
-    cluster.wait_for_running(*(f"ct:{number}" for number in range(10, 20)))
+    cluster.add(*(f"ct:{number}" for number in range(10, 20)))
+    cluster.change("ct:19", priority=1)
     cluster.give("enable-node-maintenance n3", 10)
     known = len(cluster.sim.events.entries)
     cluster.power_off("n1")

@@ -6,8 +6,7 @@ import pytest
 
 from hacore.core.manager.node_lifecycle import find_refused_machines, machine_of
 from hacore_lab.sim.faults.fault_injection import FaultRun
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -36,11 +35,11 @@ def lose_power_while_frozen(cluster: SimulatedCluster) -> None:
 
 SILENCES: dict[str, Callable[[SimulatedCluster], None]] = {
     "frozen": cut_off_while_frozen,
-    "lease extended": lambda cluster: setattr(cluster.nodes["n1"], "store_fails", True),
+    "lease extended": lambda cluster: cluster.lose_store("n1"),
     "off": lambda cluster: cluster.power_off("n1"),
 }
 REBOOTS: dict[str, Callable[[SimulatedCluster], None]] = {
-    "orderly": lambda cluster: cluster.sim.shut_down("n1", "reboot"),
+    "orderly": lambda cluster: cluster.shut_down("n1", "reboot"),
     "watchdog": lambda cluster: cluster.pause("n1", "lrm", 60),
     "total power loss": lose_power,
     "frozen": lose_power_while_frozen,
@@ -67,8 +66,8 @@ def test_rebooted_machine_rejoins_and_its_clone_does_not(reboot: str) -> None:
         cluster.sim.clones.boot_clone(node, 600, shares_hardware_ids=True)
     cluster.run(6)
     REBOOTS[reboot](cluster)
-    cluster.wait_until(60, lambda: cluster.nodes["n1"].boot_number == 2 and bool(cluster.nodes["n1"].daemons))
-    cluster.wait_for_running(*SIDS, within_s=60)
+    cluster.wait_until(60, lambda: cluster.nodes["n1"].boot_number == 2 and cluster.nodes["n1"].daemons)
+    cluster.wait_for_all(60)
     machine = machine_of(cluster.snapshot, "n1")
     assert machine
     assert machine.instance == "n1.2/1"
@@ -80,7 +79,7 @@ def test_clone_with_the_same_hardware_ids_replaces_a_silent_node() -> None:
     cut_off_while_frozen(cluster)
     cluster.sim.clones.boot_clone(cluster.nodes["n1"], 60, shares_hardware_ids=True)
     cluster.run(cluster.timing.lock_ttl_s)
-    with pytest.raises(ViolationError, match="a clone runs as n1"):
+    with violates("a clone runs as n1"):
         cluster.run(30)
 
 

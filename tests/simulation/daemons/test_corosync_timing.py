@@ -1,7 +1,6 @@
 """With the timing that is derived from corosync's timeouts, simulated services survive the pauses of pmxcfs."""
 
 import math
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -30,16 +29,9 @@ def derive_timing(nodes: int, **changes: float) -> Timing:
 def is_outage_survived(timing: Timing, duration_s: float, offset_s: float) -> bool:
     """Whether services and machines keep running when no node reaches the store or a peer for this long."""
     cluster = OutageCluster(timing=timing)
-    sim = cluster.sim
-    sim.run(offset_s)
-    before = [node.running.copy() for node in sim.nodes.values()]
-    for name in sim.nodes:
-        sim.cut(name)
-        sim.schedule(duration_s, partial(sim.heal, name))
-    is_interrupted = sim.run(
-        duration_s + timing.failover_s, lambda: [node.running for node in sim.nodes.values()] != before
-    )
-    return not is_interrupted and not cluster.status.get("failures")
+    cluster.run(offset_s)
+    cluster.cut_briefly(duration_s, *cluster.nodes)
+    return not cluster.is_disturbed(duration_s + timing.failover_s) and not cluster.status.get("failures")
 
 
 @pytest.mark.thorough

@@ -2,8 +2,8 @@
 
 import pytest
 
-from hacore.core.documents.schema import SETTINGS, STATUS
-from tests.simulation.daemons.test_pairs import SERVICES, TIMING, Pair
+from hacore.core.documents.schema import SETTINGS
+from tests.simulation.daemons.test_pairs import TIMING, Pair
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = [traced_in_long_tests, pytest.mark.thorough]
@@ -24,7 +24,7 @@ class RebootingPair(Pair):
 
     def reboot_slowly(self, name: str = "n2") -> None:
         self.sim.boot_s = FIRMWARE_S
-        self.sim.shut_down(name, "reboot")
+        self.shut_down(name, "reboot")
 
     def expect_departure(self) -> None:
         """Check that the store works on n1 during the whole reboot, and that n2 rejoins without a power-off."""
@@ -41,7 +41,7 @@ class RebootingPair(Pair):
 @pytest.mark.parametrize("policy", ["conditional", "freeze", "failover", "migrate"])
 def test_services_follow_the_shutdown_policy_during_a_slow_reboot(policy: str) -> None:
     pair = RebootingPair()
-    pair.sim.write(SETTINGS, {**pair.sim.store[SETTINGS].value, "shutdown_policy": policy})
+    pair.set_settings(**pair.read(SETTINGS) | {"shutdown_policy": policy})
     pair.run(3)
     pair.reboot_slowly()
     seen: list[list[str]] = []
@@ -67,7 +67,7 @@ def test_machine_departs_although_hacore_is_stopped_on_both() -> None:
 def test_machine_of_a_disarmed_cluster_departs() -> None:
     pair = RebootingPair()
     pair.give("disarm-ha freeze", 30)
-    assert pair.sim.store[STATUS].value["disarm"]
+    assert pair.status["disarm"]
     pair.reboot_slowly()
     pair.expect_departure()
 
@@ -75,7 +75,7 @@ def test_machine_of_a_disarmed_cluster_departs() -> None:
 def test_poweroff_needs_no_device() -> None:
     pair = RebootingPair()
     pair.devices.behaviours = ["fails"]
-    pair.sim.shut_down("n2", "shutdown")
+    pair.shut_down("n2")
     pair.wait_for_failover("n1")
     pair.bring_back("n2")
 
@@ -83,12 +83,12 @@ def test_poweroff_needs_no_device() -> None:
 @pytest.mark.parametrize("delay_s", [0, 3, 6])
 def test_second_machine_reboots_while_the_first_rejoins(delay_s: float) -> None:
     pair = RebootingPair()
-    pair.sim.shut_down("n2", "reboot")
+    pair.shut_down("n2", "reboot")
     pair.wait_until(60, lambda: pair.boot_numbers() == [1, 2])
     pair.run(delay_s)
     pair.reboot_slowly("n1")
     pair.assert_never(FIRMWARE_S, lambda: not pair.sim.nodes["n1"].is_on)
-    pair.wait_until(120, lambda: pair.is_running(*SERVICES) and not pair.sim.find_store_problem())
+    pair.wait_for_rejoin(120)
 
 
 @pytest.mark.parametrize("row", DEPARTURE_ROWS)
@@ -96,17 +96,17 @@ def test_both_return_after_the_machine_that_stays_has_crashed_during_the_departu
     pair = RebootingPair()
     pair.sim.ends_slow_shutdowns = False
     pair.on_row("n2/departure", f"takeover.{row}", lambda _: pair.power_off("n1"))
-    pair.sim.shut_down("n2", "reboot")
+    pair.shut_down("n2", "reboot")
     pair.wait_until(120, lambda: pair.boot_numbers() == [1, 2])
     pair.assert_nothing_moves()
     pair.boot("n1")
-    pair.wait_until(120, lambda: pair.is_running(*SERVICES) and not pair.sim.find_store_problem())
+    pair.wait_for_rejoin(120)
 
 
 def test_machine_keeps_its_vote_while_a_stop_fails_and_is_fenced_if_it_then_hangs() -> None:
     pair = RebootingPair()
     pair.sim.ends_slow_shutdowns = False
-    pair.services.stuck.add("ct:2")
+    pair.block_stops("ct:2")
     pair.reboot_slowly()
     pair.assert_never(FIRMWARE_S, lambda: pair.sim.nodes["n1"].is_alone)
     assert pair.find_nodes("ct:2") == ["n2"]
@@ -117,7 +117,7 @@ def test_machine_keeps_its_vote_while_a_stop_fails_and_is_fenced_if_it_then_hang
 
 def test_machine_departs_once_a_failing_stop_has_succeeded() -> None:
     pair = RebootingPair()
-    pair.services.stuck.add("ct:2")
+    pair.block_stops("ct:2")
     pair.sim.schedule(20, pair.services.stuck.clear)
     pair.reboot_slowly()
     pair.expect_departure()

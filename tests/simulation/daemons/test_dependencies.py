@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.daemons.assignments import StatusChanges
 from hacore.core.documents.rules import ResourceAffinity, Rule, StartOrder
-from hacore.core.documents.schema import STATIC_STATS, Resource
-from hacore.core.protocol.requests import Request, Start, Stop
-from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.core.documents.schema import Resource
+from hacore.core.protocol.requests import Start, Stop
 from hacore_lab.sim.node_state import SimProcess
-from hacore_lab.sim.state_checker import ViolationError
+from tests.simulation.daemons.simulated_cluster import together, violates
 from tests.simulation.daemons.test_lasting_faults import GIB, CheckedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -35,13 +33,16 @@ class Chain(CheckedCluster):
         self.actions: list[str] = []
         self.has_stopped_early = False
         """Whether the stop of another service has begun while WEB was running."""
-        self.sim.before_request = self._record_action
+        self.on_request(Start | Stop, self._record_action)
 
-    def _record_action(self, _: SimProcess, request: Request[Any]) -> None:
+    def _record_action(self, _: SimProcess, request: Start | Stop) -> None:
         if isinstance(request, Stop) and request.sid != WEB and self.find_nodes(WEB):
             self.has_stopped_early = True
-        if isinstance(request, Start | Stop):
-            self.actions.append(f"{type(request).__name__.lower()} {request.sid.partition(':')[2]}")
+        self.actions.append(f"{type(request).__name__.lower()} {request.sid.partition(':')[2]}")
+
+    def fail_probes(self) -> None:
+        self.services.unresponsive.add(DB)
+        self.wait_until(120, lambda: "unknown" in self.read("lrm/n2")["results"].values())
 
     def await_restart(self) -> None:
         self.wait_until(120, lambda: "start web" in self.actions and self.is_running(*SIDS))
@@ -116,7 +117,7 @@ def lose_node(chain: Chain) -> None:
 
 
 def reboot_node(chain: Chain) -> None:
-    chain.sim.shut_down("n2", "reboot")
+    chain.shut_down("n2", "reboot")
 
 
 @pytest.mark.thorough
@@ -131,7 +132,7 @@ def test_dependents_restart_once_after_a_failure(fault: Callable[[Chain], None])
 @pytest.mark.thorough
 def test_failed_stop_of_a_dependent_is_retried_after_growing_pauses() -> None:
     chain = Chain()
-    chain.services.stuck.add(WEB)
+    chain.block_stops(WEB)
     chain.crash(DB)
     chain.run(80)
     assert 3 <= chain.actions.count("stop web") <= 7
@@ -143,8 +144,7 @@ def test_failed_stop_of_a_dependent_is_retried_after_growing_pauses() -> None:
 
 def test_live_move_freeze_and_failed_probes_restart_nothing() -> None:
     chain = Chain()
-    chain.services.unresponsive.add(DB)
-    chain.wait_until(120, lambda: "unknown" in chain.sim.store["lrm/n2"].value["results"].values())
+    chain.fail_probes()
     chain.services.unresponsive.clear()
     chain.run(8)
     for command in (f"migrate {DB} n3", "disarm-ha freeze", "arm-ha"):
@@ -157,8 +157,7 @@ def test_live_move_freeze_and_failed_probes_restart_nothing() -> None:
 
 def test_crashed_dependent_waits_for_evidence_that_the_required_service_runs() -> None:
     chain = Chain()
-    chain.services.unresponsive.add(DB)
-    chain.wait_until(120, lambda: "unknown" in chain.sim.store["lrm/n2"].value["results"].values())
+    chain.fail_probes()
     chain.crash(APP)
     chain.run(20)
     assert "start app" not in chain.actions
@@ -168,7 +167,7 @@ def test_crashed_dependent_waits_for_evidence_that_the_required_service_runs() -
 
 
 def test_companions_leave_for_a_maintenance_and_return() -> None:
-    chain = Chain(near=ResourceAffinity([APP, WEB], "positive"), far=ResourceAffinity([APP, DB], "negative"))
+    chain = Chain(near=together(APP, WEB), far=ResourceAffinity([APP, DB], "negative"))
     [home] = chain.find_nodes(APP)
     for verb in ("enable", "disable"):
         chain.actions.clear()
@@ -199,7 +198,7 @@ def test_dependents_run_on_while_a_backup_delays_the_move() -> None:
 
 def test_dependent_keeps_its_memory_even_on_an_overcommitted_node() -> None:
     chain = Chain()
-    chain.sim.write(STATIC_STATS, {"nodes": {name: {"maxcpu": 1, "maxmem": GIB} for name in chain.nodes}})
+    chain.set_memory(n1=GIB, n2=GIB, n3=GIB)
     chain.change(APP, memory="2G")
     chain.crash(DB)
     chain.await_restart()
@@ -220,11 +219,11 @@ def test_crash_of_a_member_restarts_dependents() -> None:
 def test_stopped_companion_of_a_group_stays_stopped_after_a_failover(restart: bool) -> None:
     cluster = CheckedCluster(group := "group:db")
     cluster.configure(APP, Resource("n1"))
-    cluster.set_rules(pair=ResourceAffinity([APP, group], "positive"), app=StartOrder([APP], [group], restart=restart))
+    cluster.set_rules(pair=together(APP, group), app=StartOrder([APP], [group], restart=restart))
     cluster.wait_for_running(APP, group)
     cluster.stop(APP)
     cluster.power_off("n1")
-    cluster.wait_until(120, lambda: cluster.is_running_elsewhere(group, "n1"))
+    cluster.wait_for_recovery(group, "n1", 120)
     nodes = cluster.find_nodes(group)
     assert not cluster.find_nodes(APP)
     cluster.request(APP, "started")
@@ -236,13 +235,13 @@ def test_checker_finds_a_missed_restart(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(StatusChanges, "record_start", lambda *_: None)
     chain = Chain()
     crash_while_disarmed(chain)
-    with pytest.raises(ViolationError, match=f"DependentsFollow: {APP} has not restarted with {DB}"):
+    with violates(f"DependentsFollow: {APP} has not restarted with {DB}"):
         chain.checker.check_availability()
 
 
 def test_checker_finds_a_needless_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.core.manager.dependencies.STOPPING_STATES", {"migrate"})
-    with pytest.raises(ViolationError, match=f"Calm: {APP} ran on n1"):
+    with violates(f"Calm: {APP} ran on n1"):
         Chain().give(f"migrate {DB} n3")
 
 
@@ -257,18 +256,3 @@ def test_service_leaves_its_node_at_its_own_crash_limit(crash_limit: int, crashe
         cluster.crash(APP)
         cluster.wait_for_running(APP)
     assert cluster.is_running_elsewhere(APP, "n1")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(20))
-def test_rules_hold_among_random_faults(seed: int) -> None:
-    rules = ("requires", "requires", "spread", "together", "prefer")
-    faults = ("crash", "restart", "relocate", "migrate", "maintenance", "power", "shutdown", "update", "failing")
-    FaultRun(seed, assign_round_robin(4, 3), fault_kinds=rules + faults).run()
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(20))
-def test_rules_hold_with_a_group(seed: int) -> None:
-    features = ("requires", "requires", "order", "group")
-    FaultRun(seed, {APP: "n1"}, fault_kinds=(*features, "crash", "relocate", "power", "kill", "health")).run()

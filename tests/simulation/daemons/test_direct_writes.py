@@ -17,8 +17,9 @@ def add_again(cluster: SimulatedCluster, node: str) -> None:
     cluster.configure(SID, Resource(node))
 
 
-def make_cluster() -> SimulatedCluster:
-    """Return a cluster whose master is not on n1."""
+@pytest.fixture
+def cluster() -> SimulatedCluster:
+    """A cluster whose master is not on n1."""
     cluster = SimulatedCluster(SID, "ct:2", "ct:3")
     if cluster.find_master() == "n1":
         cluster.pause("n1", "crm", 30)
@@ -26,19 +27,15 @@ def make_cluster() -> SimulatedCluster:
     return cluster
 
 
-def test_service_removed_during_fencing_starts_only_after_its_end() -> None:
-    cluster = make_cluster()
-    cluster.services.stuck.add(SID)
+def test_service_removed_during_fencing_starts_only_after_its_end(cluster: SimulatedCluster) -> None:
+    cluster.block_stops(SID)
     cluster.cut("n1")
     add_again(cluster, "n2")
     cluster.wait_for_node(SID, "n2", 60)
 
 
-def test_service_removed_while_frozen_is_not_forgotten() -> None:
-    cluster = make_cluster()
-    cluster.nodes["n1"].disabled_daemons.add("lrm")
-    cluster.get_daemon("n1", "lrm").signals.add("restart")
-    cluster.run(10)
+def test_service_removed_while_frozen_is_not_forgotten(cluster: SimulatedCluster) -> None:
+    cluster.interrupt_update("n1")
     assert cluster.service_state(SID) == "freeze"
     cluster.cut("n1")
     add_again(cluster, "n2")
@@ -50,8 +47,7 @@ def test_service_removed_while_frozen_is_not_forgotten() -> None:
 
 
 @pytest.mark.parametrize("node", ["n1", "n3"])
-def test_service_removed_during_a_live_move_runs_once(node: str) -> None:
-    cluster = make_cluster()
+def test_service_removed_during_a_live_move_runs_once(cluster: SimulatedCluster, node: str) -> None:
     cluster.services.hanging.add(SID)
     cluster.give(f"migrate {SID} n2", 4)
     cluster.services.hanging.clear()
@@ -60,16 +56,14 @@ def test_service_removed_during_a_live_move_runs_once(node: str) -> None:
     assert cluster.find_nodes(SID) == ["n2"]
 
 
-def test_service_removed_before_its_live_move_loses_its_record() -> None:
-    cluster = make_cluster()
+def test_service_removed_before_its_live_move_loses_its_record(cluster: SimulatedCluster) -> None:
     cluster.give_command(f"migrate {SID} n2")
     cluster.wait_for_state(SID, "migrate", 10)
     cluster.configure(SID, None)
     cluster.wait_until(20, lambda: not cluster.service_state(SID))
 
 
-def test_running_service_whose_node_is_edited_stays_guarded() -> None:
-    cluster = make_cluster()
+def test_running_service_whose_node_is_edited_stays_guarded(cluster: SimulatedCluster) -> None:
     cluster.configure(SID, Resource("n2"))
     cluster.assert_runs_on(30, SID, "n1")
     cluster.cut("n1")
@@ -79,9 +73,10 @@ def test_running_service_whose_node_is_edited_stays_guarded() -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize("delay_s", [0, 20])
 @pytest.mark.parametrize("members", [["n2", "n3"], ["n1"], []])
-def test_node_removed_with_its_services_is_still_fenced(members: list[str], delay_s: int) -> None:
-    cluster = make_cluster()
+def test_node_removed_with_its_services_is_still_fenced(
+    cluster: SimulatedCluster, members: list[str], delay_s: int
+) -> None:
     cluster.sim.write(MEMBERS, members)
     cluster.assert_runs_on(delay_s, SID, "n1")
     cluster.cut("n1")
-    cluster.wait_until(60, lambda: cluster.find_nodes(SID) in (["n2"], ["n3"]))
+    cluster.wait_for_move(SID, "n1", 60)

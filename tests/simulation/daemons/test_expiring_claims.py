@@ -28,10 +28,6 @@ EXPIRY_S = 2 * TIMING.monitor_s + TIMING.overdue_s
 """The longest time for which old evidence is shown."""
 
 
-def observe(cluster: CheckedCluster, sid: str) -> str | None:
-    return cluster.checker.read_view().services[sid].observed
-
-
 def assert_shown_as_unknown(cluster: CheckedCluster, sid: str) -> None:
     view = cluster.checker.read_view()
     samples = list(list_state_samples(view))
@@ -57,7 +53,7 @@ def lose_publications(cluster: CheckedCluster) -> None:
 
 
 def freeze_disk(cluster: CheckedCluster) -> None:
-    cluster.nodes["n1"].hanging.add(STATE_DISK)
+    cluster.hang("n1", STATE_DISK)
 
 
 @pytest.mark.parametrize(
@@ -75,28 +71,28 @@ def test_running_expires_and_harms_no_service(fault: Callable[[CheckedCluster], 
     cluster = CheckedCluster()
     cluster.set_rules(order=StartOrder([DB], [APP], restart=True))
     cluster.run(10)
-    assert observe(cluster, APP) == "running"
+    assert cluster.show(APP).observed == "running"
     fault(cluster)
     cluster.assert_running(EXPIRY_S, DB, OTHER)
     assert_shown_as_unknown(cluster, APP)
-    assert (observe(cluster, DB), cluster.list_warnings(DB), cluster.count_resets()) == ("running", [], 0)
+    assert (cluster.show(DB).observed, cluster.list_warnings(DB), cluster.count_resets()) == ("running", [], 0)
 
 
 @pytest.mark.parametrize("fault", [fail_requests(Spawn), slow_down_monitor])
 def test_service_is_shown_as_running_again_without_a_restart(fault: Callable[[CheckedCluster], None]) -> None:
     cluster = CheckedCluster()
     fault(cluster)
-    cluster.wait_until(EXPIRY_S, lambda: observe(cluster, APP) == "unknown")
+    cluster.wait_until(EXPIRY_S, lambda: cluster.show(APP).observed == "unknown")
     cluster.nodes["n1"].failing_requests.clear()
     cluster.services.unresponsive.clear()
     cluster.assert_runs_on(60, APP, "n1")
-    assert (observe(cluster, APP), cluster.list_warnings(APP), cluster.list_warnings("n1")) == ("running", [], [])
+    assert (cluster.show(APP).observed, cluster.list_warnings(APP), cluster.list_warnings("n1")) == ("running", [], [])
 
 
 def test_monitor_that_hangs_is_named_also_after_the_expiry() -> None:
     cluster = CheckedCluster()
     cluster.run(5)
-    cluster.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
+    cluster.inject("n1", APP, "monitor", "times_out")
     cluster.run(TIMING.monitor_s + 35)  # the second of three tries
     assert_shown_as_unknown(cluster, APP)
     assert ": its monitor has no result" in explain(cluster.checker.read_view(), ClusterHistory(), APP).text
@@ -105,20 +101,20 @@ def test_monitor_that_hangs_is_named_also_after_the_expiry() -> None:
 def test_exit_is_shown_while_the_stop_waits_for_a_mount() -> None:
     cluster = CheckedCluster()
     cluster.run(5)
-    cluster.services.faults.operations["n1", APP, ANY, "stop"] = "times_out"
+    cluster.inject("n1", APP, "stop", "times_out")
     cluster.crash(APP)
     cluster.sim.notify_exit(cluster.nodes["n1"], APP)
-    cluster.wait_until(2, lambda: observe(cluster, APP) == "down")
-    cluster.assert_never(15, lambda: observe(cluster, APP) != "down")
+    cluster.wait_until(2, lambda: cluster.show(APP).observed == "down")
+    cluster.assert_never(15, lambda: cluster.show(APP).observed != "down")
     assert cluster.list_warnings(APP) == [WarningCode.SERVICE_PROBLEM]
 
 
 def test_group_is_not_shown_as_running_while_a_start_hangs() -> None:
     cluster = CheckedCluster("group:1")
     cluster.run(5)
-    cluster.services.faults.operations["n1", "group:1", ANY, "start"] = "times_out"
+    cluster.inject("n1", "group:1", "start", "times_out")
     cluster.crash("group:1", GROUP_PARTS[-1])
-    cluster.wait_until(TIMING.monitor_s + 2, lambda: observe(cluster, "group:1") == "down")
+    cluster.wait_until(TIMING.monitor_s + 2, lambda: cluster.show("group:1").observed == "down")
     assert cluster.list_warnings("group:1") == [WarningCode.SERVICE_PROBLEM]
 
 
@@ -134,11 +130,11 @@ def test_clock_of_the_reader_does_not_matter(offset_s: float) -> None:
 def test_standby_with_a_paused_lrm_cannot_take_over() -> None:
     cluster = CheckedCluster(APP, DB)
     cluster.run(5)
-    assert Planner(cluster.checker.read_view().snapshot).node_down("n1").is_possible
+    assert Planner(cluster.snapshot).node_down("n1").is_possible
     cluster.pause("n3", "lrm", EXPIRY_S + 1)
     cluster.run(EXPIRY_S)
     assert cluster.list_warnings("n3") == [WarningCode.NODE_DEFECTIVE]
-    plan = Planner(cluster.checker.read_view().snapshot).node_down("n1")
+    plan = Planner(cluster.snapshot).node_down("n1")
     assert plan.stranded == {APP: "cannot start on n3: the part of hacore that runs services is stuck there"}
     cluster.wait_until(5, lambda: not cluster.list_warnings("n3"))
 
@@ -147,11 +143,11 @@ def test_evidence_costs_no_transactions() -> None:
     cluster, keys = CheckedCluster(), list[set[str]]()
     cluster.run(20)
 
-    def record(process: SimProcess, request: object) -> None:
-        if isinstance(request, Transact) and (process.node.name, process.kind) == ("n1", "lrm"):
+    def record(process: SimProcess, request: Transact) -> None:
+        if process.actor == "n1/lrm":
             keys.append({*request.writes})
 
-    cluster.sim.before_request = record
+    cluster.on_request(Transact, record)
     cluster.assert_running(30, APP)
     assert all("lock/agent/n1" in written for written in keys)
     assert 0 < sum("heartbeat/n1/lrm" in written for written in keys) < len(keys) / 2
@@ -187,7 +183,7 @@ def test_node_whose_rounds_keep_failing_loses_its_service(failing: dict[str, typ
     cluster = make_cluster()
     cluster.nodes["n1"].failing_requests.update(failing.items())
     cluster.crash(APP)
-    cluster.wait_until(REACTION_S + TIMING.isolation_s, lambda: cluster.is_running_elsewhere(APP, "n1"))
+    cluster.wait_for_recovery(APP, "n1", REACTION_S + TIMING.isolation_s)
     cluster.nodes["n1"].failing_requests.clear()
     cluster.wait_until(REACTION_S, lambda: not cluster.list_warnings("n1"))
     assert cluster.boot_numbers() == [2, 1, 1]
@@ -204,7 +200,7 @@ def test_rounds_that_fail_on_all_nodes_reset_none(kind: type) -> None:
     for node in cluster.nodes.values():
         node.failing_requests.clear()
         cluster.assert_never(6, cluster.count_resets)
-    assert [observe(cluster, sid) for sid in (APP, DB, OTHER)] == ["running"] * 3
+    assert [cluster.show(sid).observed for sid in (APP, DB, OTHER)] == ["running"] * 3
 
 
 def test_failing_rounds_cost_no_quorum() -> None:
@@ -220,7 +216,7 @@ def test_standby_without_an_lrm_gets_no_service() -> None:
     cluster.pause("n3", "lrm", 1000)
     cluster.wait_until(EXPIRY_S + LRM_START_S + REACTION_S, lambda: describe_defects(cluster.snapshot, "n3"))
     assert WarningCode.NODE_DEFECTIVE in cluster.list_warnings("n3")
-    assert Planner(cluster.checker.read_view().snapshot).node_down("n1").nodes[APP] == "n2"
+    assert Planner(cluster.snapshot).node_down("n1").nodes[APP] == "n2"
 
 
 def test_master_that_fails_in_each_first_round_is_replaced() -> None:
@@ -234,7 +230,7 @@ def test_master_that_fails_in_each_first_round_is_replaced() -> None:
 
 def test_metrics_show_no_start_that_is_not_confirmed() -> None:
     cluster = CheckedCluster()
-    cluster.services.faults.operations["*", APP, APP, "start"] = "hangs"
+    cluster.inject(ANY, APP, "start", "hangs")
     cluster.crash(APP)
     cluster.run(3 * cluster.timing.monitor_s)
     view = cluster.checker.read_view()
@@ -245,7 +241,7 @@ def test_start_that_waits_for_its_monitor_has_a_warning() -> None:
     """The service was down for three timeouts without one (seed 858)."""
     cluster = CheckedCluster()
     cluster.stop(APP)
-    cluster.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
+    cluster.inject("n1", APP, "monitor", "times_out")
     cluster.request(APP, "started")
     cluster.run(30)
     assert cluster.list_warnings(APP) == [WarningCode.REPORT_OUTDATED]

@@ -5,24 +5,24 @@ from __future__ import annotations
 import pytest
 
 from hacore.core.documents.schema import Resource
-from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
 
 
-def block_stops(*, fence_if_stuck: bool) -> SimulatedCluster:
+def make_cluster(*, fence_if_stuck: bool) -> SimulatedCluster:
     """Return a cluster in which ct:1 on n1 cannot be stopped."""
     cluster = SimulatedCluster()
     cluster.configure("ct:1", Resource("n1", fence_if_stuck=fence_if_stuck))
-    cluster.services.stuck.add("ct:1")
+    cluster.block_stops("ct:1")
     return cluster
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("fence_if_stuck", [False, True])
 def test_stop(fence_if_stuck: bool) -> None:
-    cluster = block_stops(fence_if_stuck=fence_if_stuck)
+    cluster = make_cluster(fence_if_stuck=fence_if_stuck)
     cluster.request("ct:1", "stopped")
     cluster.run(60)
     assert cluster.service_state("ct:1") == ("stopped" if fence_if_stuck else "error")
@@ -31,10 +31,10 @@ def test_stop(fence_if_stuck: bool) -> None:
 
 
 def test_move() -> None:
-    cluster = block_stops(fence_if_stuck=True)
+    cluster = make_cluster(fence_if_stuck=True)
     cluster.give_command("relocate ct:1 n2")
     cluster.wait_for_reboot("n1", 60)
-    cluster.wait_for_running(*SIDS)
+    cluster.wait_for_all()
     assert cluster.find_nodes("ct:1") != ["n1"]
 
 

@@ -1,6 +1,5 @@
 """A node that fails again and again: each outage prolongs the delay before services return."""
 
-from hacore.core.documents.schema import STATUS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -14,4 +13,4 @@ def test_each_outage_counts_once_even_if_the_node_has_no_services_left() -> None
         cluster.run(30)
         cluster.boot("n1")
         cluster.run(15)
-        assert cluster.sim.store[STATUS].value["failures"] == {"n1": {"": outages}}
+        assert cluster.status["failures"] == {"n1": {"": outages}}

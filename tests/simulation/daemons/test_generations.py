@@ -18,27 +18,21 @@ from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.fake_systemd import SimMachine
 from hacore_lab.sim.members.machine_handlers import MachineHandlers
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import violates
+from tests.simulation.daemons.test_pairs import SERVICES, Machines
 from tests.simulation.daemons.weakened_variants import with_table
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]
-SERVICES = {"ct:1": "n1", "ct:2": "n2"}
 
 
-class Room(SimulatedCluster):
-    """Machines that hold the store. Each one stays off until the test boots it."""
+class Room(Machines):
+    """Each machine stays off until the test boots it."""
 
-    sim: MachineSimulator
-
-    def __init__(self, **options: Any) -> None:
-        self.attach(MachineSimulator(1, timing=DEFAULT_TIMING, **options))
-        self.sim.max_off_time_s = 0.0
-        self.sim.fence_devices.behaviours = ["works"]
-        self.sim.start_cluster(SERVICES, timing=DEFAULT_TIMING.settings())
-        self.wait_for_running(*SERVICES, within_s=60)
-        self.run(3)
+    def __init__(self, seed: int = 1, **options: Any) -> None:
+        sim = MachineSimulator(seed, timing=DEFAULT_TIMING, **options)
+        sim.max_off_time_s = 0.0
+        super().__init__(sim, SERVICES, DEFAULT_TIMING.settings(), 60)
 
     def finish(self, command: OperatorCommand) -> str:
         """Wait for the end of the command, and return its error."""
@@ -49,11 +43,15 @@ class Room(SimulatedCluster):
         assert not self.finish(self.sim.recover(name))
         self.wait_for_services(name)
 
+    def join(self, name: str, via: str, **options: bool) -> None:
+        assert not self.finish(self.sim.join(name, via, **options))
+
+    def boot_and_recover(self, name: str) -> None:
+        self.boot(name)
+        self.recover(name)
+
     def wait_for_services(self, name: str) -> None:
         self.wait_until(200, lambda: self.nodes[name].running >= SERVICES.keys())
-
-    def wait_for_rejoin(self) -> None:
-        self.wait_until(200, lambda: not self.sim.find_store_problem() and self.is_running(*SERVICES))
 
     def is_outdated(self, name: str) -> bool:
         """Whether the machine has recorded a higher generation, and has stopped its member."""
@@ -72,8 +70,7 @@ class Room(SimulatedCluster):
     def make_two_stores(self) -> None:
         """Leave n1 off with a store of its own, and n2 serving a newer one."""
         self.take_over()
-        self.boot("n2")
-        self.recover("n2")
+        self.boot_and_recover("n2")
 
 
 def boot_cut_off(room: Room) -> None:
@@ -114,7 +111,7 @@ def test_former_survivor_serves_nothing_until_it_has_rejoined(bring_back: Callab
 def test_only_voter_that_needs_no_evidence_is_noticed() -> None:
     room = Room(tables=with_table(TAKEOVER.replace_rows({"takeover.watching.alone": ()})))
     room.make_two_stores()
-    with pytest.raises(ViolationError, match=ONE_STORE.name):
+    with violates(ONE_STORE.name):
         boot_cut_off(room)
 
 
@@ -131,7 +128,7 @@ def test_only_voter_serves_after_a_boot_once_it_has_evidence(evidence: str) -> N
         room.boot("n2")
     else:
         room.recover("n1")
-    room.wait_for_running(*SERVICES, within_s=200)
+    room.wait_for_all(200)
 
 
 def test_only_voter_does_not_trust_the_device_of_a_spare_machine(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,8 +138,7 @@ def test_only_voter_does_not_trust_the_device_of_a_spare_machine(monkeypatch: py
     room.run(70)  # the device reports off while n2 runs
     for name, other in (("n1", "n2"), ("n2", "n1")):
         room.power_off(other)
-        room.boot(name)
-        room.recover(name)
+        room.boot_and_recover(name)
     boot_cut_off(room)
 
 
@@ -183,8 +179,7 @@ def test_older_store_with_a_stalled_disk_is_reset_before_the_newer_one_serves() 
     room = Room(nodes=3)
     room.power_off("n1", "n2", "n3")
     for name in ("n1", "n2"):
-        room.boot(name)
-        room.recover(name)
+        room.boot_and_recover(name)
         room.power_off(name)
     room.sim.accepts_old_stores = True
     room.boot("n1")
@@ -232,7 +227,7 @@ def test_data_of_an_older_store_outlasts_a_reboot() -> None:
     (aside,) = (path for path in disk if path.startswith(f"{DATA_DIRECTORY}."))
     data = disk[aside]
     room.run(10)
-    room.sim.shut_down("n1", "reboot")
+    room.shut_down("n1", "reboot")
     room.wait_until(120, lambda: room.sim.nodes["n2"].is_alone)
     room.wait_for_rejoin()
     assert disk[aside] is data
@@ -243,8 +238,7 @@ def test_later_of_two_recoveries_counts() -> None:
     room = Room()
     room.power_off("n1", "n2")
     for name in ("n2", "n1"):
-        room.boot(name)
-        room.recover(name)
+        room.boot_and_recover(name)
         room.power_off(name)
     later = room.sim.store
     room.boot("n1", "n2")
@@ -264,19 +258,19 @@ def test_old_machine_remembers_a_higher_generation() -> None:
     room.assert_no_daemons(*old)
     room.heal("n1")
     for name in old:
-        assert not room.finish(room.sim.join(name, "n1"))
+        room.join(name, "n1")
     room.wait_until(60, lambda: all(room.nodes[name].daemons for name in old))
 
 
 def test_daemons_call_no_lost_member_until_it_has_joined_again() -> None:
     room = Room(nodes=3)
-    urls = etcd_urls_of(room.sim.store.read((ETCD_KEY,)))
+    urls = etcd_urls_of(room.snapshot)
     room.power_off("n2", "n3")
     room.recover("n1")
-    assert room.sim.store[ETCD_KEY].value == {"n1": urls["n1"], "n2": "", "n3": ""}
+    assert room.read(ETCD_KEY) == {"n1": urls["n1"], "n2": "", "n3": ""}
     room.boot("n2")
-    assert not room.finish(room.sim.join("n2", "n1"))
-    assert endpoints_of(room.sim.store.read((ETCD_KEY,))) == [urls["n1"], urls["n2"]]
+    room.join("n2", "n1")
+    assert endpoints_of(room.snapshot) == [urls["n1"], urls["n2"]]
 
 
 def test_outdated_machine_is_recovered_when_the_newer_store_is_lost() -> None:
@@ -297,12 +291,11 @@ def test_join_replaces_a_member_whose_old_store_has_a_quorum() -> None:
     room.power_off("n1", "n3")
     room.recover("n2")
     room.power_off("n2")
-    room.boot("n1")
-    room.recover("n1")
+    room.boot_and_recover("n1")
     room.sim.nodes["n2"].enabled_units.remove("hacore")  # like a witness, it never learns the new generation
     room.boot("n2")
     room.run(5)
-    assert not room.finish(room.sim.join("n2", "n1"))
+    room.join("n2", "n1")
     assert room.sim.is_current("n2")
 
 
@@ -312,7 +305,7 @@ def test_pair_without_a_list_of_its_voters_gets_no_third_one() -> None:
     room.sim.replace_machine("n3")
     room.sim.write(MEMBERS, ["n1", "n2"])
     assert not room.finish(room.sim.remove_member("n1", "n3"))
-    assert room.sim.store[PAIR_KEY].value is True
+    assert room.read(PAIR_KEY) is True
     room.sim.write(ETCD_KEY, None)
     error = room.finish(room.sim.join("n3", "n1"))
     assert [member.name for member in room.sim.newest_log.state.list_voters()] == ["n1", "n2"]
@@ -321,16 +314,16 @@ def test_pair_without_a_list_of_its_voters_gets_no_third_one() -> None:
 
 def test_removed_node_returns_as_a_witness() -> None:
     room = Room(nodes=3)
-    room.sim.shut_down("n3", "shutdown")
+    room.shut_down("n3")
     room.wait_for_power_off("n3", 200)
     room.run(30)
     assert not room.finish(room.sim.remove_member("n1", "n3"))
     room.boot("n3")
-    assert not room.finish(room.sim.join("n3", "n1", is_witness=True))
+    room.join("n3", "n1", is_witness=True)
     room.run(10)  # until its next renewal, a lock is still that of a pair, which only a power-off ends
     room.power_off("n1")
     room.wait_for_services("n2")
-    assert not room.sim.store.read((PAIR_KEY,))[PAIR_KEY].value
+    assert not room.read(PAIR_KEY)
 
 
 def test_recovery_waits_for_a_member_that_still_replays_its_log(monkeypatch: pytest.MonkeyPatch) -> None:

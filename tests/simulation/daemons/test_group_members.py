@@ -2,12 +2,10 @@
 
 import pytest
 
-from hacore.core.documents.rules import ResourceAffinity
 from hacore.core.documents.schema import Resource
 from hacore_lab.sim.cluster_state import GROUP_PARTS
-from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.part_faults import ANY, Operation, Symptom
-from tests.simulation.daemons.simulated_cluster import list_seeds
+from tests.simulation.daemons.simulated_cluster import together
 from tests.simulation.daemons.test_health import GROUP, SID, TracedCluster
 
 ADDRESS, DISK, SERVER = GROUP_PARTS
@@ -26,18 +24,13 @@ class GroupCluster(TracedCluster):
         calls = self.services.driver_calls
         return [sum(calls[verb, node, GROUP, part] for node in self.nodes) for part in GROUP_PARTS]
 
-    def wait_for_states(self, states: str, *, away_from: str = "") -> None:
+    def wait_for_states(self, states: str) -> None:
         for _ in range(100):
             self.run(1)
             group = self.show(GROUP)
-            if group.running and group.node != away_from and [it.state for it in group.members] == states.split():
+            if group.running and [it.state for it in group.members] == states.split():
                 return
         pytest.fail(f"{group}\n{self.sim.format_log()}")
-
-
-@pytest.fixture
-def cluster() -> GroupCluster:
-    return GroupCluster()
 
 
 @pytest.mark.thorough
@@ -58,10 +51,10 @@ def test_sick_exporter_delays_no_restart_of_its_database(
     """The advice in docs/reference/service-types.md, for a minor part."""
     cluster = GroupCluster()
     cluster.configure(EXPORTER, Resource("n2"))
-    cluster.set_rules(with_database=ResourceAffinity([EXPORTER, GROUP], "positive"))
+    cluster.set_rules(with_database=together(EXPORTER, GROUP))
     cluster.wait_for_running(EXPORTER, GROUP)
     cluster.run(3)  # until the start is confirmed
-    cluster.services.faults.operations[where, EXPORTER, ANY, operation] = symptom
+    cluster.inject(where, EXPORTER, operation, symptom)
     cluster.crash(EXPORTER)
     cluster.run(12)
     [node] = cluster.find_nodes(GROUP)
@@ -72,20 +65,15 @@ def test_sick_exporter_delays_no_restart_of_its_database(
     assert cluster.boot_numbers() == [1, 1 + resets, 1]
 
 
-def test_new_member_waits_while_its_group_runs(cluster: GroupCluster) -> None:
+def test_new_member_waits_while_its_group_runs() -> None:
+    cluster = GroupCluster()
     config = {"members": [*GROUP_PARTS, "unit:new"]}
     cluster.change(GROUP, config=config, version=2, added_versions={"unit:new": 2})
     cluster.wait_for_states("running running running waiting")
 
 
-def test_members_are_not_shown_as_running_after_the_stop_for_a_shutdown(cluster: GroupCluster) -> None:
-    cluster.sim.shut_down("n2", "shutdown")
+def test_members_are_not_shown_as_running_after_the_stop_for_a_shutdown() -> None:
+    cluster = GroupCluster()
+    cluster.shut_down("n2")
     cluster.wait_for_end(GROUP)
     assert "running" not in [member.state for member in cluster.show(GROUP).members]
-
-
-@pytest.mark.thorough
-@pytest.mark.parametrize("seed", list_seeds(20))
-def test_members_among_other_faults(seed: int) -> None:
-    others = ("hung", "health", "crash", "power", "relocate", "failing", "stuck", "kill", "update", "outage", "upgrade")
-    FaultRun(seed, {"ct:1": "n1"}, fault_kinds=("group", "group", *others)).run()

@@ -34,7 +34,7 @@ def add_and_remove(cluster: SimulatedCluster, batch: int) -> list[str]:
         cluster.configure(sid, Resource("n1", max_restart=100))
     cluster.wait_for_running(*{*sids} - {failing}, within_s=60)
     cluster.crash(crashing)
-    cluster.services.stuck.add(stuck)
+    cluster.block_stops(stuck)
     cluster.change_service(locked, "lock")
     for sid in (stuck, locked, stopped):
         cluster.request(sid, "stopped")

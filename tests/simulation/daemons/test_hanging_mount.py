@@ -11,10 +11,9 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import STATUS, Resource
+from hacore.core.documents.schema import Resource
 from hacore.core.protocol.tables.worker_table import UNFLUSHED, WANT_STOPPED, WORKER
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -28,6 +27,10 @@ def make_cluster(sid: str = SID, **options: Any) -> SimulatedCluster:
     cluster.run(3)
     cluster.nodes["n1"].has_hanging_mount = True
     return cluster
+
+
+def end_hang(cluster: SimulatedCluster) -> None:
+    cluster.nodes["n1"].has_hanging_mount = False
 
 
 def crash(cluster: SimulatedCluster, sid: str = SID) -> None:
@@ -59,7 +62,7 @@ def crash_without_restart(cluster: SimulatedCluster, sid: str = SID) -> None:
 
 def has_left(cluster: SimulatedCluster) -> bool:
     """Whether the master regards the service as stopped, or has assigned it to another node."""
-    record = cluster.sim.store[STATUS].value["services"][SID]
+    record = cluster.read_record(SID)
     return bool(record["state"] == "stopped" or record["node"] != "n1")
 
 
@@ -89,7 +92,7 @@ def test_dependent_that_is_stopped_during_a_stall_returns_by_itself() -> None:
     cluster.crash("ct:2")
     cluster.wait_for_end(SID)
     cluster.assert_never(80, lambda: has_left(cluster))
-    cluster.nodes["n1"].has_hanging_mount = False
+    end_hang(cluster)
     cluster.wait_for_running(SID, within_s=90)
 
 
@@ -104,7 +107,7 @@ def test_service_that_is_down_stays_until_the_flush(command: str, is_lrm_killed:
     if command:
         cluster.give_command(command)
     cluster.assert_never(20, lambda: has_left(cluster))
-    cluster.nodes["n1"].has_hanging_mount = False
+    end_hang(cluster)
     if command.startswith("stop"):
         cluster.request(SID, "disabled")
     cluster.wait_until(120, lambda: has_left(cluster))
@@ -117,9 +120,8 @@ def test_live_move_waits_for_the_writes_of_the_previous_instance() -> None:
     await_restart(cluster)
     cluster.give_command(f"migrate {SID} n2")
     cluster.assert_runs_on(15, SID, "n1")
-    cluster.nodes["n1"].has_hanging_mount = False
-    cluster.give_command(f"migrate {SID} n2")
-    cluster.wait_for_node(SID, "n2")
+    end_hang(cluster)
+    cluster.move(SID, "n2", 30, "migrate")
 
 
 @pytest.mark.parametrize("new_sid", ["disk:1", "disk:renamed"])
@@ -130,7 +132,7 @@ def test_service_that_is_added_again_elsewhere_waits_for_the_flush(new_sid: str)
     cluster.run(5)
     cluster.configure(new_sid, Resource("n2", config={"device": "disk:1"}))
     cluster.assert_runs_on(15, new_sid)
-    cluster.nodes["n1"].has_hanging_mount = False
+    end_hang(cluster)
     cluster.wait_for_node(new_sid, "n2", 60)
 
 
@@ -141,7 +143,7 @@ def test_node_that_gives_up_the_service_is_reset_or_flushes(fault: str) -> None:
     if fault == "isolation":
         cluster.cut("n1")
     else:
-        cluster.sim.shut_down("n1", fault)
+        cluster.shut_down("n1", fault)
     cluster.run(40)
     assert not (has_left(cluster) and cluster.services.cached_writes["n1"])
     if fault == "isolation":
@@ -153,7 +155,7 @@ def test_guest_that_was_moved_by_hand_is_followed_after_the_flush() -> None:
     crash(cluster, "guest:1")
     cluster.services.owners["guest:1"] = "n2"
     cluster.assert_runs_on(15, "guest:1")
-    cluster.nodes["n1"].has_hanging_mount = False
+    end_hang(cluster)
     cluster.wait_for_node("guest:1", "n2", 120)
 
 
@@ -161,5 +163,5 @@ def test_checker_finds_a_table_that_moves_without_the_flush() -> None:
     worker = change_row(WORKER, "worker.begin.flush", guard=UNFLUSHED & WANT_STOPPED)
     cluster = make_cluster(tables=with_table(worker))
     crash_without_restart(cluster)
-    with pytest.raises(ViolationError, match="a write is pending on n1"):
+    with violates("a write is pending on n1"):
         cluster.run(60)

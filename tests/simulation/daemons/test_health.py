@@ -2,16 +2,16 @@
 
 import pytest
 
-from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import explain
-from hacore.core.documents.schema import RULES, Resource, lrm_key
+from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.schema import Resource, lrm_key
 from hacore.core.protocol.durations import Timing
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
-from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.trace_check.checker import find_problems
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -21,9 +21,6 @@ PATIENT_CHECK = {**QUICK_CHECK, "start_period_s": 1000}
 
 
 class Cluster(SimulatedCluster):
-    def show(self, sid: str) -> ServiceStatus:
-        return self.read_status().services[sid]
-
     def wait_for_health(self, sid: str, health: str | None, within_s: float = 20) -> None:
         for _ in range(int(within_s * 5)):
             self.run(0.2)
@@ -51,7 +48,9 @@ def test_service_moves_although_its_check_needs_longer_than_the_crash_window(clu
     cluster.services.never_healthy.add(("n1", SID))
     cluster.wait_for_running(SID, within_s=40)
     assert cluster.list_events("service_exited", "service_crash_looping") == [
-        *("service_exited", "service_exited", "service_crash_looping")
+        "service_exited",
+        "service_exited",
+        "service_crash_looping",
     ]
 
 
@@ -109,9 +108,7 @@ def test_healthy_service_causes_no_writes_and_a_removed_check_has_no_effect(clus
 
 def test_start_order_waits_for_health_and_a_stop_does_not() -> None:
     cluster = Cluster(SID)
-    cluster.sim.write(
-        RULES, {"order": {"type": "start-order", "resources": ["ct:3"], "after": ["ct:2"], "strict": True}}
-    )
+    cluster.set_rules(order=StartOrder(["ct:3"], ["ct:2"], strict=True))
     cluster.services.never_healthy.add(("n2", "ct:2"))
     cluster.configure("ct:2", Resource("n2", health=PATIENT_CHECK))
     cluster.configure("ct:3", Resource("n3"))
@@ -165,10 +162,3 @@ def test_start_of_a_group_continues_when_a_wrong_check_is_removed() -> None:
     cluster.change(GROUP, member_health={})
     cluster.wait_until(10, lambda: "unit:server" in cluster.services.running_parts("n2", GROUP))
     assert cluster.list_events("member_failed") == []
-
-
-@pytest.mark.thorough
-@pytest.mark.parametrize("seed", list_seeds(20))
-def test_hung_services_recover_among_other_faults(seed: int) -> None:
-    kinds = ("hung", "hung", "hung", "crash", "power", "relocate", "failing", "stuck", "kill", "update", "disarm")
-    FaultRun(seed, fault_kinds=(*kinds, "outage", "request", "pause_node")).run()

@@ -3,26 +3,29 @@
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.documents.rules import NodeAffinity, StartOrder
+from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.schema import Resource
 from hacore.core.evidence import verdicts
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.properties import SINGLE_OWNER
-from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_links import fencing_setting
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster, list_seeds
+from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster, pin, violates
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
 SID = "guest:1"
 
 
+@pytest.fixture
+def cluster() -> SimulatedCluster:
+    return SimulatedCluster(SID, "ct:2")
+
+
 def move_by_hand(cluster: SimulatedCluster, target: str) -> None:
     cluster.run(5)
-    cluster.nodes["n1"].running.discard(SID)
+    cluster.stop_by_hand(SID, "n1")
     cluster.services.owners[SID] = target
 
 
@@ -35,21 +38,15 @@ def test_guest_is_followed_and_not_taken_back(monkeypatch: pytest.MonkeyPatch) -
     def migrate_to_n2() -> None:
         cluster = SimulatedCluster(SID, "ct:2")
         move_by_hand(cluster, "n2")
-        cluster.nodes["n2"].running.add(SID)
+        cluster.start_by_hand(SID, "n2")
         cluster.run(30)
         assert cluster.is_running(SID)
         assert cluster.find_nodes(SID) == ["n2"]
 
     migrate_to_n2()
     monkeypatch.setattr(verdicts, "find_holder", lambda *_: "")
-    with pytest.raises(ViolationError, match="SingleOwner"):
+    with violates("SingleOwner"):
         migrate_to_n2()
-
-
-@pytest.mark.thorough
-@pytest.mark.parametrize("seed", list_seeds(50))
-def test_guests_are_released_whenever_hacore_moves_them(seed: int) -> None:
-    FaultRun(seed, {SID: "n1", "guest:2": "n2"}).run()
 
 
 def test_only_a_confirmation_after_the_move_counts() -> None:
@@ -94,7 +91,7 @@ def test_confirmation_does_not_count_after_another_master_has_followed() -> None
     cluster.run(20)
     cluster.cut("n3")
     move_to_n3(cluster)
-    cluster.nodes["n3"].running.add(SID)
+    cluster.start_by_hand(SID, "n3")
     hand_mastership_to(cluster, "n1")
     cluster.assert_state(40, SID, "new")
 
@@ -132,11 +129,18 @@ def assert_waits_for_holder(cluster: SimulatedCluster, name: str) -> None:
     cluster.wait_for_running(SID, within_s=20)
 
 
+def assert_start_on_n1_is_awaited(cluster: SimulatedCluster) -> None:
+    """The stopped guest is moved back to n1 and started without hacore, and n1 is cut off."""
+    cluster.services.owners[SID] = "n1"
+    cluster.cut(start_where_registered(cluster))
+    cluster.request(SID, "started")
+    assert_waits_for_holder(cluster, "n1")
+
+
 @pytest.mark.parametrize("requested", ["started", "stopped"])
 @pytest.mark.thorough
-def test_guest_recovered_to_its_unknown_holder_runs_once(requested: str) -> None:
+def test_guest_recovered_to_its_unknown_holder_runs_once(cluster: SimulatedCluster, requested: str) -> None:
     """The holder's free lock once counted as fencing, although its LRM had never guarded the guest."""
-    cluster = SimulatedCluster(SID, "ct:2")
     move_by_hand(cluster, "n3")
     start_where_registered(cluster)
     cluster.power_off("n1")
@@ -147,8 +151,7 @@ def test_guest_recovered_to_its_unknown_holder_runs_once(requested: str) -> None
 
 
 @pytest.mark.thorough
-def test_guest_configured_on_its_unknown_holder_runs_once() -> None:
-    cluster = SimulatedCluster(SID, "ct:2")
+def test_guest_configured_on_its_unknown_holder_runs_once(cluster: SimulatedCluster) -> None:
     cluster.stop(SID)
     cluster.cut("n3")
     cluster.services.owners[SID] = "n3"
@@ -159,12 +162,11 @@ def test_guest_configured_on_its_unknown_holder_runs_once() -> None:
 
 @pytest.mark.parametrize("row", ["lrm.wait.needed", "lrm.active.publish", "worker.begin.start", "worker.starting.up"])
 @pytest.mark.thorough
-def test_second_failure_during_a_failover_needs_no_operator(row: str) -> None:
-    cluster = SimulatedCluster(SID, "ct:2")
+def test_second_failure_during_a_failover_needs_no_operator(cluster: SimulatedCluster, row: str) -> None:
     cluster.power_off("n1")
 
     def fail(_: object) -> None:
-        cluster.sim.schedule(0.0, lambda: cluster.power_off("n3"))
+        cluster.sim.schedule(0.0, cluster.power_off, "n3")
 
     cluster.on_row("n3/" + row.partition(".")[0], row, fail)
     cluster.wait_for_start(SID, "n2", 120)
@@ -188,32 +190,28 @@ def test_stopped_guest_that_was_moved_and_is_started_by_hand_runs_once(sid: str,
     assert cluster.boot_numbers() == [1, 1, 2]
 
 
-def test_node_whose_guest_is_stopped_is_not_reset() -> None:
-    cluster = SimulatedCluster(SID, "ct:2")
+def test_node_whose_guest_is_stopped_is_not_reset(cluster: SimulatedCluster) -> None:
     cluster.stop(SID)
     cluster.run(5)
     cluster.cut("n1")
     cluster.run(60)
-    assert cluster.boot_numbers() == [1, 1, 1]
+    assert not cluster.count_resets()
 
 
 @pytest.mark.thorough
-def test_guest_that_is_moved_back_to_its_old_node_runs_once() -> None:
-    cluster = SimulatedCluster(SID, "ct:2")
+def test_guest_that_is_moved_back_to_its_old_node_runs_once(cluster: SimulatedCluster) -> None:
     cluster.stop(SID)
     cluster.give_command(f"relocate {SID} n2")
     cluster.sim.run(400, lambda: not cluster.nodes["n1"].armed)
-    cluster.services.owners[SID] = "n1"
-    cluster.cut(start_where_registered(cluster))
-    cluster.request(SID, "started")
-    assert_waits_for_holder(cluster, "n1")
+    assert_start_on_n1_is_awaited(cluster)
 
 
 @pytest.mark.parametrize("has_local_data", [False, True])
 @pytest.mark.thorough
-def test_stopped_guest_runs_once_if_it_is_started_on_its_fenced_node(has_local_data: bool) -> None:
+def test_stopped_guest_runs_once_if_it_is_started_on_its_fenced_node(
+    cluster: SimulatedCluster, has_local_data: bool
+) -> None:
     """The new node takes the registration at once, unless data would be lost. The release ends with the return."""
-    cluster = SimulatedCluster(SID, "ct:2")
     cluster.services.with_local_data.update([SID] if has_local_data else [])
     cluster.stop(SID)
     cluster.power_off("n1")
@@ -221,15 +219,11 @@ def test_stopped_guest_runs_once_if_it_is_started_on_its_fenced_node(has_local_d
     assert cluster.services.owners[SID] == ("n1" if has_local_data else "n3")
     cluster.boot("n1")
     cluster.wait_until(30, lambda: "released_by" not in cluster.read_record(SID))
-    cluster.services.owners[SID] = "n1"
-    cluster.cut(start_where_registered(cluster))
-    cluster.request(SID, "started")
-    assert_waits_for_holder(cluster, "n1")
+    assert_start_on_n1_is_awaited(cluster)
 
 
 @pytest.mark.thorough
-def test_guest_that_is_added_again_while_its_node_is_cut_off_runs_once() -> None:
-    cluster = SimulatedCluster(SID, "ct:2")
+def test_guest_that_is_added_again_while_its_node_is_cut_off_runs_once(cluster: SimulatedCluster) -> None:
     cluster.configure(SID, None)
     cluster.sim.run(400, lambda: not cluster.nodes["n1"].armed)
     cluster.cut("n1")
@@ -237,56 +231,37 @@ def test_guest_that_is_added_again_while_its_node_is_cut_off_runs_once() -> None
     assert_waits_for_holder(cluster, "n1")
 
 
-@pytest.mark.parametrize("node", ["n1", "n2", "n3"])
-def test_service_removed_during_a_repeated_live_move_ends_on_its_target(node: str) -> None:
-    """The refusal once led to the state error, whose way out started the service on its source again."""
+@pytest.mark.parametrize(("node", "is_removed"), [("n1", True), ("n2", True), ("n3", True), ("n3", False)])
+def test_service_removed_or_edited_during_a_repeated_live_move_ends_on_its_target(node: str, is_removed: bool) -> None:
+    """A refusal once led to the state error, whose way out started the service on its source again."""
     cluster = SimulatedCluster("vm:1", "ct:2")
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_for_node("vm:1", "n2", 20)
+    cluster.move("vm:1", "n2", 20, "migrate")
     cluster.kill("n1", "lrm")
-    cluster.configure("vm:1", None)
+    cluster.configure("vm:1", None if is_removed else Resource(node))
     cluster.on_row("n1/worker", "worker.begin.wrong_node", lambda _: cluster.configure("vm:1", Resource(node)))
     cluster.wait_for_running("vm:1")
     assert cluster.find_nodes("vm:1") == ["n2"]
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", list_seeds(50, quick=2))
-def test_guests_run_once_among_outside_moves_and_removals(seed: int) -> None:
-    kinds = ("outside_move", "unknown_holder", "removed_move", "relocate", "request", "power", "cut", "pair")
-    FaultRun(seed, {SID: "n1", "guest:vm2": "n2", "vm:3": "n3"}, fault_kinds=kinds).run()
-
-
-def test_repeated_live_move_is_completed_although_the_node_was_edited() -> None:
-    """A refusal would lead to the state error, whose way out forgets that the guest may run on the target."""
-    cluster = SimulatedCluster("vm:1", "ct:2")
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_for_node("vm:1", "n2", 20)
-    cluster.kill("n1", "lrm")
-    cluster.configure("vm:1", Resource("n3"))
-    cluster.wait_for_running("vm:1")
-    assert cluster.find_nodes("vm:1") == ["n2"]
-
-
-@pytest.mark.thorough
-def test_guest_that_was_migrated_while_ignored_is_followed() -> None:
+def test_guest_that_was_migrated_while_ignored_is_followed(cluster: SimulatedCluster) -> None:
     """It stayed new on its former node, without protection (seed 164)."""
-    cluster = SimulatedCluster(SID, "ct:2")
     cluster.give("disarm-ha ignore", 20)
     move_by_hand(cluster, "n2")
-    cluster.nodes["n2"].running.add(SID)
+    cluster.start_by_hand(SID, "n2")
     cluster.give("arm-ha", 30)
     assert (cluster.service_state(SID), cluster.find_nodes(SID)) == ("started", ["n2"])
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("is_live", "starts"), [(True, 1), (False, 2)])
-def test_dependent_of_a_migrated_guest_restarts_only_if_the_guest_does(is_live: bool, starts: int) -> None:
-    cluster = SimulatedCluster(SID, "ct:2")
+def test_dependent_of_a_migrated_guest_restarts_only_if_the_guest_does(
+    cluster: SimulatedCluster, is_live: bool, starts: int
+) -> None:
     cluster.set_rules(needs=StartOrder(["ct:2"], [SID], strict=True, restart=True))
     move_by_hand(cluster, "n3")
     if is_live:
-        cluster.nodes["n3"].running.add(SID)
+        cluster.start_by_hand(SID, "n3")
     cluster.run(30)
     assert cluster.is_running(SID, "ct:2")
     assert RealState(cluster.sim).count_calls("start", "ct:2") == starts
@@ -295,9 +270,9 @@ def test_dependent_of_a_migrated_guest_restarts_only_if_the_guest_does(is_live: 
 @pytest.mark.thorough
 def test_status_admits_that_a_guest_without_a_node_may_run() -> None:
     cluster = SimulatedCluster(SID)
-    cluster.set_rules(home=NodeAffinity([SID], {"n1": 1}, strict=True))
+    cluster.set_rules(home=pin(SID, "n1"))
     move_by_hand(cluster, "n3")
-    cluster.nodes["n3"].running.add(SID)
+    cluster.start_by_hand(SID, "n3")
     cluster.power_off("n1")
     cluster.wait_for_state(SID, "recovery", 60)
     checker = TruthChecker(cluster.sim)

@@ -86,10 +86,10 @@ class InvalidDocumentCluster(SimulatedCluster):
         return [process for node in self.nodes.values() for process in node.daemons.values()]
 
     def damage(self, key: str, path: Path, value: JSON) -> None:
-        self.sim.write(key, _replace(self.sim.store[key].value, path, value))
+        self.sim.write(key, _replace(self.read(key), path, value))
 
     def assert_unharmed(self) -> None:
-        assert self.boot_numbers() == [1, 1, 1], self.sim.format_log()
+        assert not self.count_resets(), self.sim.format_log()
         assert self._daemons() == self.processes, self.sim.format_log()
         assert [self.find_nodes(sid) for sid in SIDS] == [["n1"], ["n2"], ["n3"]], self.sim.format_log()
 
@@ -124,7 +124,7 @@ def _must_be_harmless(cluster: InvalidDocumentCluster, key: str, path: Path, val
     """Whether the value is invalid or unknown. Others are valid orders, such as "ct:1 belongs on node x"."""
     if key.startswith("lock/agent/"):
         return path not in {(), ("owner",)}  # whoever writes another owner takes the lock
-    document = Document(_replace(cluster.sim.store[key].value, path, value), 1)
+    document = Document(_replace(cluster.read(key), path, value), 1)
     is_invalid = bool(find_invalid_parts(Snapshot({key: document}, 1)))
     return value is not None and (is_invalid or path[-1:] == (NEW_FIELD,) or type_of(key) is None)
 
@@ -152,22 +152,22 @@ def test_invalid_value_in_any_position_harms_nothing(data: st.DataObject) -> Non
 def test_invalid_document_is_reported_once_per_daemon_and_does_not_speed_up_rounds(key: str) -> None:
     cluster = InvalidDocumentCluster()
     cluster.damage(key, (), "x")
-    lock = cluster.sim.store[agent_lock_key("n1")].value
+    lock = cluster.read(agent_lock_key("n1"))
     cluster.run(20)
     reports = [entry["actor"] for entry in cluster.sim.events.entries if entry["event"] == "document_error"]
     assert sorted(reports) == [f"n{node}/{daemon}" for node in (1, 2, 3) for daemon in ("crm", "lrm")]
-    assert cluster.sim.store[agent_lock_key("n1")].value["renewals"] - lock["renewals"] <= 25
+    assert cluster.read(agent_lock_key("n1"))["renewals"] - lock["renewals"] <= 25
     cluster.assert_unharmed()
 
 
 def test_unknown_outcome_leaves_the_service_as_it_is() -> None:
     """As during a rolling update, if the LRM is newer than the master."""
     cluster = InvalidDocumentCluster()
-    (request_id,) = cluster.sim.store["lrm/n1"].value["results"]
+    (request_id,) = cluster.read("lrm/n1")["results"]
     for _ in range(5):
         cluster.damage("lrm/n1", ("results", request_id), "of-a-newer-version")
         cluster.run(1)
-    assert cluster.sim.store[STATUS].value["services"]["ct:1"]["state"] == "started"
+    assert cluster.service_state("ct:1") == "started"
     cluster.assert_unharmed()
 
 
@@ -202,8 +202,7 @@ def test_lrm_that_fails_on_all_documents_keeps_its_lock(monkeypatch: pytest.Monk
         patched.setattr(Lrm, "_read_duties", fail)
         cluster.run(60)
         cluster.assert_unharmed()
-    cluster.give_command("relocate ct:1 n3")
-    cluster.wait_for_node("ct:1", "n3")
+    cluster.move("ct:1", "n3")
 
 
 @pytest.mark.usefixtures("tolerant_simulator")
@@ -216,12 +215,11 @@ def test_exceptions_at_random_requests_of_an_lrm_are_survived(seed: int) -> None
             raise _UnexpectedError
 
     cluster.sim.before_request = fail_sometimes
-    cluster.give_command("relocate ct:1 n3")
-    cluster.wait_for_node("ct:1", "n3", 120)
+    cluster.move("ct:1", "n3", 120)
     cluster.run(60)
     cluster.sim.before_request = lambda _, __: None
-    cluster.wait_for_running(*SIDS)
-    assert cluster.boot_numbers() == [1, 1, 1], cluster.sim.format_log()
+    cluster.wait_for_all()
+    assert not cluster.count_resets(), cluster.sim.format_log()
 
 
 @pytest.mark.thorough
@@ -255,11 +253,11 @@ def test_the_rest_of_the_cluster_is_managed(key: str, path: Path, value: JSON) -
     cluster.boot("n2")
     cluster.run(20)
     cluster.power_off("n1")
-    cluster.wait_for_running(*SIDS, within_s=60)
+    cluster.wait_for_all(60)
 
 
 def _get_part(cluster: InvalidDocumentCluster, key: str, path: Path) -> JSON:
-    part = cluster.sim.store[key].value
+    part = cluster.read(key)
     for name in path:
         part = part.get(name)
     return part
@@ -269,7 +267,7 @@ def test_master_does_not_keep_rewriting_a_status_with_a_field_of_a_newer_version
     """Writes come before fencing, so such a master would recover no service."""
     cluster = InvalidDocumentCluster()
     cluster.set_settings()  # rebalancing counts rounds in the status
-    cluster.sim.write(STATUS, {**cluster.sim.store[STATUS].value, NEW_FIELD: 1})
+    cluster.sim.write(STATUS, {**cluster.read(STATUS), NEW_FIELD: 1})
     revision = cluster.sim.store[STATUS].revision
     cluster.run(3)
     assert cluster.sim.store[STATUS].revision == revision
@@ -294,13 +292,14 @@ def test_node_that_loses_its_lease_with_an_unreadable_service_is_reset(key: str)
 @pytest.mark.thorough
 def test_missed_renewal_kills_nothing_while_a_required_document_is_invalid() -> None:
     cluster = InvalidDocumentCluster()
-    sim, resources = cluster.sim, cluster.sim.store[RESOURCES].value
+    sim, resources = cluster.sim, cluster.read(RESOURCES)
     sim.write(RESOURCES, "x")
-    for store_fails, duration_s in ((False, 25), (True, 2), (False, 40)):
-        for node in sim.nodes.values():
-            node.store_fails = store_fails
-        sim.run(duration_s)
+    sim.run(25)
+    cluster.lose_store()
+    sim.run(2)
+    cluster.regain_store()
+    sim.run(40)
     sim.write(RESOURCES, resources)
     sim.run(10)
-    assert not [entry for entry in sim.events.entries if entry["event"] in {"services_killed", "kill_failed"}]
+    assert not cluster.list_events("services_killed", "kill_failed")
     assert cluster.is_running(*SIDS)

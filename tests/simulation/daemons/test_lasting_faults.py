@@ -7,6 +7,7 @@ from typing import Any, ClassVar
 
 import pytest
 
+from hacore.admin.explain.cluster_view import ServiceStatus
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
@@ -14,18 +15,17 @@ from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.defects import PROBATION_S
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.state_machine import Evaluators
-from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, StartOrder
-from hacore.core.documents.schema import STATIC_STATS, Resource, admitted_of, lrm_of
+from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, StartOrder
+from hacore.core.documents.schema import Resource, admitted_of, lrm_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import STATE_DISK
 from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE
 from hacore.core.protocol.tables.part_table import HAS_FAILED, PART, SEEN_RUNNING
 from hacore.core.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED
-from hacore_lab.sim.faults.fault_injection import ALL_KINDS, TIMING, FaultRun
+from hacore_lab.sim.faults.fault_injection import TIMING
 from hacore_lab.sim.faults.operation_checker import OperationChecker
 from hacore_lab.sim.skip_idle import advance
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, pin, prefer, together, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -49,6 +49,9 @@ class CheckedCluster(SimulatedCluster):
         advance(self.sim, LIMIT_S)
         self.checker.check_truth()
 
+    def show(self, sid: str) -> ServiceStatus:
+        return self.checker.read_view().services[sid]
+
     def list_warnings(self, subject: str) -> list[WarningCode]:
         conditions = find_conditions(self.checker.read_view())
         return [it.code for it in conditions if it.subject == subject and it.code.is_warning]
@@ -68,7 +71,7 @@ def cut_all_power_and_lose_watchdog(cluster: CheckedCluster) -> None:
 
 def reboot_without_watchdog(cluster: CheckedCluster) -> None:
     cluster.nodes["n1"].has_watchdog = False
-    cluster.sim.shut_down("n1", "reboot")
+    cluster.shut_down("n1", "reboot")
 
 
 @pytest.mark.thorough
@@ -83,9 +86,9 @@ def test_node_without_a_watchdog_loses_its_services(fault: Callable[[CheckedClus
 
 def test_node_without_a_watchdog_gets_no_services_until_it_is_repaired() -> None:
     cluster = CheckedCluster()
-    cluster.set_rules(home=NodeAffinity([APP], {"n1": 1}))
+    cluster.set_rules(home=prefer(APP, "n1"))
     boot_without_watchdog(cluster)
-    cluster.wait_until(LIMIT_S, lambda: cluster.is_running_elsewhere(APP, "n1"))
+    cluster.wait_for_recovery(APP, "n1", LIMIT_S)
     boot_without_watchdog(cluster)
     cluster.give_command(f"relocate {DB} n1")
     cluster.assert_running(20, APP, DB)
@@ -98,13 +101,12 @@ def test_node_without_a_watchdog_gets_no_services_until_it_is_repaired() -> None
 @pytest.mark.parametrize("how", ["power", "reboot"])
 def test_node_whose_lrm_does_not_start_loses_its_services_until_it_is_repaired(how: str) -> None:
     cluster = CheckedCluster()
-    cluster.set_rules(home=NodeAffinity([APP], {"n1": 1}))
+    cluster.set_rules(home=prefer(APP, "n1"))
     cluster.nodes["n1"].can_start_lrm = False
     if how == "reboot":
-        cluster.sim.shut_down("n1", how)
+        cluster.shut_down("n1", how)
     else:
-        cluster.sim.power_off("n1", how)
-        cluster.boot("n1")
+        cluster.reset("n1")
     cluster.settle()
     assert cluster.is_running_elsewhere(APP, "n1")
     assert cluster.list_warnings("n1") == [WarningCode.NODE_DEFECTIVE]
@@ -116,7 +118,7 @@ def hang(subject: str, *nodes: str, limit_s: float = 10.0) -> CheckedCluster:
     cluster = CheckedCluster()
     cluster.set_settings(hang_limit_s=limit_s)
     for name in nodes:
-        cluster.nodes[name].hanging.add(subject)
+        cluster.hang(name, subject)
     cluster.wait_until(10, lambda: cluster.list_warnings("n1") == [WarningCode.NODE_HANGING])
     return cluster
 
@@ -125,7 +127,7 @@ def hang(subject: str, *nodes: str, limit_s: float = 10.0) -> CheckedCluster:
 @pytest.mark.parametrize(("subject", "warnings"), [(STATE_DISK, [WarningCode.NODE_DEFECTIVE]), (APP, [])])
 def test_hanging_node_is_fenced_once_and_is_defective_while_it_hangs(subject: str, warnings: list[WarningCode]) -> None:
     cluster = hang(subject, "n1")
-    assert cluster.checker.read_view().services[APP].observed == "unknown"
+    assert cluster.show(APP).observed == "unknown"
     cluster.settle()
     assert cluster.is_running_elsewhere(APP, "n1")
     assert (cluster.count_resets(), cluster.list_warnings("n1")) == (1, warnings)
@@ -146,7 +148,7 @@ def test_hang_is_only_a_warning_without_a_better_node_or_without_a_limit(nodes: 
 @pytest.mark.thorough
 def test_hanging_job_of_a_service_with_fence_if_stuck_is_fenced_too() -> None:
     cluster = hang(APP, "n1")
-    cluster.configure(APP, Resource("n1", fence_if_stuck=True))
+    cluster.change(APP, fence_if_stuck=True)
     cluster.settle()
     assert (cluster.is_running_elsewhere(APP, "n1"), cluster.count_resets()) == (True, 1)
 
@@ -154,10 +156,10 @@ def test_hanging_job_of_a_service_with_fence_if_stuck_is_fenced_too() -> None:
 @pytest.mark.thorough
 def test_hang_does_not_count_while_the_store_hangs_too() -> None:
     cluster = hang(STATE_DISK, "n1")
-    for is_failing, duration_s in ((True, 30), (False, 3)):
-        for node in cluster.nodes.values():
-            node.store_fails = is_failing
-        cluster.run(duration_s)
+    cluster.lose_store()
+    cluster.run(30)
+    cluster.regain_store()
+    cluster.run(3)
     cluster.nodes["n1"].hanging.clear()
     cluster.assert_running(20, *SIDS)
 
@@ -176,8 +178,8 @@ def test_service_that_a_disarmed_node_has_stopped_needs_no_confirmation(mode: st
     cluster = CheckedCluster()
     cluster.give(f"disarm-ha {mode}")
     if is_stuck:
-        cluster.services.stuck.add(OTHER)
-    cluster.sim.shut_down("n3", "shutdown")
+        cluster.block_stops(OTHER)
+    cluster.shut_down("n3")
     cluster.assert_never(20, lambda: cluster.nodes["n3"].armed)
     cluster.give("arm-ha")
     cluster.run(TIMING.reboot_s)
@@ -189,13 +191,12 @@ def test_service_that_was_moved_by_hand_is_not_thawed_on_an_old_mode() -> None:
     """The LRM of n2 was active before its node crashed. After the boot only its CRM runs, until it is cut off."""
     cluster = CheckedCluster()
     cluster.on_row("n2/lrm", "lrm.active.set_mode_disarm", lambda _: cluster.power_off("n2"))
-    cluster.give("disarm-ha ignore")
-    cluster.wait_until(30, lambda: cluster.status["disarm"]["state"] == "disarmed")
+    cluster.disarm("ignore", 38)
     cluster.boot("n2")
     cluster.wait_until(30, lambda: "lrm" in cluster.nodes["n2"].daemons)
     cluster.pause("n2", "lrm", 300)
     cluster.change_service(OTHER, "manual-migrate", "n2")
-    cluster.nodes["n2"].running.add(OTHER)
+    cluster.start_by_hand(OTHER, "n2")
     cluster.run(2)
     cluster.give("arm-ha")
     cluster.cut("n2")
@@ -216,7 +217,7 @@ def test_service_that_was_moved_by_hand_in_a_freeze_is_not_recovered() -> None:
     cluster = CheckedCluster()
     cluster.give("disarm-ha freeze")
     cluster.change_service(OTHER, "manual-migrate", "n2")
-    cluster.sim.shut_down("n3", "shutdown")
+    cluster.shut_down("n3")
     cluster.run(20)
     cluster.give("arm-ha")
     assert (cluster.find_nodes(OTHER), cluster.list_warnings(OTHER)) == ([], [WarningCode.SERVICE_FROZEN])
@@ -225,7 +226,7 @@ def test_service_that_was_moved_by_hand_in_a_freeze_is_not_recovered() -> None:
 @pytest.mark.thorough
 def test_jobs_that_hang_on_several_nodes_reset_none() -> None:
     cluster = hang(APP, "n1")
-    cluster.nodes["n2"].hanging.add(DB)
+    cluster.hang("n2", DB)
     cluster.assert_never(30, cluster.count_resets)
 
 
@@ -241,14 +242,14 @@ def test_unchanged_result_is_reported_again_after_a_registration() -> None:
     cluster = CheckedCluster()
     cluster.run(3)
     cluster.sim.clones.boot_clone(cluster.nodes["n1"], 1)
-    assert not cluster.checker.read_view().services[APP].running
-    cluster.wait_until(10, lambda: cluster.checker.read_view().services[APP].running)
+    assert not cluster.show(APP).running
+    cluster.wait_until(10, lambda: cluster.show(APP).running)
 
 
 def shut_down_with_stuck_service(cluster: CheckedCluster, how: str = "shutdown", sid: str = APP) -> None:
     cluster.add("ct:stuck")
-    cluster.services.stuck.add("ct:stuck")
-    cluster.sim.shut_down("n1", how)
+    cluster.block_stops("ct:stuck")
+    cluster.shut_down("n1", how)
     cluster.wait_for_end(sid, 10)
 
 
@@ -269,13 +270,13 @@ def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(how: str, sid: s
 def test_slow_stop_delays_no_failover_and_causes_none(how: str, has_moved: bool) -> None:
     cluster = CheckedCluster()
     cluster.give(f"relocate {DB} n1")
-    cluster.nodes["n1"].hanging.add(DB)
-    cluster.sim.shut_down("n1", how)
+    cluster.hang("n1", DB)
+    cluster.shut_down("n1", how)
     cluster.run(30)
     assert (cluster.is_running_elsewhere(APP, "n1"), cluster.find_nodes(DB)) == (has_moved, ["n1"])
     cluster.nodes["n1"].hanging.clear()
     cluster.wait_for_power_off("n1")
-    cluster.wait_for_running(*SIDS)
+    cluster.wait_for_all()
 
 
 def test_services_leave_a_stuck_shutdown_when_another_node_returns() -> None:
@@ -288,26 +289,28 @@ def test_services_leave_a_stuck_shutdown_when_another_node_returns() -> None:
     cluster.wait_for_node(APP, "n2", LIMIT_S)
 
 
+def strand_a_service(how: str) -> CheckedCluster:
+    """Return a cluster in which APP has left the stuck shutdown of n1, but ct:pinned cannot."""
+    cluster = CheckedCluster()
+    cluster.configure("ct:pinned", Resource("n1"))
+    cluster.set_rules(pin=pin("ct:pinned", "n1"))
+    shut_down_with_stuck_service(cluster, how)
+    cluster.wait_for_recovery(APP, "n1")
+    return cluster
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("how", ["shutdown", "reboot"])
 def test_service_that_cannot_leave_is_shown_as_down_and_recalls_no_other(how: str) -> None:
-    cluster = CheckedCluster()
-    cluster.configure("ct:pinned", Resource("n1"))
-    cluster.set_rules(pin=NodeAffinity(["ct:pinned"], {"n1": 1}, strict=True))
-    shut_down_with_stuck_service(cluster, how)
-    cluster.wait_until(30, lambda: cluster.is_running_elsewhere(APP, "n1"))
-    assert not cluster.checker.read_view().services["ct:pinned"].running
+    cluster = strand_a_service(how)
+    assert not cluster.show("ct:pinned").running
     cluster.assert_running(60, APP)
 
 
 @pytest.mark.thorough
 def test_frozen_service_follows_the_others_out_of_a_stuck_reboot_once_it_can() -> None:
-    cluster = CheckedCluster()
-    cluster.configure("ct:pinned", Resource("n1"))
-    cluster.set_rules(pin=NodeAffinity(["ct:pinned"], {"n1": 1}, strict=True))
-    shut_down_with_stuck_service(cluster, "reboot")
-    cluster.wait_until(30, lambda: cluster.is_running_elsewhere(APP, "n1"))
-    cluster.wait_until(60, lambda: cluster.read_record("ct:pinned")["state"] == "freeze")
+    cluster = strand_a_service("reboot")
+    cluster.wait_for_state("ct:pinned", "freeze", 60)
     cluster.set_rules()
     cluster.assert_running(LIMIT_S, APP)
     assert cluster.is_running_elsewhere("ct:pinned", "n1")
@@ -317,9 +320,9 @@ def test_frozen_service_follows_the_others_out_of_a_stuck_reboot_once_it_can() -
 def test_node_gets_services_again_after_a_reset_in_a_stuck_reboot() -> None:
     cluster = CheckedCluster()
     shut_down_with_stuck_service(cluster, "reboot")
-    cluster.wait_until(30, lambda: lrm_of(cluster.checker.read_view().snapshot, "n1").is_stop_overdue)
+    cluster.wait_until(30, lambda: lrm_of(cluster.snapshot, "n1").is_stop_overdue)
     cluster.reset("n1")
-    cluster.wait_for_running(*SIDS, within_s=LIMIT_S)
+    cluster.wait_for_all(LIMIT_S)
     cluster.give(f"relocate {OTHER} n1")
     cluster.wait_for_node(OTHER, "n1")
 
@@ -328,17 +331,17 @@ def test_node_gets_services_again_after_a_reset_in_a_stuck_reboot() -> None:
 def test_last_nodes_complete_their_own_fencing(marked: list[str]) -> None:
     cluster = CheckedCluster()
     cluster.power_off(*cluster.nodes.keys() - marked)
-    cluster.wait_for_running(*SIDS, within_s=LIMIT_S)
+    cluster.wait_for_all(LIMIT_S)
     for name in marked:
         cluster.give_command(f"fence {name}")
     cluster.wait_for_reboot("n1", LIMIT_S)
-    cluster.wait_for_running(*SIDS, within_s=LIMIT_S)
+    cluster.wait_for_all(LIMIT_S)
 
 
 def test_service_that_was_stopped_for_a_shutdown_is_not_shown_as_running() -> None:
     cluster = CheckedCluster()
     shut_down_with_stuck_service(cluster)
-    assert not cluster.checker.read_view().services[APP].running
+    assert not cluster.show(APP).running
     assert cluster.list_warnings("n1") == [WarningCode.NODE_SHUTTING_DOWN]
 
 
@@ -365,12 +368,13 @@ def test_node_that_is_off_in_maintenance_delays_no_change_of_a_service_or_of_the
     cluster.configure("disk:1", Resource("n1", config=config, version=1))
     cluster.sim.change_timing(Timing(round_s=2.5))
     cluster.wait_until(2 * LIMIT_S, lambda: cluster.sim.list_outdated_timings() == ["n3"])
-    assert admitted_of(cluster.checker.read_view().snapshot)["disk:1"].config == config
+    assert admitted_of(cluster.snapshot)["disk:1"].config == config
 
 
-def reboot_in_maintenance(cluster: CheckedCluster) -> None:
+def test_boot_ends_no_maintenance() -> None:
+    cluster = CheckedCluster()
     cluster.configure("ct:pinned", Resource("n3"))
-    cluster.set_rules(pin=NodeAffinity(["ct:pinned"], {"n3": 1}, strict=True))
+    cluster.set_rules(pin=pin("ct:pinned", "n3"))
     cluster.give("enable-node-maintenance n3")
     cluster.power_off("n3")
     cluster.run(30)
@@ -378,10 +382,6 @@ def reboot_in_maintenance(cluster: CheckedCluster) -> None:
     cluster.boot("n3")
     cluster.run(15)
     assert cluster.read_record(OTHER) == before
-
-
-def test_boot_ends_no_maintenance() -> None:
-    reboot_in_maintenance(CheckedCluster())
 
 
 @pytest.mark.thorough
@@ -411,7 +411,7 @@ def test_start_does_not_wait_for_a_node_that_was_powered_off_alone() -> None:
     cluster = CheckedCluster()
     cluster.request(OTHER, "disabled")
     cluster.run(5)
-    cluster.sim.shut_down("n3", "shutdown")
+    cluster.shut_down("n3")
     cluster.wait_for_power_off("n3")
     cluster.request(OTHER, "started")
     cluster.wait_until(1, lambda: cluster.service_state(OTHER) != "stopped")
@@ -421,7 +421,7 @@ def test_service_returns_only_when_it_could_start_again() -> None:
     cluster = CheckedCluster()
     order = StartOrder([APP], [DB], strict=True)
     cluster.give(f"stop {DB} 5")
-    cluster.set_rules(home=NodeAffinity([APP], {"n3": 1}), order=order)
+    cluster.set_rules(home=prefer(APP, "n3"), order=order)
     cluster.assert_running(20, APP)
     cluster.request(DB, "started")
     cluster.wait_for_node(APP, "n3")
@@ -431,8 +431,7 @@ def test_service_returns_only_when_it_could_start_again() -> None:
 def test_last_room_goes_to_the_service_that_must_start_first(priority: int) -> None:
     cluster = CheckedCluster()
     cluster.give(f"relocate {DB} n1")
-    sizes = {"n1": 24, "n2": 14, "n3": 1}
-    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": sizes[node] * GIB} for node in sizes}})
+    cluster.set_memory(n1=24 * GIB, n2=14 * GIB, n3=GIB)
     cluster.configure(APP, Resource("n1", memory="12G", priority=priority))
     cluster.configure(DB, Resource("n1", memory="8G"))
     cluster.set_rules(order=StartOrder([APP], [DB], strict=True))
@@ -443,7 +442,7 @@ def test_last_room_goes_to_the_service_that_must_start_first(priority: int) -> N
 @pytest.mark.thorough
 def test_move_that_has_interrupted_a_group_is_not_repeated_soon() -> None:
     cluster = SimulatedCluster("group:1")
-    cluster.services.stuck.add("group:1")
+    cluster.block_stops("group:1")
     cluster.give_command("enable-node-maintenance n1")
     cluster.wait_until(20, lambda: not cluster.is_running("group:1"))
     cluster.wait_for_running("group:1", within_s=20)
@@ -466,10 +465,10 @@ def test_services_that_are_kept_apart_do_not_block_each_others_recovery() -> Non
 
 def test_no_service_goes_to_a_node_whose_maintenance_was_just_requested() -> None:
     cluster = CheckedCluster()
-    cluster.set_rules(pin=NodeAffinity([APP], {"n1": 1}, strict=True))
+    cluster.set_rules(pin=pin(APP, "n1"))
     cluster.power_off("n1")
     cluster.wait_for_state(APP, "recovery", LIMIT_S)
-    cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}))
+    cluster.set_rules(home=prefer(APP, "n2"))
     cluster.give_command("enable-node-maintenance n2")
     cluster.wait_until(LIMIT_S, lambda: cluster.service_state(APP) != "recovery")
     assert cluster.resources[APP].node == "n3"
@@ -478,16 +477,16 @@ def test_no_service_goes_to_a_node_whose_maintenance_was_just_requested() -> Non
 def test_history_names_the_rule_of_a_companion() -> None:
     cluster = CheckedCluster()
     cluster.give(f"relocate {DB} n1")
-    cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"), home=NodeAffinity([DB], {"n1": 1}))
+    cluster.set_rules(pair=together(APP, DB), home=prefer(DB, "n1"))
     cluster.give(f"stop {DB} 5")
-    cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"), home=NodeAffinity([DB], {"n3": 1}))
+    cluster.set_rules(pair=together(APP, DB), home=prefer(DB, "n3"))
     cluster.wait_for_node(APP, "n3", LIMIT_S)
 
 
 def test_history_blames_no_refused_command_for_a_rebalancing() -> None:
     cluster = CheckedCluster()
     cluster.give(f"relocate {DB} n1")
-    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in cluster.nodes}})
+    cluster.set_memory(n1=GIB, n2=GIB, n3=GIB)
     cluster.set_settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0)
     cluster.give("relocate ct:none n2")
     assert cluster.nodes["n2"].running
@@ -497,19 +496,17 @@ def test_history_blames_no_refused_command_for_a_rebalancing() -> None:
 def test_guest_is_recovered_from_a_target_that_shuts_down_as_it_arrives(how: str) -> None:
     cluster = CheckedCluster("vm:1")
     cluster.run(2)
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_for_node("vm:1", "n2", 10)
+    cluster.move("vm:1", "n2", 10, "migrate")
     cluster.nodes["n2"].is_defective = True
-    cluster.sim.shut_down("n2", how)
-    cluster.wait_until(LIMIT_S, lambda: cluster.is_running_elsewhere("vm:1", "n2"))
+    cluster.shut_down("n2", how)
+    cluster.wait_for_recovery("vm:1", "n2", LIMIT_S)
 
 
 def test_guest_whose_target_loses_its_power_as_it_arrives_has_a_way_out() -> None:
     """The target has not confirmed that it guards the guest, so the expiry of its lock proves nothing."""
     cluster = CheckedCluster("vm:1")
     cluster.run(2)
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_for_node("vm:1", "n2", 10)
+    cluster.move("vm:1", "n2", 10, "migrate")
     cluster.power_off("n2")
     cluster.settle()
     assert cluster.list_warnings("vm:1") == [WarningCode.WAITS_FOR_NODE]
@@ -520,7 +517,7 @@ def test_guest_whose_target_loses_its_power_as_it_arrives_has_a_way_out() -> Non
 def test_service_that_waits_for_a_node_keeps_no_lrm_from_restarting() -> None:
     cluster = CheckedCluster()
     cluster.give("enable-node-maintenance n3")
-    cluster.set_rules(pin=NodeAffinity([DB], {"n3": 1}, strict=True), home=NodeAffinity([APP], {"n2": 1}))
+    cluster.set_rules(pin=pin(DB, "n3"), home=prefer(APP, "n2"))
     cluster.give("fence n2")
     cluster.settle()
     cluster.sim.reload(cluster.nodes["n2"])
@@ -532,7 +529,7 @@ def test_service_that_waits_for_a_node_keeps_no_lrm_from_restarting() -> None:
 
 def test_new_service_does_not_delay_a_reboot() -> None:
     cluster = CheckedCluster()
-    cluster.sim.shut_down("n1", "reboot")
+    cluster.shut_down("n1", "reboot")
     cluster.configure("ct:new", Resource("n1"))
     cluster.wait_for_reboot("n1")
     cluster.wait_for_running(APP, "ct:new")
@@ -541,7 +538,7 @@ def test_new_service_does_not_delay_a_reboot() -> None:
 @pytest.mark.thorough
 def test_missing_lrm_is_noticed_while_a_disarm_is_deferred() -> None:
     cluster = CheckedCluster()
-    cluster.set_rules(pin=NodeAffinity([OTHER], {"n3": 1}, strict=True))
+    cluster.set_rules(pin=pin(OTHER, "n3"))
     cluster.power_off("n3")
     cluster.wait_for_state(OTHER, "recovery", LIMIT_S)
     cluster.give("disarm-ha freeze")
@@ -553,7 +550,7 @@ def test_missing_lrm_is_noticed_while_a_disarm_is_deferred() -> None:
 
 def test_no_service_goes_to_a_node_whose_fencing_was_just_requested() -> None:
     cluster = CheckedCluster()
-    cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}))
+    cluster.set_rules(home=prefer(APP, "n2"))
     cluster.give_command("fence n2")
     cluster.assert_running(5, APP)
 
@@ -563,9 +560,9 @@ def test_no_service_goes_to_a_node_whose_fencing_was_just_requested() -> None:
 @pytest.mark.parametrize("fence_if_stuck", [True, False])
 def test_failing_stop_in_a_shutdown_has_the_node_fenced_if_requested(how: str, fence_if_stuck: bool) -> None:
     cluster = CheckedCluster()
-    cluster.configure(APP, Resource("n1", fence_if_stuck=fence_if_stuck))
-    cluster.services.stuck.add(APP)
-    cluster.sim.shut_down("n1", how)
+    cluster.change(APP, fence_if_stuck=fence_if_stuck)
+    cluster.block_stops(APP)
+    cluster.shut_down("n1", how)
     cluster.run(30)
     assert cluster.count_resets() == int(fence_if_stuck)
 
@@ -573,7 +570,7 @@ def test_failing_stop_in_a_shutdown_has_the_node_fenced_if_requested(how: str, f
 def test_warning_names_the_error_that_keeps_a_restarting_lrm_from_thawing() -> None:
     cluster = CheckedCluster()
     cluster.give(f"relocate {DB} n1")
-    cluster.services.stuck.add(DB)
+    cluster.block_stops(DB)
     cluster.give(f"stop {DB} 5")
     cluster.sim.reload(cluster.nodes["n1"])
     cluster.wait_for_state(APP, "freeze", 10)
@@ -584,7 +581,7 @@ def test_warning_names_the_error_that_keeps_a_restarting_lrm_from_thawing() -> N
 
 def test_old_checks_of_a_node_without_an_lrm_are_not_shown() -> None:
     cluster = CheckedCluster()
-    cluster.set_rules(gateway=NodeCheck([APP], CheckOfNode("true")), pin=NodeAffinity([APP], {"n1": 1}))
+    cluster.set_rules(gateway=NodeCheck([APP], CheckOfNode("true")), pin=prefer(APP, "n1"))
     cluster.run(5)
     cluster.nodes["n1"].can_start_lrm = False
     cluster.reset("n1")
@@ -631,7 +628,7 @@ class WaitingLrm(Lrm):
 def test_unreported_defect_violates_truth() -> None:
     cluster = CheckedCluster(lrm=MuteLrm, crm=MuteCrm)
     cut_all_power_and_lose_watchdog(cluster)
-    with pytest.raises(ViolationError, match=f"Truth: {APP} is shown as running on n1"):
+    with violates(f"Truth: {APP} is shown as running on n1"):
         cluster.settle()
 
 
@@ -639,7 +636,7 @@ def test_endless_reboot_violates_availability() -> None:
     cluster = CheckedCluster(lrm=WaitingLrm)
     cluster.set_settings(shutdown_policy="freeze")
     shut_down_with_stuck_service(cluster)
-    with pytest.raises(ViolationError, match=f"Availability: {APP} could run"):
+    with violates(f"Availability: {APP} could run"):
         cluster.checker.check_availability()
 
 
@@ -647,13 +644,13 @@ def test_stop_instead_of_a_drain_violates_calm() -> None:
     table = change_row(SERVICE, "service.started.stop", guard=~WANT_STARTED | IN_MAINTENANCE)
     cluster = CheckedCluster(tables=with_table(table))
     cluster.run(2)
-    with pytest.raises(ViolationError, match=f"Calm: {OTHER} ran on n3, .* without a reason"):
+    with violates(f"Calm: {OTHER} ran on n3, .* without a reason"):
         cluster.give("enable-node-maintenance n3")
 
 
 def test_stop_of_a_member_that_works_violates_calm() -> None:
     table = change_row(PART, "part.running.failed", guard=HAS_FAILED | SEEN_RUNNING)
-    with pytest.raises(ViolationError, match=r"Calm: n1 has no reason to stop .* of group:shop"):
+    with violates(r"Calm: n1 has no reason to stop .* of group:shop"):
         CheckedCluster("group:shop", tables=with_table(table)).settle()
 
 
@@ -661,7 +658,7 @@ def test_wrong_reason_in_the_history_violates_calm(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr("hacore.node.history.observer._explain_move", lambda *_: "an operator requested it")
     cluster = CheckedCluster()
     cluster.run(2)
-    with pytest.raises(ViolationError, match=r"Calm: .*n3 was drained.* but the history has"):
+    with violates(r"Calm: .*n3 was drained.* but the history has"):
         cluster.give("enable-node-maintenance n3")
 
 
@@ -669,7 +666,7 @@ def test_wrong_answer_of_why_violates_truth(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr("hacore.admin.explain.why.find_obstacles", lambda *_: [])
     cluster = CheckedCluster()
     cluster.give("shutdown-cluster")
-    with pytest.raises(ViolationError, match=f"Truth: `why` answers '{APP} is stopped"):
+    with violates(f"Truth: `why` answers '{APP} is stopped"):
         cluster.checker.check_truth()
 
 
@@ -679,31 +676,24 @@ def test_outdated_metrics_violate_truth(monkeypatch: pytest.MonkeyPatch) -> None
     samples = list(list_state_samples(view))
     monkeypatch.setattr("hacore_lab.sim.faults.truth_checker.list_state_samples", lambda *_: samples)
     cluster.give(f"relocate {APP} n2")
-    with pytest.raises(ViolationError, match="Truth: the metric hacore_service_state"):
+    with violates("Truth: the metric hacore_service_state"):
         cluster.checker.check_truth()
 
 
 def test_overlooked_room_violates_availability(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.core.manager.placement.capacity.Room._free", lambda *_: 0)
     cluster = CheckedCluster()
-    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in cluster.nodes}})
+    cluster.set_memory(n1=GIB, n2=GIB, n3=GIB)
     cluster.configure(APP, Resource("n1", memory="2G"))
     cluster.power_off("n1")
     cluster.checker.check_availability()
     cluster.configure(APP, Resource("n1", memory="1G"))
-    with pytest.raises(ViolationError, match=f"Availability: {APP} could run"):
+    with violates(f"Availability: {APP} could run"):
         cluster.checker.check_availability()
-
-
-@pytest.mark.parametrize(
-    "seed", [pytest.param(seed, marks=pytest.mark.slow if seed else pytest.mark.thorough) for seed in range(100)]
-)
-def test_run_with_all_kinds_of_faults_passes(seed: int) -> None:
-    FaultRun(seed, fault_kinds=(ALL_KINDS,)).run()
 
 
 def test_service_whose_restart_waits_for_the_disk_is_not_shown_as_running() -> None:
     cluster = hang(STATE_DISK, "n1", limit_s=0)
     cluster.crash(APP)
     cluster.settle()
-    assert not cluster.checker.read_view().services[APP].running
+    assert not cluster.show(APP).running

@@ -7,14 +7,15 @@ import pytest
 from hacore_lab.sim.faults.fault_injection import assign_round_robin
 from hacore_lab.sim.faults.local_faults import LocalFaultRun, LocalFaults
 from hacore_lab.sim.simulator import Simulator
+from tests.simulation.daemons.simulated_cluster import list_seeds
 from tests.simulation.tracing import untraced
 
 KINDS = [*LocalFaults(Simulator(0), (), None).local_kinds]
-SEEDS = [pytest.param(seed, marks=pytest.mark.slow if seed else pytest.mark.thorough) for seed in range(10)]
 
 
 @untraced  # a replay cannot raise the exceptions
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", list_seeds(10))
 @pytest.mark.parametrize("kind", KINDS)
 def test_fault_stays_local(kind: str, seed: int) -> None:
     LocalFaultRun(seed, 0, assign_round_robin(4, 3), kind).run()

@@ -3,8 +3,8 @@
 import pytest
 
 from hacore.core.protocol.requests import STATE_DISK
-from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
+from tests.simulation.daemons.test_generations import Room
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]
@@ -14,11 +14,9 @@ COMMAND_S = 30.0
 
 @pytest.fixture
 def sim() -> MachineSimulator:
-    sim = MachineSimulator(0, timing=DEFAULT_TIMING)
-    sim.max_off_time_s, sim.fence_devices.behaviours = 0.0, ["works"]
-    sim.start_cluster({"ct:1": "n1", "ct:2": "n2"}, timing=sim.timing.settings())
-    sim.run(COMMAND_S)
-    return sim
+    room = Room(0)
+    room.run(COMMAND_S - room.sim.now)
+    return room.sim
 
 
 def fence(sim: MachineSimulator, peer: str) -> str:

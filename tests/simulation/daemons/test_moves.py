@@ -12,13 +12,12 @@ from hacore.admin.api.goals import check_goal, drain_node
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
-from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
+from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.schema import RULES, STATIC_STATS, Resource, Settings, dump
 from hacore.core.manager.dry_run import plan
-from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.request_handlers import STALL_S
 from hacore_lab.sim.simulated_host import describe_service
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -36,9 +35,6 @@ class MovingCluster(SimulatedCluster):
         self.give_command(command)
         self.wait_until(10, lambda: not self.services.stalling)
 
-    def start_on_n1(self, *sids: str) -> None:
-        self.add(*sids, within_s=20)
-
     def report(self, sid: str, lack: Lack | str, *nodes: str) -> None:
         for node in nodes:
             self.sim.write(PREREQUISITES_REPORT.key(node), dump({sid: lack}))
@@ -46,12 +42,6 @@ class MovingCluster(SimulatedCluster):
     def begin_upgrade(self, sid: str, node: str) -> None:
         self.services.upgrades.add((node, sid))
         self.wait_until(30, lambda: self.read_view().services[sid].busy is not None)
-
-    def wait_for(self, sid: str, node: str, within_s: float = SOON_S) -> None:
-        self.wait_for_start(sid, node, within_s)
-
-    def assert_left_alone(self, sid: str, duration_s: float = 15) -> None:
-        self.assert_running(duration_s, sid)
 
     def read_view(self) -> ClusterView:
         return ClusterView(self.snapshot, self.sim.now, has_master=True)
@@ -67,12 +57,12 @@ def test_cancelled_drain_continues_only_after_a_long_pause() -> None:
     cluster = MovingCluster(VM)
     cluster.stall(DRAIN)
     cluster.give_command(f"cancel-move {VM}")
-    cluster.wait_for(VM, "n1")
+    cluster.wait_for_start(VM, "n1", SOON_S)
     cluster.give_command(f"cancel-move {VM}")
-    cluster.assert_left_alone(VM, 50)
+    cluster.assert_running(50, VM)
     assert "cancelled, because an operator" in cluster.describe_waits()
     assert "refusals" not in cluster.status
-    cluster.wait_for(VM, "n2", 30)
+    cluster.wait_for_start(VM, "n2", 30)
 
 
 @pytest.mark.parametrize(
@@ -92,7 +82,7 @@ def test_stop_does_not_wait_for_a_move(stop: Callable[[MovingCluster], None]) ->
 
 def test_stop_does_not_wait_for_the_moves_of_other_services() -> None:
     cluster, others = MovingCluster(VM), [f"vm:{number}" for number in range(1, Settings().max_workers)]
-    cluster.start_on_n1(*others, "vm:last")
+    cluster.add(*others, "vm:last")
     cluster.stall(DRAIN, *others)
     cluster.give_command("stop vm:last 5")
     cluster.wait_for_state("vm:last", "stopped", SOON_S)
@@ -102,13 +92,13 @@ def test_drain_tries_another_node_when_its_target_fails() -> None:
     cluster = MovingCluster(VM)
     cluster.stall(DRAIN)
     cluster.power_off("n2")
-    cluster.wait_for(VM, "n3", STALL_S - 1)
+    cluster.wait_for_start(VM, "n3", STALL_S - 1)
 
 
 def test_move_that_waits_for_its_target_is_cancelled_with_its_companion() -> None:
     cluster = MovingCluster(VM)
-    cluster.start_on_n1("vm:2")
-    cluster.set_rules(pair=ResourceAffinity([VM, "vm:2"], "positive"))
+    cluster.add("vm:2")
+    cluster.set_rules(pair=together(VM, "vm:2"))
     cluster.pause("n2", "lrm", 60)
     cluster.give_command(f"migrate {VM} n2")
     cluster.wait_for_state("vm:2", "migrate", 5)
@@ -127,7 +117,7 @@ def test_queued_move_is_cancelled() -> None:
     cluster = MovingCluster(VM)
     cluster.give_command(f"migrate {VM} n2")
     cluster.give_command(f"cancel-move {VM}")
-    cluster.assert_left_alone(VM)
+    cluster.assert_running(15, VM)
 
 
 # ---------------------------------------------------------------------------------------------------- failed moves
@@ -136,22 +126,22 @@ def test_queued_move_is_cancelled() -> None:
 @pytest.mark.parametrize("sid", [APP, GROUP])
 def test_failed_stop_is_not_repeated_soon_and_is_no_exit(sid: str) -> None:
     cluster = MovingCluster(sid)
-    cluster.services.stuck.add(sid)
+    cluster.block_stops(sid)
     cluster.give(DRAIN, 6)
-    cluster.wait_for(sid, "n1")
-    cluster.assert_left_alone(sid, 45)
+    cluster.wait_for_start(sid, "n1", SOON_S)
+    cluster.assert_running(45, sid)
     assert cluster.read_view().services[sid].exits == 0
 
 
 def fail_stop(cause: Callable[[MovingCluster], None], *companions: str) -> MovingCluster:
     """Return a cluster in which the stop for a move of APP has failed once. The next stop would succeed."""
     cluster = MovingCluster(APP)
-    cluster.start_on_n1(*companions)
-    cluster.services.stuck.add(APP)
+    cluster.add(*companions)
+    cluster.block_stops(APP)
     cause(cluster)
     cluster.wait_until(60, lambda: "failed_target" in cluster.read_record(APP))
     cluster.services.stuck.clear()
-    cluster.wait_for(APP, "n1")
+    cluster.wait_for_start(APP, "n1", SOON_S)
     return cluster
 
 
@@ -160,11 +150,11 @@ def drain(cluster: MovingCluster) -> None:
 
 
 def prefer_n2(cluster: MovingCluster) -> None:
-    cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}))
+    cluster.set_rules(home=prefer(APP, "n2"))
 
 
 def prefer_n2_together(cluster: MovingCluster) -> None:
-    cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}), pair=ResourceAffinity([APP, DB], "positive"))
+    cluster.set_rules(home=prefer(APP, "n2"), pair=together(APP, DB))
 
 
 @pytest.mark.thorough
@@ -175,7 +165,7 @@ def test_move_whose_stop_has_failed_waits_for_the_operator(
     cause: Callable[[MovingCluster], None], command: str
 ) -> None:
     cluster = fail_stop(cause)
-    cluster.assert_left_alone(APP, 2 * cluster.timing.failback_delay_s)
+    cluster.assert_running(2 * cluster.timing.failback_delay_s, APP)
     assert f"{APP} could not be stopped for its move to n2" in cluster.describe_waits()
     cluster.give_command(command)
     cluster.wait_until(SOON_S, lambda: cluster.find_nodes(APP) == ["n2"] and not cluster.describe_waits())
@@ -186,15 +176,15 @@ def test_freeze_does_not_repeat_a_drain_whose_stop_has_failed() -> None:
     cluster = fail_stop(prefer_n2)
     cluster.give("disarm-ha freeze", 6)
     cluster.give("arm-ha", 6)
-    cluster.wait_for(APP, "n1")
-    cluster.assert_left_alone(APP, 2 * cluster.timing.failback_delay_s)
+    cluster.wait_for_start(APP, "n1", SOON_S)
+    cluster.assert_running(2 * cluster.timing.failback_delay_s, APP)
 
 
 @pytest.mark.thorough
 def test_companion_stays_with_a_service_whose_stop_has_failed() -> None:
     cluster = fail_stop(prefer_n2_together, DB)
-    cluster.wait_for(DB, "n1")
-    cluster.assert_left_alone(DB, 2 * cluster.timing.failback_delay_s)
+    cluster.wait_for_start(DB, "n1", SOON_S)
+    cluster.assert_running(2 * cluster.timing.failback_delay_s, DB)
 
 
 def test_end_of_the_maintenance_ends_the_wait_for_the_operator() -> None:
@@ -208,8 +198,8 @@ def test_live_move_that_the_service_has_not_survived_is_not_repeated_soon() -> N
     cluster = MovingCluster(VM)
     cluster.stall(DRAIN)
     cluster.crash(VM)
-    cluster.wait_for(VM, "n1", 2 * STALL_S)
-    cluster.assert_left_alone(VM, 45)
+    cluster.wait_for_start(VM, "n1", 2 * STALL_S)
+    cluster.assert_running(45, VM)
 
 
 # ------------------------------------------------------------------------------------------ what an LRM would refuse
@@ -224,7 +214,7 @@ def rebalance(cluster: MovingCluster) -> None:
 
 @pytest.mark.thorough
 def test_rebalancing_does_not_repeat_a_failed_stop() -> None:
-    fail_stop(rebalance).assert_left_alone(APP, 120)
+    fail_stop(rebalance).assert_running(120, APP)
 
 
 @pytest.mark.parametrize("cause", [prefer_n2, rebalance, drain])
@@ -232,19 +222,19 @@ def test_optional_move_waits_for_the_image(cause: Callable[[MovingCluster], None
     cluster = MovingCluster(APP)
     cluster.report(APP, NO_IMAGE, "n2", "n3")
     cause(cluster)
-    cluster.assert_left_alone(APP)
+    cluster.assert_running(15, APP)
     cluster.sim.write(PREREQUISITES_REPORT.key("n2"), {})
-    cluster.wait_for(APP, "n2")
+    cluster.wait_for_start(APP, "n2", SOON_S)
 
 
 def test_companions_do_not_return_from_maintenance_if_one_lacks_its_image() -> None:
     cluster = MovingCluster(APP)
-    cluster.start_on_n1(DB)
-    cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"))
+    cluster.add(DB)
+    cluster.set_rules(pair=together(APP, DB))
     cluster.give(DRAIN, 6)
     cluster.report(DB, NO_IMAGE, "n1")
     cluster.give_command("disable-node-maintenance n1")
-    cluster.assert_left_alone(APP)
+    cluster.assert_running(15, APP)
 
 
 @pytest.mark.parametrize(
@@ -260,7 +250,7 @@ def test_companions_do_not_return_from_maintenance_if_one_lacks_its_image() -> N
 def test_effect_of_a_lack_depends_on_its_certainty(lack: Lack | str, is_drained: bool, is_obeyed: bool) -> None:
     cluster = MovingCluster(APP)
     cluster.report(APP, lack, "n2", "n3")
-    assert plan_command(cluster.read_view().snapshot, DRAIN).is_possible == is_drained
+    assert plan_command(cluster.snapshot, DRAIN).is_possible == is_drained
     cluster.give(DRAIN, 6)
     assert (cluster.find_nodes(APP) != ["n1"]) == (str(lack) not in cluster.describe_waits()) == is_drained
     cluster.give(f"relocate {APP} n3", 6)
@@ -273,39 +263,39 @@ def test_recovery_prefers_a_node_with_the_image_but_waits_for_none(lacking: list
     cluster.report(APP, NO_IMAGE, *lacking)
     prefer_n2(cluster)
     cluster.power_off("n1")
-    cluster.wait_for(APP, node, 60)
+    cluster.wait_for_start(APP, node, 60)
 
 
 def test_report_does_not_hold_a_service_that_a_stuck_shutdown_has_stopped() -> None:
     cluster = MovingCluster(APP)
-    cluster.start_on_n1(DB)
+    cluster.add(DB)
     cluster.report(APP, NO_IMAGE, "n2", "n3")
-    cluster.services.stuck.add(DB)
+    cluster.block_stops(DB)
     cluster.sim.ends_slow_shutdowns = False
-    cluster.sim.shut_down("n1", "shutdown")
-    cluster.wait_for(APP, "n2", 60)
+    cluster.shut_down("n1")
+    cluster.wait_for_start(APP, "n2", 60)
 
 
 def test_only_live_moves_are_made_while_an_earlier_service_is_stopped() -> None:
     cluster, reason = MovingCluster(APP, DB), f"{APP} starts only after {DB}, which does not run"
-    cluster.start_on_n1(VM)
+    cluster.add(VM)
     cluster.give(f"stop {DB} 5", 6)
     cluster.set_rules(order=StartOrder([APP, VM], [DB], strict=True))
-    snapshot = cluster.read_view().snapshot
+    snapshot = cluster.snapshot
     assert plan_command(snapshot, DRAIN).stranded == {APP: f"cannot leave n1: {reason}"}
     assert reason in plan(snapshot, lambda it: it, ["n1"], describe=describe_service).stranded[APP]
     cluster.give_command(f"migrate {APP} n3")
     cluster.give_command(DRAIN)
-    cluster.assert_left_alone(APP)
+    cluster.assert_running(15, APP)
     assert cluster.read_refusals()[0] == reason
     assert reason in cluster.describe_waits()
     assert cluster.nodes["n1"].running == {APP}
     cluster.request(DB, "started")
-    cluster.wait_for(APP, "n3")
+    cluster.wait_for_start(APP, "n3", SOON_S)
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("cause", [prefer_n2, lambda cluster: cluster.give_command(DRAIN)])
+@pytest.mark.parametrize("cause", [prefer_n2, drain])
 def test_move_waits_while_an_upgrade_keeps_an_earlier_service_down(cause: Callable[[MovingCluster], None]) -> None:
     cluster = MovingCluster(APP, DB)
     cluster.run(5)
@@ -313,41 +303,22 @@ def test_move_waits_while_an_upgrade_keeps_an_earlier_service_down(cause: Callab
     cluster.begin_upgrade(DB, "n2")
     cause(cluster)
     order = dump({"order": StartOrder([APP], [DB], strict=True)})
-    cluster.sim.write(RULES, order | (cluster.sim.store[RULES].value or {}))
-    cluster.assert_left_alone(APP)
+    cluster.sim.write(RULES, order | (cluster.read(RULES) or {}))
+    cluster.assert_running(15, APP)
     cluster.services.upgrades.clear()
-    cluster.wait_until(60, lambda: cluster.find_nodes(APP) in (["n2"], ["n3"]))
+    cluster.wait_for_move(APP, "n1", 60)
 
 
 def test_drain_does_not_separate_companions_during_an_upgrade() -> None:
     cluster = MovingCluster(APP)
-    cluster.start_on_n1(DB)
-    cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"))
+    cluster.add(DB)
+    cluster.set_rules(pair=together(APP, DB))
     cluster.begin_upgrade(DB, "n1")
     cluster.give_command(DRAIN)
-    cluster.assert_left_alone(APP)
+    cluster.assert_running(15, APP)
     assert f"{DB} and its companions wait for the end of its package upgrade" in cluster.describe_waits()
     cluster.services.upgrades.clear()
     cluster.wait_until(60, lambda: cluster.nodes["n2"].running == {APP, DB})
-
-
-@pytest.mark.parametrize(
-    "seed", [pytest.param(seed, marks=pytest.mark.slow if seed else pytest.mark.thorough) for seed in range(30)]
-)
-def test_run_with_faults_of_moves_passes(seed: int) -> None:
-    kinds = (
-        "stalled_move",
-        "cancel_move",
-        "missing_image",
-        "migrate",
-        "maintenance",
-        "prefer",
-        "order",
-        "stop",
-        "power",
-        "kill",
-    )
-    FaultRun(seed, assign_round_robin(4, 3), fault_kinds=kinds).run()
 
 
 def test_cancelled_move_does_not_keep_a_guest_from_leaving_for_a_shutdown() -> None:
@@ -355,6 +326,6 @@ def test_cancelled_move_does_not_keep_a_guest_from_leaving_for_a_shutdown() -> N
     cluster.set_settings(shutdown_policy="migrate")
     cluster.stall()
     cluster.give(f"cancel-move {VM}", 6)
-    cluster.sim.shut_down("n1", "shutdown")
+    cluster.shut_down("n1")
     cluster.assert_never(50, lambda: not cluster.find_nodes(VM))
     assert not cluster.nodes["n1"].powered

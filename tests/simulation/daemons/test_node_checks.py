@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from itertools import permutations
-from typing import Any
 
 import pytest
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.configuration import Revision
 from hacore.core.documents.node_reports import CHECKS_REPORT
-from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
-from hacore.core.documents.schema import RULES, Resource, dump, machine_key
-from hacore.core.protocol.requests import Request, Start, Stop
-from hacore_lab.sim.faults.fault_injection import FaultRun
-from hacore_lab.sim.node_state import SimProcess
-from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, Rule
+from hacore.core.documents.schema import machine_key
+from hacore.core.protocol.requests import Start, Stop
+from hacore_lab.sim.part_faults import ANY
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, prefer, together
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -28,16 +26,15 @@ slow = pytest.mark.slow
 class CheckedCluster(SimulatedCluster):
     def __init__(self, seed: int = 1, *, interval_s: float = 3, retries: int = 2, **rules: Rule) -> None:
         super().__init__(seed=seed)
-        self.check = NodeCheck([APP], CheckOfNode("ping", interval_s=interval_s, retries=retries))
-        self.sim.write(RULES, dump({"gateway": self.check, **rules}))
+        check = NodeCheck([APP], CheckOfNode("ping", interval_s=interval_s, retries=retries))
+        self.set_rules(gateway=check, **rules)
         self.run(8)
-        self.actions: list[str] = []
-        """The starts and stops of the service since then."""
-        self.sim.before_request = self._record_action
+        self.record_calls(Start | Stop)
 
-    def _record_action(self, process: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, Start | Stop) and request.sid == APP:
-            self.actions.append(f"{type(request).__name__.lower()} {process.node.name}")
+    @property
+    def actions(self) -> list[str]:
+        """The starts and stops of the service."""
+        return [f"{call.kind.__name__.lower()} {call.node}" for call in self.calls if call.sid == APP]
 
     def fail(self, *nodes: str, fault: str = "failed") -> None:
         self.services.check_outcomes.update({(node, "gateway"): fault for node in nodes})
@@ -49,7 +46,7 @@ class CheckedCluster(SimulatedCluster):
         self.wait_for_start(APP, node, within_s)
 
     def assert_left_alone(self, duration_s: float) -> None:
-        self.actions.clear()
+        self.calls.clear()
         self.assert_never(duration_s, lambda: self.actions)
 
     def list_warnings(self, code: str) -> list[str]:
@@ -112,7 +109,7 @@ def test_report_of_a_node_whose_lrm_has_stalled_is_no_evidence() -> None:
     cluster.give_command("enable-node-maintenance n2")
     cluster.configure(SIDS[2], None)
     cluster.configure(OTHER, None)
-    cluster.wait_until(700, lambda: not cluster.nodes["n3"].armed)
+    cluster.wait_for_release("n3", 700)
     cluster.run(5)
     cluster.pause("n3", "lrm", 60)
     cluster.fail("n1")
@@ -149,7 +146,7 @@ def test_no_failback_to_a_node_that_has_booted_and_has_no_result() -> None:
     cluster.sim.write(machine_key("n1"), {"instance": "next boot"})
     cluster.fail("n1", fault="hangs")
     cluster.give_command("disable-node-maintenance n1")
-    assert cluster.sim.store[CHECKS_REPORT.key("n1")].value["gateway"]["state"] == "passing"
+    assert cluster.read(CHECKS_REPORT.key("n1"))["gateway"]["state"] == "passing"
     assert cluster.read_status().nodes["n1"].checks["gateway"].state == "pending"
     cluster.boot("n1")
     cluster.assert_left_alone(150)
@@ -181,7 +178,7 @@ def test_cold_start_waits_for_the_first_node_that_passes(first: str) -> None:
     assert cluster.is_running(*SIDS[1:])
     cluster.repair(first)
     cluster.wait_for_app(first)
-    assert [action for action in cluster.actions if "start" in action] == [f"start {first}"]
+    assert cluster.list_nodes(Start, APP) == [first]
 
 
 @slow
@@ -217,16 +214,16 @@ def test_running_service_is_monitored_after_a_restart_of_its_lrm(failing: tuple[
     cluster.fail(*failing, fault="failed" if failing == NODES else "unknown")
     cluster.update_lrm("n1")
     cluster.assert_left_alone(60)
-    assert cluster.read_status().services[APP].running
+    assert cluster.show(APP).running
     cluster.crash(APP)
-    cluster.wait_until(30, lambda: cluster.read_status().services[APP].exits == 1)
+    cluster.wait_until(30, lambda: cluster.show(APP).exits == 1)
 
 
 def test_requested_restart_waits_while_no_start_could_follow() -> None:
     cluster = CheckedCluster()
     cluster.fail(*NODES, fault="unknown")
     cluster.run(5)
-    cluster.configure(APP, Resource("n1", version=1, restart_version=1))
+    cluster.change(APP, version=1, restart_version=1)
     cluster.assert_left_alone(10)
     assert "ct:1 is restarted when n1 passes its checks" in cluster.list_warnings("no_suitable_node")[0]
     cluster.repair(*NODES)
@@ -246,7 +243,7 @@ def test_move_to_a_failing_node_is_refused_and_drain_avoids_it() -> None:
 
 @slow
 def test_companions_need_the_checks_of_each_other() -> None:
-    cluster = CheckedCluster(near=ResourceAffinity([APP, OTHER], "positive"))
+    cluster = CheckedCluster(near=together(APP, OTHER))
     cluster.wait_until(30, lambda: cluster.find_nodes(OTHER) == cluster.find_nodes(APP) != [])
     cluster.run(5)
     cluster.fail("n1", "n2")
@@ -264,24 +261,14 @@ def test_reports_are_written_on_change_only_and_removed_with_the_rule() -> None:
     cluster.run(30)
     written = [cluster.sim.store[CHECKS_REPORT.key(node)] for node in NODES]
     cluster.assert_never(100, lambda: [cluster.sim.store[CHECKS_REPORT.key(node)] for node in NODES] != written)
-    cluster.sim.write(RULES, {})
-    cluster.wait_until(10, lambda: not any(cluster.sim.store[CHECKS_REPORT.key(node)].value for node in NODES))
+    cluster.set_rules()
+    cluster.wait_until(10, lambda: not any(cluster.read(CHECKS_REPORT.key(node)) for node in NODES))
 
 
 def test_plan_assumes_that_a_new_check_passes() -> None:
-    cluster = SimulatedCluster()
-    snapshot = cluster.snapshot
-    rules: dict[str, Rule] = {"gateway": NodeCheck([APP], CheckOfNode("ping")), "home": NodeAffinity([APP], {"n2": 1})}
-    revision = Revision(snapshot)
-    revision.rules |= rules
+    revision = Revision(SimulatedCluster().snapshot)
+    revision.rules |= {"gateway": NodeCheck([APP], CheckOfNode("ping")), "home": prefer(APP, "n2")}
     assert revision.plan.nodes[APP] == "n2"
-
-
-@slow
-@pytest.mark.parametrize("seed", range(6))
-def test_random_faults(seed: int) -> None:
-    kinds = ["node_check", "node_check", "crash", "power", "update", "kill", "relocate", "maintenance", "outage"]
-    FaultRun(seed, fault_kinds=kinds).run()
 
 
 @pytest.mark.thorough
@@ -289,6 +276,6 @@ def test_start_that_waits_after_a_failed_search_is_a_warning() -> None:
     cluster = CheckedCluster()
     cluster.stop(APP)
     cluster.fail(*NODES)
-    cluster.services.faults.operations["*", APP, APP, "monitor"] = "fails"
+    cluster.inject(ANY, APP, "monitor", "fails")
     cluster.request(APP, "started")
     cluster.wait_until(60, lambda: cluster.list_warnings("no_suitable_node"))

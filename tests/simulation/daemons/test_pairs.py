@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from hacore.core.documents.schema import COMMANDS, Resource
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.properties import TRUE_CONFIRMATION
+from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -34,18 +34,28 @@ TAKEOVER_ROWS = [
 ]
 
 
-class Pair(SimulatedCluster):
-    """Two nodes with working devices, and etcd's default timing."""
+class Machines(SimulatedCluster):
+    """Machines that hold the store, and have working devices."""
 
     sim: MachineSimulator
 
-    def __init__(self, services: dict[str, str] = SERVICES, seed: int = 1, **options: Any) -> None:
-        self.attach(MachineSimulator(seed, timing=TIMING, **options))
-        self.devices = self.sim.fence_devices
+    def __init__(self, sim: MachineSimulator, services: dict[str, str], timing: JSON, within_s: float) -> None:
+        self.attach(sim)
+        self.sids, self.devices = tuple(services), sim.fence_devices
         self.devices.behaviours = ["works"]
-        self.sim.start_cluster(services, timing=dict(EtcdBackend.timing))
-        self.wait_for_running(*services)
+        sim.start_cluster(services, timing=timing)
+        self.wait_for_all(within_s)
         self.run(3)
+
+    def wait_for_rejoin(self, within_s: float = 200) -> None:
+        self.wait_until(within_s, lambda: not self.sim.find_store_problem() and self.is_running(*self.sids))
+
+
+class Pair(Machines):
+    """Two nodes with etcd's default timing."""
+
+    def __init__(self, services: dict[str, str] = SERVICES, **options: Any) -> None:
+        super().__init__(MachineSimulator(1, timing=TIMING, **options), services, dict(EtcdBackend.timing), 30)
 
     def wait_undisturbed(self, name: str, condition: Callable[[], bool], limit_s: float = 180) -> float:
         """Return the time until the condition holds. Meanwhile no service must stop on this node."""
@@ -59,8 +69,7 @@ class Pair(SimulatedCluster):
         return self.wait_undisturbed(survivor, lambda: self.nodes[survivor].running >= SERVICES.keys())
 
     def assert_nothing_moves(self) -> None:
-        before = {node: set(node.running) for node in self.nodes.values()}
-        self.assert_never(60, lambda: any(node.running != running for node, running in before.items()))
+        self.assert_uninterrupted(60)
 
     def bring_back(self, name: str) -> None:
         self.boot(name)
@@ -80,15 +89,15 @@ def test_services_are_recovered_right_after_the_takeover(is_master: bool, is_fro
     lost = master if is_master else PEERS[master]
     node, survivor = pair.nodes[lost], pair.nodes[PEERS[lost]]
     if is_frozen:
-        pair.sim.send_signal(node, "lrm", "restart")
-        pair.wait_until(30, lambda: "lrm" not in node.daemons)
+        pair.update_lrm(lost)
+        pair.wait_for_lrm_exit(lost)
         assert [*map(pair.service_state, node.running)] == ["freeze"]
     pair.power_off(lost)
     takeover_s = pair.wait_undisturbed(survivor.name, lambda: pair.sim.can_reach_store(survivor))
     recovery_s = pair.wait_for_failover(survivor.name)
     assert recovery_s < TIMING.offline_delay_s
     assert takeover_s + recovery_s < TIMING.failover_s
-    assert "power_off_asked" not in [event["event"] for event in pair.sim.events.entries]
+    assert not pair.list_events("power_off_asked")
     assert pair.status["failures"][lost] == {"": 1}, "a failback must wait, as in other clusters"
 
 
@@ -107,8 +116,7 @@ def test_one_machine_survives_a_cut_link(without_link: str, survivor: str) -> No
 
 def test_short_outage_switches_nothing_off() -> None:
     pair = Pair()
-    pair.cut("n2")
-    pair.sim.schedule(TIMING.outage_s - 0.1, lambda: pair.heal("n2"))
+    pair.cut_briefly(TIMING.outage_s - 0.1, "n2")
     pair.assert_nothing_moves()
 
 
@@ -135,7 +143,7 @@ def test_machine_that_boots_alone_waits_for_its_peer(has_taken_over: bool) -> No
     pair.boot("n1")
     pair.assert_nothing_moves()
     pair.bring_back("n2")
-    pair.wait_for_running(*SERVICES, within_s=60)
+    pair.wait_for_all(60)
 
 
 def test_loser_returns_and_takes_over_later() -> None:
@@ -168,8 +176,8 @@ def test_services_are_recovered_although_the_master_forgets_the_confirmation() -
     pair = Pair()
     pair.use_outlets()
     pair.cut("n2")
-    pair.wait_until(30, lambda: pair.sim.store[COMMANDS].value)
-    pair.wait_until(30, lambda: not pair.sim.store[COMMANDS].value.get("queue"))
+    pair.wait_until(30, lambda: pair.read(COMMANDS))
+    pair.wait_until(30, lambda: not pair.read(COMMANDS).get("queue"))
     pair.kill("n1", "crm")
     pair.wait_for_failover("n1")
 
@@ -205,7 +213,7 @@ def test_survivor_promotes_only_a_current_replica(is_outdated: bool) -> None:
 def test_takeover_without_a_verified_power_off_is_noticed() -> None:
     pair = Pair(tables=with_table(change_row(TAKEOVER, "takeover.held.continue", do=())))
     pair.cut("n2")
-    with pytest.raises(ViolationError, match=TRUE_CONFIRMATION.name):
+    with violates(TRUE_CONFIRMATION.name):
         pair.run(60)
 
 

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any
 
 import pytest
 
 from hacore.core.daemons.crm import Crm, PowerOffs
-from hacore.core.protocol.requests import PowerOff, Request, RowFired
+from hacore.core.protocol.requests import PowerOff
 from hacore.core.protocol.tables import crm_table
 from hacore_lab.sim import node_links
 from hacore_lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, FenceDevices, fencing_setting
 from hacore_lab.sim.node_state import SimProcess
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import without_given
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -37,19 +36,12 @@ class StaleAnswerCrm(Crm):
         self.power_offs = UnforgottenPowerOffs(self.timing.reboot_s)
 
 
-def start_with_devices(
-    *behaviours: str, seed: int = 1, options: Mapping[str, Any] | None = None
-) -> tuple[SimulatedCluster, str, str]:
+def start_with_devices(*behaviours: str, **options: Any) -> tuple[SimulatedCluster, str, str]:
     """A cluster whose nodes have fencing devices; a service that does not run on the master's node, and its node."""
-    cluster = SimulatedCluster(seed=seed, **(options or {}))
+    cluster = SimulatedCluster(**options)
     cluster.set_settings(fencing=fencing_setting(cluster.nodes))
     cluster.sim.fence_devices.behaviours = behaviours
     return cluster, *cluster.find_service_off_master()
-
-
-def nodes_in_events(cluster: SimulatedCluster, event: str) -> list[str]:
-    """The nodes for which this event was reported."""
-    return [entry["node"] for entry in cluster.sim.events.entries if entry["event"] == event]
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -61,7 +53,7 @@ def test_working_device_shortens_the_failover(seed: int) -> None:
     cluster.cut(name)
     assert cluster.wait_for_move(sid, name, 60) <= bound_s + OWN_START_S
     assert cluster.nodes[name].boot_number == 1, "the watchdog had not fired yet"
-    assert nodes_in_events(cluster, "powered_off") == [name]
+    assert cluster.list_event_nodes("powered_off") == [name]
 
 
 @pytest.mark.thorough
@@ -73,7 +65,7 @@ def test_failing_device_leaves_fencing_to_the_node(behaviour: str, seed: int, is
     cluster.cut(name)
     assert cluster.wait_for_move(sid, name, 60) <= cluster.timing.failover_s + OWN_START_S
     assert cluster.nodes[name].boot_number == 2
-    assert len(nodes_in_events(cluster, "power_off_asked")) == 1, "once is enough, its lock standing still"
+    assert len(cluster.list_event_nodes("power_off_asked")) == 1, "once is enough, its lock standing still"
 
 
 @pytest.mark.thorough
@@ -86,11 +78,11 @@ def test_healthy_node_is_fenced_by_command(behaviours: tuple[str, ...]) -> None:
     sid, name = cluster.find_service_off_master()
     cluster.give_command(f"fence {name}")
     cluster.wait_until(30, lambda: cluster.has_left(sid, name) and cluster.is_running(*SIDS))
-    assert nodes_in_events(cluster, "fencing_requested") == [name]
-    assert nodes_in_events(cluster, "fence_done") == [name]
+    assert cluster.list_event_nodes("fencing_requested") == [name]
+    assert cluster.list_event_nodes("fence_done") == [name]
     cluster.run(60)
     assert cluster.nodes[name].powered == (not behaviours)
-    assert nodes_in_events(cluster, "fence_done") == [name], "it is fenced once"
+    assert cluster.list_event_nodes("fence_done") == [name], "it is fenced once"
 
 
 def test_node_without_power_is_confirmed_by_its_device() -> None:
@@ -102,12 +94,7 @@ def test_node_without_power_is_confirmed_by_its_device() -> None:
 def test_node_is_powered_off_only_after_its_mark_is_written() -> None:
     cluster, sid, name = start_with_devices("works")
     marked: list[str] = []
-
-    def record_mark(_: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, PowerOff):
-            marked.append(cluster.status["nodes"][request.target])
-
-    cluster.sim.before_request = record_mark
+    cluster.on_request(PowerOff, lambda _, request: marked.append(cluster.status["nodes"][request.target]))
     cluster.cut(name)
     cluster.wait_for_move(sid, name, 60)
     assert marked == ["fence"]
@@ -118,14 +105,12 @@ def test_node_powered_on_before_its_lock_is_taken_starts_nothing(pause_s: float)
     cluster, sid, name = start_with_devices("works")
     cluster.cut(name)
 
-    def interfere(process: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, RowFired) and request.row == "crm.master.fence_powered_off":
-            cluster.sim.before_request = lambda _, __: None
-            cluster.heal(name)
-            cluster.boot(name)
-            cluster.sim.pause(process, pause_s)
+    def power_on(crm: SimProcess) -> None:
+        cluster.heal(name)
+        cluster.boot(name)
+        cluster.sim.pause(crm, pause_s)
 
-    cluster.sim.before_request = interfere
+    cluster.on_row(f"{cluster.find_master()}/crm", "crm.master.fence_powered_off", power_on)
     cluster.wait_for_reboot(name, 60)
     cluster.wait_for_running(sid, within_s=60)
 
@@ -135,26 +120,24 @@ def test_node_powered_on_before_its_lock_is_taken_starts_nothing(pause_s: float)
 def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
     """A slow device: the lock has expired, the node has rejoined, is switched off after all, and rejoins again."""
     options = {"crm": StaleAnswerCrm} if trusts_stale_answers else {}
-    cluster, sid, name = start_with_devices("late", seed=2, options=options)
+    cluster, sid, name = start_with_devices("late", seed=2, **options)
     cluster.sim.max_off_time_s = 5.0
     cluster.cut(name)
     cluster.wait_for_move(sid, name, 60)
     cluster.heal(name)
-    cluster.wait_until(
-        120, lambda: nodes_in_events(cluster, "powered_off") or nodes_in_events(cluster, "power_off_failed")
-    )
+    cluster.wait_until(120, lambda: cluster.list_events("powered_off", "power_off_failed"))
     cluster.run(30)  # the node that was just switched off still counts as online
     cluster.wait_until(60, lambda: cluster.is_running(*SIDS) and set(cluster.status["nodes"].values()) == {"online"})
     cluster.give_command(f"migrate {sid} {name}")
     cluster.wait_for_node(sid, name, 60)
     cluster.sim.fence_devices.behaviours = ("fails",)
-    cluster.services.stuck.add(sid)
+    cluster.block_stops(sid)
     cluster.cut(name)
     if trusts_stale_answers:
-        with pytest.raises(ViolationError, match="FenceBeforeRecover"):
+        with violates("FenceBeforeRecover"):
             cluster.run(60)
     else:
-        assert nodes_in_events(cluster, "powered_off") == []
+        assert cluster.list_event_nodes("powered_off") == []
         cluster.wait_for_move(sid, name, 60)
 
 
@@ -164,7 +147,7 @@ def test_false_power_off_answer_is_detected(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(FenceDevices, "_switch_off", lambda *_: None)
     monkeypatch.setattr(node_links, "explain_remaining_power", lambda _: "")
     cluster.cut(name)
-    with pytest.raises(ViolationError, match="FenceBeforeRecover"):
+    with violates("FenceBeforeRecover"):
         cluster.run(60)
 
 
@@ -173,4 +156,4 @@ def test_lost_master_is_switched_off_before_its_locks_expire() -> None:
     master, timing = cluster.find_master(), cluster.timing
     cluster.run(2)
     cluster.cut(master)
-    cluster.wait_until(timing.lock_ttl_s - timing.round_s, lambda: nodes_in_events(cluster, "powered_off") == [master])
+    cluster.wait_until(timing.lock_ttl_s - timing.round_s, lambda: cluster.list_event_nodes("powered_off") == [master])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ from hacore.core.daemons.crm import Crm
 from hacore.core.protocol.requests import RequestGenerator, Snapshot
 from hacore.core.protocol.table import Fact
 from hacore_lab.sim.faults.campaign import describe_faults, find_failure, shrink
-from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore_lab.sim.faults.fault_injection import ALL_KINDS, SERVICES, FaultInjector, FaultRun, assign_round_robin
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SIDS, list_seeds
 from tests.simulation.daemons.weakened_variants import MAX_SEEDS, VARIANTS, WeakenedVariant
@@ -30,6 +31,165 @@ def test_seed_passes(seed: int) -> None:
 def test_run_with_idle_time_passes(duration_s: float) -> None:
     """The trace check accepts skipped idle time, too."""
     assert FaultRun(2, duration_s=duration_s).run().skipped_s > duration_s / 3
+
+
+FOUR_SERVICES = assign_round_robin(4, 3)
+MIXES: dict[str, tuple[int, Mapping[str, str], tuple[str, ...]]] = {
+    "all kinds": (100, SERVICES, (ALL_KINDS,)),
+    "locks": (
+        8,
+        SERVICES,
+        (
+            "lock",
+            "lock",
+            "lock",
+            "crash",
+            "power",
+            "cut",
+            "relocate",
+            "migrate",
+            "request",
+            "kill",
+            "update",
+            "shutdown",
+            "maintenance",
+        ),
+    ),
+    "package upgrades": (
+        8,
+        SERVICES,
+        (
+            "upgrade",
+            "upgrade",
+            "upgrade",
+            "crash",
+            "power",
+            "cut",
+            "relocate",
+            "request",
+            "kill",
+            "update",
+            "shutdown",
+            "maintenance",
+        ),
+    ),
+    "rules": (
+        20,
+        FOUR_SERVICES,
+        (
+            "requires",
+            "requires",
+            "spread",
+            "together",
+            "prefer",
+            "crash",
+            "restart",
+            "relocate",
+            "migrate",
+            "maintenance",
+            "power",
+            "shutdown",
+            "update",
+            "failing",
+        ),
+    ),
+    "rules with a group": (
+        20,
+        {"ct:app": "n1"},
+        ("requires", "requires", "order", "group", "crash", "relocate", "power", "kill", "health"),
+    ),
+    "members": (
+        20,
+        {"ct:1": "n1"},
+        (
+            "group",
+            "group",
+            "hung",
+            "health",
+            "crash",
+            "power",
+            "relocate",
+            "failing",
+            "stuck",
+            "kill",
+            "update",
+            "outage",
+            "upgrade",
+        ),
+    ),
+    "hung services": (
+        20,
+        SERVICES,
+        (
+            "hung",
+            "hung",
+            "hung",
+            "crash",
+            "power",
+            "relocate",
+            "failing",
+            "stuck",
+            "kill",
+            "update",
+            "disarm",
+            "outage",
+            "request",
+            "pause_node",
+        ),
+    ),
+    "guests": (50, {"guest:1": "n1", "guest:2": "n2"}, ()),
+    "outside moves": (
+        50,
+        {"guest:1": "n1", "guest:vm2": "n2", "vm:3": "n3"},
+        ("outside_move", "unknown_holder", "removed_move", "relocate", "request", "power", "cut", "pair"),
+    ),
+    "moves": (
+        30,
+        FOUR_SERVICES,
+        (
+            "stalled_move",
+            "cancel_move",
+            "missing_image",
+            "migrate",
+            "maintenance",
+            "prefer",
+            "order",
+            "stop",
+            "power",
+            "kill",
+        ),
+    ),
+    "node checks": (
+        6,
+        SERVICES,
+        ("node_check", "node_check", "crash", "power", "update", "kill", "relocate", "maintenance", "outage"),
+    ),
+    "copies": (
+        40,
+        SERVICES,
+        ("copy", "copy", "copy", "power", "relocate", "hanging", "stuck", "cut", "kill", "update", "disarm"),
+    ),
+    "side effects": (
+        4,
+        SERVICES,
+        ("leak", "unrelated_mount", "crash", "relocate", "maintenance", "shutdown", "request", "cut", "kill"),
+    ),
+}
+"""For each feature: the number of seeds, the services, and its kinds of faults among others."""
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("mix", "seed"),
+    [
+        pytest.param(mix, seed, marks=SLOW if seed else ())
+        for mix, (seeds, *_) in MIXES.items()
+        for seed in range(seeds)
+    ],
+)
+def test_feature_survives_its_mix_of_faults(mix: str, seed: int) -> None:
+    _, services, kinds = MIXES[mix]
+    FaultRun(seed, services, fault_kinds=kinds).run()
 
 
 class AlwaysDecidingCrm(Crm):

@@ -18,26 +18,26 @@ def reboot_node(returns_after_s: float | None) -> tuple[SimulatedCluster, str, s
     cluster = SimulatedCluster(timing=TIMING)
     sid, name = cluster.find_service_off_master()
     cluster.nodes[name].is_defective = True
-    cluster.sim.shut_down(name, "reboot")
+    cluster.shut_down(name, "reboot")
     cluster.wait_for_power_off(name, 60)
     assert cluster.service_state(sid) == "freeze"
     if returns_after_s is not None:
         cluster.nodes[name].is_defective = False
-        cluster.sim.schedule(returns_after_s, lambda: cluster.boot(name))
+        cluster.sim.schedule(returns_after_s, cluster.boot, name)
     return cluster, sid, name
 
 
 def test_services_start_elsewhere_when_the_node_is_overdue() -> None:
     cluster, sid, name = reboot_node(returns_after_s=None)
     reboot_s = cluster.timing.reboot_s
-    waited_s = cluster.wait_for_running(*SIDS, within_s=reboot_s + 30)
+    waited_s = cluster.wait_for_all(reboot_s + 30)
     assert waited_s > reboot_s - 5
     assert cluster.find_nodes(sid) != [name]
 
 
 def test_services_wait_for_a_node_that_returns_in_time() -> None:
     cluster, sid, name = reboot_node(returns_after_s=TIMING.reboot_s - 10)
-    cluster.wait_for_running(*SIDS, within_s=TIMING.reboot_s + 20)
+    cluster.wait_for_all(TIMING.reboot_s + 20)
     assert cluster.find_nodes(sid) == [name]
 
 

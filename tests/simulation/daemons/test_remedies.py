@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
-
 import pytest
 
 from hacore.admin.explain.cluster_view import ClusterView
@@ -15,12 +13,13 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import STATE_DISK, RestartMembers, Start, Stop
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.part_faults import ANY
-from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, pin, prefer, together
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = [traced_in_long_tests, pytest.mark.thorough]
 APP, DB, OTHER = SIDS
 GROUP = "group:1"
+START = Start | RestartMembers
 
 
 class QuorateCluster(SimulatedCluster):
@@ -31,21 +30,6 @@ class QuorateCluster(SimulatedCluster):
         self.sim.needs_majority = True
         self.set_settings(hang_limit_s=10)
         self.set_rules(**rules)
-        self.starts: list[tuple[float, str, str]] = []
-        """When which service, or a member of it, was started on which node."""
-
-    def record_starts(self) -> None:
-        self.sim.before_request = lambda process, request: (
-            self.starts.append((self.sim.now, request.sid, process.node.name))
-            if isinstance(request, Start | RestartMembers)
-            else None
-        )
-
-    def list_start_nodes(self, *sids: str) -> list[str]:
-        return [node for _, sid, node in self.starts if sid in sids]
-
-    def list_pauses_s(self, sid: str) -> list[float]:
-        return [later - earlier for earlier, later in pairwise(at_s for at_s, it, _ in self.starts if it == sid)]
 
     def find_warning(self, code: WarningCode, subject: str) -> str:
         view = ClusterView(self.snapshot, self.sim.now)
@@ -53,7 +37,7 @@ class QuorateCluster(SimulatedCluster):
 
     def begin_crash_loop(self, sid: str, node: str = ANY, part: str = "", uptime_s: float = 2.0) -> None:
         self.run(3)  # until the start is confirmed
-        self.record_starts()
+        self.record_calls(START)
         self.services.faults.crash_loops[node, sid, part or ANY] = uptime_s
         self.crash(sid, part)
 
@@ -64,12 +48,12 @@ class QuorateCluster(SimulatedCluster):
 @pytest.mark.parametrize("changes_master", [False, True])
 def test_stall_of_a_shared_file_server_resets_only_the_first_node(changes_master: bool) -> None:
     cluster = QuorateCluster()
-    cluster.nodes["n1"].hanging.add(APP)
+    cluster.hang("n1", APP)
     cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 1, 1] and cluster.is_running(*SIDS))
     cluster.run(30)
     if changes_master:
         cluster.kill(cluster.find_master(), "crm")
-    cluster.nodes["n3"].hanging.add(OTHER)
+    cluster.hang("n3", OTHER)
     cluster.run(45)
     assert cluster.boot_numbers() == [2, 1, 1]
     warning = cluster.find_warning(WarningCode.NODE_HANGING, "n3")
@@ -86,7 +70,7 @@ def test_hanging_node_is_fenced_only_when_the_store_can_spare_it(subject: str, a
     else:
         cluster.give_command("enable-node-maintenance n1")
     cluster.wait_for_node(APP, "n2", 60)
-    cluster.nodes["n3"].hanging.add(subject)
+    cluster.hang("n3", subject)
     cluster.assert_never(40, lambda: cluster.boot_numbers()[1:] != [1, 1] or not cluster.is_running(DB))
     warning = cluster.find_warning(WarningCode.NODE_HANGING if subject == OTHER else WarningCode.NODE_DEFECTIVE, "n3")
     assert "n3 is not fenced, because the store would lose its quorum" in warning
@@ -107,13 +91,13 @@ def test_stall_that_ends_at_different_times_resets_no_node() -> None:
         cluster.run(25)
         node.hanging.clear()
     cluster.run(20)
-    assert cluster.boot_numbers() == [1, 1, 1]
+    assert not cluster.count_resets()
 
 
 def test_nodes_with_hanging_jobs_take_the_services_of_a_lost_node() -> None:
     cluster = QuorateCluster()
-    cluster.nodes["n2"].hanging.add(DB)
-    cluster.nodes["n3"].hanging.add(OTHER)
+    cluster.hang("n2", DB)
+    cluster.hang("n3", OTHER)
     cluster.run(20)
     cluster.power_off("n1")
     cluster.wait_for_running(APP, within_s=60)
@@ -121,10 +105,10 @@ def test_nodes_with_hanging_jobs_take_the_services_of_a_lost_node() -> None:
 
 def test_services_that_are_stuck_at_once_have_only_one_node_fenced() -> None:
     cluster = QuorateCluster()
-    for sid, node in ((APP, "n1"), (DB, "n2")):
-        cluster.configure(sid, Resource(node, fence_if_stuck=True))
+    for sid in (APP, DB):
+        cluster.change(sid, fence_if_stuck=True)
     cluster.run(3)
-    cluster.services.stuck.update((APP, DB))
+    cluster.block_stops(APP, DB)
     for sid in (APP, DB):
         cluster.request(sid, "stopped")
     cluster.run(40)
@@ -133,8 +117,8 @@ def test_services_that_are_stuck_at_once_have_only_one_node_fenced() -> None:
 
 def test_service_that_is_stuck_wherever_it_runs_has_only_one_node_fenced() -> None:
     cluster = QuorateCluster()
-    cluster.configure(APP, Resource("n1", fence_if_stuck=True))
-    cluster.services.faults.operations[ANY, APP, ANY, "stop"] = "fails"
+    cluster.change(APP, fence_if_stuck=True)
+    cluster.inject(ANY, APP, "stop", "fails")
     cluster.begin_crash_loop(APP)
     cluster.run(120)
     assert cluster.boot_numbers() == [2, 1, 1]
@@ -144,25 +128,25 @@ def test_service_that_is_stuck_wherever_it_runs_has_only_one_node_fenced() -> No
 
 
 def test_fencing_for_a_stop_waits_longer_each_time() -> None:
-    cluster = QuorateCluster(APP, DB, home=NodeAffinity([APP], {"n1": 1}, strict=True))
-    cluster.configure(APP, Resource("n1", fence_if_stuck=True))
-    cluster.services.faults.operations[ANY, APP, ANY, "stop"] = "fails"
+    cluster = QuorateCluster(APP, DB, home=pin(APP, "n1"))
+    cluster.change(APP, fence_if_stuck=True)
+    cluster.inject(ANY, APP, "stop", "fails")
     cluster.begin_crash_loop(APP)
-    cluster.wait_until(400, lambda: len(cluster.starts) == 3)
+    cluster.wait_until(400, lambda: len(cluster.calls) == 3)
     cluster.run(30)
     warning = cluster.find_warning(WarningCode.SERVICE_PROBLEM, APP)
     assert "has --fence-if-stuck, but n1 is not fenced: it has had the same fault recently" in warning
-    cluster.wait_until(200, lambda: len(cluster.starts) == 4)
-    first_s, _, third_s = cluster.list_pauses_s(APP)
+    cluster.wait_until(200, lambda: len(cluster.calls) == 4)
+    first_s, _, third_s = cluster.list_pauses_s(START, APP)
     assert third_s > first_s + 2 * cluster.timing.failback_delay_s
 
 
 def test_services_that_are_stuck_on_one_node_share_its_fencing() -> None:
-    cluster = QuorateCluster(APP, DB, pair=ResourceAffinity([APP, DB], "positive"))
+    cluster = QuorateCluster(APP, DB, pair=together(APP, DB))
     cluster.run(10)
     for sid in (APP, DB):
-        cluster.configure(sid, Resource(cluster.find_nodes(sid)[0], fence_if_stuck=True))
-    cluster.services.stuck.update((APP, DB))
+        cluster.change(sid, fence_if_stuck=True)
+    cluster.block_stops(APP, DB)
     for sid in (APP, DB):
         cluster.request(sid, "stopped")
     cluster.wait_until(60, lambda: all(cluster.service_state(sid) == "stopped" for sid in (APP, DB)))
@@ -174,31 +158,30 @@ def test_services_that_are_stuck_on_one_node_share_its_fencing() -> None:
 @pytest.mark.parametrize(("sid", "part", "crash_limit"), [(APP, "", 0), (APP, "", 1), (GROUP, "unit:server", 100)])
 def test_crash_loop_slows_down_and_stays_visible(sid: str, part: str, crash_limit: int) -> None:
     cluster = QuorateCluster(sid)
-    cluster.configure(sid, Resource("n1", crash_limit=crash_limit))
+    cluster.change(sid, crash_limit=crash_limit)
     cluster.begin_crash_loop(sid, part=part)
-    cluster.wait_until(30, lambda: len(cluster.starts) == 2)
+    cluster.wait_until(30, lambda: len(cluster.calls) == 2)
     for _ in range(20):
         cluster.run(5)
         assert "times in a row: " in cluster.find_warning(WarningCode.CRASH_LOOP, sid), "its cause follows"
-    assert min(cluster.list_pauses_s(sid)[-2:]) > cluster.timing.max_start_pause_s
+    assert min(cluster.list_pauses_s(START, sid)[-2:]) > cluster.timing.max_start_pause_s
 
 
 def test_earlier_members_keep_running_during_the_pauses_of_a_crash_loop() -> None:
     cluster = QuorateCluster(GROUP)
-    cluster.configure(GROUP, Resource("n1", crash_limit=100))
+    cluster.change(GROUP, crash_limit=100)
     cluster.begin_crash_loop(GROUP, part=GROUP_PARTS[-1])
-    requests: list[type] = []
-    cluster.sim.before_request = lambda _, request: requests.append(type(request))
+    cluster.record_calls(RestartMembers | Stop)
     cluster.run(100)
-    assert (RestartMembers in requests, Stop in requests) == (True, False)
+    assert {call.kind for call in cluster.calls} == {RestartMembers}
     cluster.wait_until(30, lambda: "it is started again" in cluster.find_warning(WarningCode.SERVICE_PROBLEM, GROUP))
     cluster.crash(GROUP, GROUP_PARTS[0])
-    cluster.wait_until(cluster.timing.monitor_s + 2, lambda: Stop in requests)
+    cluster.wait_until(cluster.timing.monitor_s + 2, lambda: cluster.list_calls(Stop, GROUP))
 
 
 def test_crash_limit_moves_a_group_whose_repairs_pause() -> None:
     cluster = QuorateCluster(GROUP)
-    cluster.configure(GROUP, Resource("n1", crash_limit=6))
+    cluster.change(GROUP, crash_limit=6)
     cluster.begin_crash_loop(GROUP, "n1", GROUP_PARTS[-1])
     cluster.wait_for_move(GROUP, "n1", 100)
 
@@ -206,12 +189,12 @@ def test_crash_limit_moves_a_group_whose_repairs_pause() -> None:
 def test_crash_after_a_stable_run_is_restarted_at_once() -> None:
     cluster = QuorateCluster(APP)
     cluster.begin_crash_loop(APP)
-    cluster.wait_until(90, lambda: len(cluster.starts) == 5)
+    cluster.wait_until(90, lambda: len(cluster.calls) == 5)
     cluster.services.faults.crash_loops.clear()
     cluster.wait_until(180, lambda: "crash_loops" not in cluster.status)
     cluster.crash(APP)
-    cluster.starts.clear()
-    cluster.wait_until(cluster.timing.max_start_pause_s / 2, lambda: cluster.starts)
+    cluster.calls.clear()
+    cluster.wait_until(cluster.timing.max_start_pause_s / 2, lambda: cluster.calls)
     assert not cluster.find_warning(WarningCode.CRASH_LOOP, APP)
 
 
@@ -227,7 +210,7 @@ def test_crash_loop_slows_down_without_the_store() -> None:
     cluster.begin_crash_loop(APP)
     cluster.lose_store()
     cluster.run(100)
-    assert min(cluster.list_pauses_s(APP)[-2:]) >= cluster.timing.max_start_pause_s
+    assert min(cluster.list_pauses_s(START, APP)[-2:]) >= cluster.timing.max_start_pause_s
     cluster.regain_store()
     cluster.wait_until(10, lambda: cluster.find_warning(WarningCode.CRASH_LOOP, APP))
 
@@ -245,13 +228,12 @@ def test_crash_loop_drives_no_unwanted_neighbor_away(uptime_s: float) -> None:
     cluster = QuorateCluster(spread=ResourceAffinity(list(SIDS), "negative", strict=False))
     cluster.begin_crash_loop(APP, uptime_s=uptime_s)
     cluster.run(120 + 4 * uptime_s)
-    assert len(set(cluster.list_start_nodes(APP))) > 1
-    assert cluster.list_start_nodes(DB, OTHER) == []
+    assert len(set(cluster.list_nodes(START, APP))) > 1
+    assert cluster.list_nodes(START, DB, OTHER) == []
 
 
-def make_companions(**rules: Rule) -> QuorateCluster:
-    home = NodeAffinity([APP], {"n1": 1})
-    cluster = QuorateCluster(APP, DB, pair=ResourceAffinity([APP, DB], "positive"), home=home, **rules)
+def make_companions() -> QuorateCluster:
+    cluster = QuorateCluster(APP, DB, pair=together(APP, DB), home=prefer(APP, "n1"))
     cluster.wait_until(30, lambda: cluster.find_nodes(DB) == ["n1"] and cluster.is_running(APP, DB))
     return cluster
 
@@ -260,26 +242,26 @@ def test_crash_loop_on_all_nodes_moves_no_companion() -> None:
     cluster = make_companions()
     cluster.begin_crash_loop(APP)
     cluster.run(300)
-    assert set(cluster.list_start_nodes(APP)) == {"n1", "n2", "n3"}
-    assert cluster.list_start_nodes(APP)[-4:] == ["n1"] * 4
-    assert cluster.list_start_nodes(DB) == []
+    assert set(cluster.list_nodes(START, APP)) == {"n1", "n2", "n3"}
+    assert cluster.list_nodes(START, APP)[-4:] == ["n1"] * 4
+    assert cluster.list_nodes(START, DB) == []
 
 
 def test_companion_follows_after_a_stable_run() -> None:
     cluster = make_companions()
     cluster.begin_crash_loop(APP, "n1")
-    cluster.wait_until(120, lambda: cluster.list_start_nodes(DB))
-    assert cluster.find_nodes(APP) == cluster.list_start_nodes(DB) != ["n1"]
+    cluster.wait_until(120, lambda: cluster.list_nodes(START, DB))
+    assert cluster.find_nodes(APP) == cluster.list_nodes(START, DB) != ["n1"]
 
 
 def test_companion_takes_no_part_in_failbacks_that_fail() -> None:
     cluster = make_companions()
-    cluster.record_starts()
-    cluster.services.faults.operations["n1", APP, ANY, "start"] = "fails"
+    cluster.record_calls(START)
+    cluster.inject("n1", APP, "start", "fails")
     cluster.crash(APP)
     cluster.run(120)
-    assert cluster.list_start_nodes(APP).count("n1") >= 6
-    assert cluster.list_start_nodes(DB) == ["n2"]
+    assert cluster.list_nodes(START, APP).count("n1") >= 6
+    assert cluster.list_nodes(START, DB) == ["n2"]
     cluster.services.faults.operations.clear()
     cluster.wait_until(200, lambda: cluster.find_nodes(DB) == cluster.find_nodes(APP) == ["n1"])
 
@@ -299,39 +281,39 @@ def begin_rebalancing(*nodes: str) -> QuorateCluster:
     sizes = {sid: {"maxcpu": 1, "maxmem": 1} for sid in (*SIDS, *FURTHER)}
     cluster.sim.write(STATIC_STATS, {"nodes": capacities, "services": sizes})
     cluster.set_settings(scheduler="static", rebalance=True)
-    cluster.record_starts()
+    cluster.record_calls(START)
     return cluster
 
 
 def test_service_that_cannot_start_has_no_healthy_one_rebalanced() -> None:
     cluster = begin_rebalancing("n1", "n2", "n3")
-    cluster.services.faults.operations[ANY, APP, ANY, "start"] = "fails"
+    cluster.inject(ANY, APP, "start", "fails")
     cluster.crash(APP)
     cluster.run(60)
-    assert set(cluster.list_start_nodes(APP)) == {"n1", "n2", "n3"}
-    assert cluster.list_start_nodes(DB, OTHER, *FURTHER) == []
+    assert set(cluster.list_nodes(START, APP)) == {"n1", "n2", "n3"}
+    assert cluster.list_nodes(START, DB, OTHER, *FURTHER) == []
 
 
 def test_rebalancing_stops_no_further_service_of_a_node_after_a_failed_stop() -> None:
     cluster = begin_rebalancing("n1", "n1", "n1")
     cluster.nodes["n1"].has_hanging_mount = True
     cluster.run(150)
-    assert cluster.list_start_nodes(APP, *FURTHER) == ["n1"]
+    assert cluster.list_nodes(START, APP, *FURTHER) == ["n1"]
 
 
 def test_short_failback_delay_does_not_let_a_shared_hang_reset_each_node() -> None:
     cluster = SimulatedCluster(timing=Timing(failback_delay_s=0))
     cluster.set_settings(hang_limit_s=10)
-    cluster.nodes["n1"].hanging.add(APP)
+    cluster.hang("n1", APP)
     cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 1, 1] and cluster.is_running(*SIDS))
-    cluster.nodes["n3"].hanging.add(OTHER)
+    cluster.hang("n3", OTHER)
     cluster.run(45)
     assert cluster.boot_numbers() == [2, 1, 1]
 
 
 def test_no_failback_has_a_node_reset_again_for_the_same_hang() -> None:
-    cluster = QuorateCluster(home=NodeAffinity([APP], {"n1": 1}))
-    cluster.services.faults.operations["n1", APP, ANY, "start"] = "hangs"
+    cluster = QuorateCluster(home=prefer(APP, "n1"))
+    cluster.inject("n1", APP, "start", "hangs")
     cluster.crash(APP)
     cluster.run(150)
     assert (cluster.boot_numbers(), cluster.is_running(APP)) == ([2, 1, 1], True)

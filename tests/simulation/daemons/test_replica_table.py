@@ -13,8 +13,7 @@ from hacore.core.protocol.requests import Read, Request, RowFired
 from hacore_lab.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds, violates
 from tests.simulation.daemons.weakened_variants import VARIANTS
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -29,18 +28,14 @@ class Cluster(SimulatedCluster):
     def __init__(self, **options: Any) -> None:
         super().__init__("ct:1", **options)
         self.rows = Counter[str]()
-        self.sim.before_request = self._count_row
+        self.on_request(RowFired, lambda _, request: self.rows.update([request.row]))
         self.mirror = self.sim.add_mirror(MIRROR_NAME, "n1", "n3")
         self.configure(MIRRORED_SID, Resource("n1", config={"device": MIRROR_NAME}))
         self.wait_for_writes("n1")
         self.wait_for_record("n1", "n3")
 
-    def _count_row(self, _: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, RowFired):
-            self.rows[request.row] += 1
-
     def wait_for_record(self, *nodes: str) -> None:
-        self.wait_until(FAILOVER_S, lambda: self.sim.store[record_key(MIRROR_NAME)].value == {"current": [*nodes]})
+        self.wait_until(FAILOVER_S, lambda: self.read(record_key(MIRROR_NAME)) == {"current": [*nodes]})
 
     def wait_for_writes(self, node: str) -> None:
         before = self.mirror.confirmed
@@ -58,7 +53,7 @@ def test_writes_wait_for_the_claim_and_the_peer_is_recorded_after_its_resynchron
     assert cluster.rows["replica.answered.unconfirmed"] > 1
     cluster.nodes["n1"].store_is_full = False
     cluster.wait_for_writes("n1")
-    assert cluster.sim.store[record_key(MIRROR_NAME)].value == {"current": ["n1"]}
+    assert cluster.read(record_key(MIRROR_NAME)) == {"current": ["n1"]}
     cluster.mirror.is_cut = False
     cluster.wait_for_record("n1", "n3")
     assert cluster.mirror.replicas["n3"].version == cluster.mirror.confirmed
@@ -68,7 +63,7 @@ def test_successor_claims_before_its_promotion() -> None:
     cluster = Cluster()
     cluster.power_off("n1")
     cluster.wait_for_writes("n3")
-    assert cluster.sim.store[record_key(MIRROR_NAME)].value == {"current": ["n3"]}
+    assert cluster.read(record_key(MIRROR_NAME)) == {"current": ["n3"]}
 
 
 def test_regular_check_repeats_a_claim_that_was_killed() -> None:
@@ -95,7 +90,7 @@ def test_failed_disk_is_recorded_without_a_claim() -> None:
 
 @pytest.mark.parametrize(("failed_reads", "failed_starts"), [(START_TRIES - 1, 0), (START_TRIES, 1)])
 def test_start_tolerates_some_failed_reads(failed_reads: int, failed_starts: int) -> None:
-    cluster, node = Cluster(), "n1"
+    cluster = Cluster()
     failures = iter(range(failed_reads))
 
     def refuse_reads_of_starts(process: SimProcess, request: Request[Any]) -> None:
@@ -104,16 +99,16 @@ def test_start_tolerates_some_failed_reads(failed_reads: int, failed_starts: int
 
     cluster.sim.before_request = refuse_reads_of_starts
     cluster.crash(MIRRORED_SID)
-    cluster.wait_for_writes(node)
+    cluster.wait_for_writes("n1")
     assert next(failures, None) is None
-    assert [event["event"] for event in cluster.sim.events.entries].count("start_failed") == failed_starts
+    assert len(cluster.list_events("start_failed")) == failed_starts
 
 
 def test_promotion_of_an_outdated_replica_loses_writes() -> None:
     cluster = Cluster(**VARIANTS["grant a claim without the store"].options)
     cluster.sim.checker.disabled_properties = frozenset({NO_OUTDATED_PROMOTION})
     cluster.cut("n1")
-    with pytest.raises(ViolationError, match=NO_SPLIT_BRAIN.name):
+    with violates(NO_SPLIT_BRAIN.name):
         cluster.run(FAILOVER_S)
 
 

@@ -3,9 +3,9 @@
 import pytest
 
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import RULES, Resource
+from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import JSON
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -24,7 +24,7 @@ class Cluster(SimulatedCluster):
             self.record(current)
 
     def record(self, current: JSON) -> None:
-        self.sim.store.transact({}, {record_key(NAME): {"current": current}})
+        self.sim.write(record_key(NAME), {"current": current})
 
     def wait_for_service(self, node: str) -> None:
         self.wait_for_start(SID, node, FAILOVER_S)
@@ -74,7 +74,7 @@ def test_maintenance_and_failback_wait_for_the_resynchronisation() -> None:
 @pytest.mark.parametrize("current", [["n3"], "damaged"])
 def test_running_service_is_left_alone(current: JSON) -> None:
     cluster = Cluster(current)
-    cluster.sim.store.transact({}, {RULES: {"r": {"type": "node-affinity", "resources": [SID], "nodes": {"n2": 1}}}})
+    cluster.set_rules(home=prefer(SID, "n2"))
     cluster.give_command(f"relocate {SID} n2")
     cluster.assert_record_stays("n1", "started")
     assert NAME in cluster.read_refusals()[-1]
@@ -91,8 +91,7 @@ def test_stopped_service_leaves_an_outdated_node_when_it_starts() -> None:
 
 def test_companion_is_recovered_where_the_data_is() -> None:
     cluster = Cluster(["n1", "n3"])
-    together = {"type": "resource-affinity", "resources": [OTHER, SID], "affinity": "positive"}
-    cluster.sim.store.transact({}, {RULES: {"r": together}})
+    cluster.set_rules(pair=together(OTHER, SID))
     cluster.power_off("n1")
     cluster.wait_until(FAILOVER_S, lambda: cluster.read_record(OTHER)["node"] != "n1")
     assert cluster.read_record(OTHER)["node"] == "n3"

@@ -1,42 +1,35 @@
 """Simulated nodes stop second copies, and nothing else."""
 
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 
 from hacore.core.documents.node_reports import COPIES_REPORT
-from hacore.core.protocol.requests import FindCopies, Request, RowsDecided
+from hacore.core.protocol.requests import FindCopies, RowsDecided
 from hacore.core.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
-from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess
-from hacore_lab.sim.state_checker import ViolationError
 from hacore_lab.trace_check.checker import find_problems
 from hacore_lab.trace_check.conformance import check_steps
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds
+from tests.simulation.daemons.simulated_cluster import violates
+from tests.simulation.daemons.test_health import TracedCluster
 from tests.simulation.daemons.weakened_variants import change_row, with_table
-from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
-SID = "ct:1"
+SID, REPORT = "ct:1", COPIES_REPORT.key("n3")
 SEARCH_S = 36.0
 """Enough for a search and a stop."""
 
 
-class Cluster(SimulatedCluster):
+class Cluster(TracedCluster):
     """The service belongs on n1. Copies run on n3, which holds neither lock nor watchdog."""
-
-    def start(self) -> None:
-        self.traces = record_in_memory(self.sim)
-        super().start()
 
     @property
     def copies(self) -> set[str]:
         return self.nodes["n3"].copies
 
     def report(self) -> tuple[str, int] | None:
-        report = (self.sim.store[COPIES_REPORT.key("n3")].value or {}).get(SID)
+        report = self.sim.store.get(REPORT).get(SID)
         return (report["state"], report["count"]) if report else None
 
     def find_trace_problems(self) -> str:
@@ -70,10 +63,10 @@ def test_copy_is_stopped_when_its_node_joins(cluster: Cluster) -> None:
 @pytest.mark.thorough
 def test_stuck_copy_is_reported_once_until_it_is_gone(cluster: Cluster) -> None:
     cluster.copies.add(SID)
-    cluster.services.stuck.add(SID)
+    cluster.block_stops(SID)
     cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("stuck", 1))
-    written = cluster.sim.store[COPIES_REPORT.key("n3")]
-    cluster.assert_never(SEARCH_S, lambda: cluster.sim.store[COPIES_REPORT.key("n3")] != written)
+    written = cluster.sim.store[REPORT]
+    cluster.assert_never(SEARCH_S, lambda: cluster.sim.store[REPORT] != written)
     cluster.copies.clear()
     cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("gone", 1))
 
@@ -82,20 +75,20 @@ def test_ignored_service_may_run_anywhere(cluster: Cluster) -> None:
     cluster.request(SID, "ignored")
     cluster.copies.add(SID)
     cluster.assert_never(SEARCH_S, lambda: not cluster.copies)
-    assert cluster.sim.store[COPIES_REPORT.key("n3")].revision == 0
+    assert cluster.sim.store[REPORT].revision == 0
 
 
 def pause_before_search(cluster: Cluster, command: str) -> None:
     """Let n3 search with documents that a command has made stale."""
     lrm = cluster.get_daemon("n3", "lrm")
 
-    def pause(process: SimProcess, request: Request[Any]) -> None:
-        if process is lrm and isinstance(request, FindCopies):
+    def pause(process: SimProcess, _: FindCopies) -> None:
+        if process is lrm:
             cluster.sim.before_request = lambda *_: None
             cluster.sim.pause(lrm, 3)
             cluster.give_command(command)
 
-    cluster.sim.before_request = pause
+    cluster.on_request(FindCopies, pause)
     cluster.wait_until(SEARCH_S, lambda: lrm.paused)
 
 
@@ -143,12 +136,6 @@ def test_start_waits_for_the_stop(cluster: Cluster) -> None:
 def test_stop_hits_the_service_unless_workers_are_blocked() -> None:
     table = change_row(COPY, "copy.found.stop", do=(REPORT_COPY, STOP_COPY))
     cluster = Cluster(SID, tables=with_table(table))
-    with pytest.raises(ViolationError, match="OnlyCopiesStopped"):
+    with violates("OnlyCopiesStopped"):
         assign_during_the_stop(cluster)
     assert "gets a worker while its copy is being stopped" in cluster.find_trace_problems()
-
-
-@pytest.mark.parametrize("seed", list_seeds(40))
-def test_copies_end_among_other_faults(seed: int) -> None:
-    kinds = ("copy", "copy", "copy", "power", "relocate", "hanging", "stuck", "cut", "kill", "update", "disarm")
-    FaultRun(seed, fault_kinds=kinds).run()

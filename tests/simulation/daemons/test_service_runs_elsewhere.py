@@ -9,8 +9,7 @@ from msgspec.structs import replace
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.table import ALWAYS, And, Guard, Table
 from hacore.core.protocol.tables.service_table import RUNS_NOWHERE_ELSE, SERVICE
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import with_table
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -22,7 +21,7 @@ SID = "ct:9"
 def add_service(**options: Any) -> SimulatedCluster:
     """Return a cluster whose n3 has no other service, so its LRM is idle."""
     cluster = SimulatedCluster("ct:1", "ct:2", **options)
-    cluster.nodes["n3"].running.add(SID)
+    cluster.start_by_hand(SID, "n3")
     cluster.configure(SID, Resource("n1"))
     return cluster
 
@@ -47,7 +46,7 @@ def test_new_service_waits_until_it_has_stopped_elsewhere(disturb: Callable[[Sim
     disturb(cluster)
     cluster.assert_runs_on(60, SID, "n3")
     assert cluster.service_state(SID) == "new"
-    cluster.nodes["n3"].running.discard(SID)
+    cluster.stop_by_hand(SID, "n3")
     cluster.wait_for_running(SID, within_s=20)
     assert cluster.find_nodes(SID) == ["n1"]
 
@@ -61,8 +60,7 @@ def test_node_that_is_off_does_not_prevent_the_start() -> None:
 def test_live_move_does_not_wait_for_a_third_node() -> None:
     cluster = SimulatedCluster("vm:1", "ct:2")
     cluster.pause("n3", "lrm", 60)
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_for_node("vm:1", "n2", 20)
+    cluster.move("vm:1", "n2", 20, "migrate")
     cluster.wait_for_running("vm:1", within_s=5)
 
 
@@ -80,5 +78,5 @@ def without_guard(table: Table) -> Table:
 def test_service_runs_twice_without_the_guard() -> None:
     """The guard is what prevents it: without it, the simulation finds two instances."""
     cluster = add_service(tables=with_table(without_guard(SERVICE)))
-    with pytest.raises(ViolationError, match=r"ServicesGuarded|SingleOwner"):
+    with violates(r"ServicesGuarded|SingleOwner"):
         cluster.run(60)

@@ -27,8 +27,7 @@ class ShutdownCluster(SimulatedCluster):
     checker_type = InvariantChecker
 
     def __init__(self, *sids: str, policy: str = "conditional", **options: Any) -> None:
-        self.sids = sids or (DB, WEB)
-        super().__init__(*self.sids, **options)
+        super().__init__(*(sids or (DB, WEB)), **options)
         self.sim.needs_majority = True
         self.set_settings(shutdown_policy=policy)
         self.services.hanging.add(DB)
@@ -51,11 +50,11 @@ class ShutdownCluster(SimulatedCluster):
         if reason not in {"shutdown", "reboot"}:
             self.log.append(f"{node.name} off: {reason}")
 
-    def shut_down(self, *names: str, how: str = "shutdown", gap_s: float = 0.0) -> None:
+    def turn_off(self, *names: str, how: str = "shutdown", gap_s: float = 0.0) -> None:
         """Shut the nodes down, and wait until they are off. They stay off."""
         for name in names:
             self.nodes[name].is_defective = True
-            self.sim.shut_down(name, how)
+            self.shut_down(name, how)
             self.run(gap_s)
         self.wait_until(90, lambda: not any(self.nodes[name].powered for name in names))
 
@@ -80,11 +79,11 @@ class ShutdownCluster(SimulatedCluster):
 
     def assert_return(self) -> None:
         """The services return to their nodes, and nothing has counted as a failure."""
-        self.wait_for_running(*self.sids, within_s=60)
+        self.wait_for_all(60)
         self.run(3)
         assert [self.find_nodes(sid) for sid in self.sids] == [["n1"], ["n2"]][: len(self.sids)]
         assert "service_exited" not in self.events
-        assert not any(self.sim.store[lrm_key(name)].value["exits"] for name in self.nodes)
+        assert not any(self.read(lrm_key(name))["exits"] for name in self.nodes)
 
 
 # ------------------------------------------------------------------------------------------------- frozen services
@@ -95,9 +94,9 @@ def test_disarmed_node_stops_its_services_in_order(mode: str, has_store: bool) -
     cluster = ShutdownCluster(DB)
     cluster.add_application("n1")
     cluster.disarm(mode)
-    for node in cluster.nodes.values():
-        node.store_fails = not has_store
-    cluster.shut_down("n1")
+    if not has_store:
+        cluster.lose_store()
+    cluster.turn_off("n1")
     assert cluster.log == [f"stop {APP} on n1", f"stop {DB} on n1"]
     cluster.regain_store()
     cluster.boot("n1")
@@ -110,8 +109,8 @@ def test_disarmed_node_stops_its_services_in_order(mode: str, has_store: bool) -
 def test_failed_stop_does_not_keep_a_disarmed_node_up() -> None:
     cluster = ShutdownCluster(DB)
     cluster.disarm()
-    cluster.services.stuck.add(DB)
-    cluster.shut_down("n1")
+    cluster.block_stops(DB)
+    cluster.turn_off("n1")
     assert cluster.log == [f"stop {DB} on n1", f"abort {DB} on n1"]
 
 
@@ -120,7 +119,7 @@ def test_failed_stop_does_not_keep_a_disarmed_node_up() -> None:
 def test_shutdown_during_a_restart_applies_the_policy(row: str, policy: str) -> None:
     cluster = ShutdownCluster(DB, policy=policy)
     cluster.services.hanging.clear()
-    cluster.on_row("n1/lrm", row, lambda _: cluster.sim.shut_down("n1", "shutdown"))
+    cluster.on_row("n1/lrm", row, lambda _: cluster.shut_down("n1"))
     cluster.update_lrm("n1")
     cluster.wait_until(60, lambda: not cluster.nodes["n1"].powered and cluster.is_running(DB))
     assert not [line for line in cluster.log if not line.startswith(("stop", "start"))]
@@ -128,11 +127,10 @@ def test_shutdown_during_a_restart_applies_the_policy(row: str, policy: str) -> 
 
 def test_lrm_that_has_never_read_documents_stops_the_started_services() -> None:
     cluster = ShutdownCluster(DB)
-    n1 = cluster.nodes["n1"]
     cluster.update_lrm("n1")
-    cluster.wait_until(20, lambda: "lrm" not in n1.daemons)
+    cluster.wait_for_lrm_exit("n1", 20)
     cluster.cut("n1")
-    cluster.shut_down("n1")
+    cluster.turn_off("n1")
     cluster.assert_stopped(f"stop {DB} on n1")
 
 
@@ -146,9 +144,9 @@ def test_lrm_that_has_never_read_documents_stops_the_started_services() -> None:
 )
 def test_all_nodes_shut_down_at_once(policy: str, how: str, gap_s: float) -> None:
     cluster = ShutdownCluster(policy=policy)
-    cluster.shut_down("n3", "n2", "n1", how=how, gap_s=gap_s)
+    cluster.turn_off("n3", "n2", "n1", how=how, gap_s=gap_s)
     cluster.assert_stopped(f"stop {DB} on n1", f"stop {WEB} on n2")
-    assert not Lock.from_document(cluster.sim.store[agent_lock_key("n1")]).owner, "the others have kept the quorum"
+    assert not cluster.read(agent_lock_key("n1"))["owner"], "the others have kept the quorum"
     cluster.boot("n1", "n2", "n3")
     cluster.assert_return()
 
@@ -156,7 +154,7 @@ def test_all_nodes_shut_down_at_once(policy: str, how: str, gap_s: float) -> Non
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=SLOW) for seed in range(2, 12))])
 def test_services_that_cannot_move_away_are_stopped(seed: int) -> None:
     cluster = ShutdownCluster(policy="migrate", seed=seed)
-    cluster.shut_down("n1", "n2", "n3")
+    cluster.turn_off("n1", "n2", "n3")
     assert {f"stop {DB} on n1", f"stop {WEB} on n2"} <= {*cluster.log}
     assert not [line for line in cluster.log if not line.startswith(("stop", "start"))]
     assert "services_killed" not in cluster.events
@@ -168,14 +166,14 @@ def test_package_upgrade_does_not_change_the_order_of_stops() -> None:
     cluster.services.hanging.clear()
     cluster.services.upgrades.add(("n1", APP))
     cluster.sim.schedule(20, cluster.services.upgrades.clear)
-    cluster.shut_down("n1")
+    cluster.turn_off("n1")
     assert cluster.log == [f"stop {APP} on n1", f"stop {DB} on n1"]
 
 
 def test_guest_that_arrives_during_a_shutdown_is_stopped() -> None:
     cluster = ShutdownCluster("vm:1", WEB)
     cluster.services.hanging.add(WEB)
-    cluster.on_row("n1/worker", "worker.begin.move", lambda _: cluster.sim.shut_down("n2", "shutdown"))
+    cluster.on_row("n1/worker", "worker.begin.move", lambda _: cluster.shut_down("n2"))
     cluster.give_command("migrate vm:1 n2")
     cluster.wait_for_power_off("n2", 90)
     cluster.assert_stopped("start vm:1 on n3", f"stop {WEB} on n2", "stop vm:1 on n2")  # the other stop is slow
@@ -185,10 +183,10 @@ def test_last_of_several_nodes_stops_its_services_without_the_store() -> None:
     cluster = ShutdownCluster(DB)
     cluster.add_application("n1")
     cluster.services.on_shared_storage.add(DB)
-    cluster.shut_down("n3")
-    cluster.shut_down("n2")
+    cluster.turn_off("n3")
+    cluster.turn_off("n2")
     cluster.run(15)
-    cluster.shut_down("n1")
+    cluster.turn_off("n1")
     assert cluster.log == [f"stop {APP} on n1", f"stop {DB} on n1"]
     assert not cluster.events & {"services_killed", "reset_needed"}
     cluster.boot("n1", "n2", "n3")
@@ -198,7 +196,7 @@ def test_last_of_several_nodes_stops_its_services_without_the_store() -> None:
 def test_cold_start_without_the_last_node_recovers_after_the_grace_period() -> None:
     cluster = ShutdownCluster(DB, timing=Timing(reboot_s=60))
     for name in ("n3", "n2", "n1"):
-        cluster.shut_down(name)
+        cluster.turn_off(name)
     cluster.boot("n2", "n3")
     cluster.assert_runs_on(60, DB)
     cluster.wait_for_running(DB)
@@ -208,7 +206,7 @@ def test_last_node_ends_its_lease_before_the_others_take_it() -> None:
     """It is cut off, so the others cannot distinguish it from a node that is off."""
     cluster = ShutdownCluster(DB, timing=Timing(reboot_s=60))
     for name in ("n3", "n2"):
-        cluster.shut_down(name)
+        cluster.turn_off(name)
     cluster.cut("n1")
     cluster.boot("n2", "n3")
     cluster.assert_runs_on(50, DB, "n1")
@@ -218,7 +216,7 @@ def test_last_node_ends_its_lease_before_the_others_take_it() -> None:
 @SLOW
 def test_one_of_two_nodes_keeps_its_lease_until_a_confirmation() -> None:
     cluster = ShutdownCluster(DB, nodes=2, timing=Timing(reboot_s=20))
-    cluster.shut_down("n2")
+    cluster.turn_off("n2")
     cluster.assert_runs_on(60, DB, "n1")
     cluster.nodes["n1"].is_defective, cluster.sim.needs_majority = True, False  # the witness is back
     cluster.power_off("n1")
@@ -231,7 +229,7 @@ def test_one_of_two_nodes_keeps_its_lease_until_a_confirmation() -> None:
 def test_deadline_ends_a_stop_that_no_peer_waits_for() -> None:
     cluster = ShutdownCluster(if_isolated="kill")
     cluster.cut("n1", "n2")
-    cluster.shut_down("n1", "n2")
+    cluster.turn_off("n1", "n2")
     assert cluster.log == [f"stop {WEB} on n2"]
     assert "services_killed" in cluster.events
     assert not cluster.find_nodes(DB)
@@ -241,7 +239,7 @@ def test_node_stays_while_it_extends_the_lease_of_a_node_that_stops_services() -
     cluster = ShutdownCluster()
     cluster.lose_store()
     cluster.run(5)
-    cluster.shut_down("n1", "n2", "n3")
+    cluster.turn_off("n1", "n2", "n3")
     cluster.assert_stopped(f"stop {DB} on n1", f"stop {WEB} on n2")
 
 
@@ -252,7 +250,7 @@ def test_reboot_that_costs_the_quorum_leaves_services_running(nodes: int) -> Non
     if nodes == 3:
         cluster.sim.power_off("n3", "shutdown")
         cluster.run(10)
-    cluster.shut_down("n2", how="reboot")
+    cluster.turn_off("n2", how="reboot")
     cluster.run(40)
     cluster.boot("n2")
     cluster.wait_until(30, lambda: "n2" in Lock.from_document(cluster.sim.store[agent_lock_key("n1")]).peers)
@@ -262,7 +260,7 @@ def test_reboot_that_costs_the_quorum_leaves_services_running(nodes: int) -> Non
 
 def test_single_reboot_waits_for_no_other_node_and_is_no_failure() -> None:
     cluster = ShutdownCluster(timing=Timing(reboot_s=1000))
-    cluster.shut_down("n2", how="reboot")
+    cluster.turn_off("n2", how="reboot")
     cluster.run(10)
     assert cluster.status["nodes"]["n2"] == "unknown"
     cluster.boot("n2")
@@ -288,7 +286,7 @@ def test_cluster_shutdown_stops_in_reverse_order_and_ends_with_the_next_boot(is_
         cluster.disarm()
     shut_cluster_down(cluster)
     assert cluster.log == [f"stop {APP} on n2", f"stop {DB} on n1"]
-    cluster.shut_down("n1", "n2", "n3", gap_s=12)
+    cluster.turn_off("n1", "n2", "n3", gap_s=12)
     cluster.boot("n2", "n3")
     cluster.run(20)
     cluster.boot("n1")
@@ -300,7 +298,7 @@ def test_cluster_shutdown_stops_in_reverse_order_and_ends_with_the_next_boot(is_
 def test_services_start_elsewhere_if_their_node_does_not_return_from_a_cluster_shutdown() -> None:
     cluster = ShutdownCluster(DB, timing=Timing(reboot_s=30))
     shut_cluster_down(cluster)
-    cluster.shut_down("n1", "n2", "n3")
+    cluster.turn_off("n1", "n2", "n3")
     cluster.boot("n2", "n3")
     cluster.wait_for_running(DB, within_s=60)
 
@@ -317,7 +315,7 @@ def test_cluster_shutdown_is_cancelled() -> None:
 def test_failed_stop_does_not_delay_the_earlier_services_of_a_cluster_shutdown() -> None:
     cluster = ShutdownCluster(DB)
     cluster.add_application("n2")
-    cluster.services.stuck.add(APP)
+    cluster.block_stops(APP)
     cluster.give_command("shutdown-cluster")
     cluster.wait_for_state(DB, "stopped", 60)
     assert cluster.service_state(APP) == "error"
@@ -327,9 +325,7 @@ def test_failed_stop_does_not_delay_the_earlier_services_of_a_cluster_shutdown()
 def test_cluster_shutdown_does_not_undo_a_stop_when_a_later_service_leaves_its_error() -> None:
     cluster = ShutdownCluster(DB)
     cluster.add_application("n2")
-    cluster.services.stuck.add(APP)
-    cluster.request(APP, "stopped")
-    cluster.wait_for_state(APP, "error", 60)
+    cluster.put_into_error(APP, 60)
     cluster.services.stuck.clear()
     cluster.log.clear()
     shut_cluster_down(cluster)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore_lab.sim.part_faults import ANY, Operation, Symptom
+from hacore_lab.sim.part_faults import Operation, Symptom
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.daemons.test_group_members import ADDRESS, SERVER, GroupCluster
 from tests.simulation.daemons.test_health import GROUP
@@ -15,7 +15,7 @@ SICK = [f"ocf:{number}" for number in range(4)]
 @SYMPTOMS
 def test_member_without_a_clear_monitor_hides_no_crash(symptom: Symptom) -> None:
     cluster = GroupCluster()
-    cluster.services.faults.operations["n2", GROUP, ADDRESS, "monitor"] = symptom
+    cluster.inject("n2", GROUP, "monitor", symptom, ADDRESS)
     cluster.run(12)
     cluster.crash(GROUP, SERVER)
     cluster.wait_until(3 * cluster.timing.monitor_s, lambda: SERVER in cluster.services.running_parts("n2", GROUP))
@@ -25,17 +25,15 @@ def test_member_without_a_clear_monitor_hides_no_crash(symptom: Symptom) -> None
 @pytest.mark.parametrize("symptom", ["fails", "times_out"])
 def test_service_without_a_clear_monitor_can_be_moved(symptom: Symptom) -> None:
     cluster = SimulatedCluster("ocf:1")
-    cluster.services.faults.operations["n1", "ocf:1", ANY, "monitor"] = symptom
-    cluster.give_command("relocate ocf:1 n2")
-    cluster.wait_for_node("ocf:1", "n2", 60)
+    cluster.inject("n1", "ocf:1", "monitor", symptom)
+    cluster.move("ocf:1", "n2", 60)
 
 
 def test_node_whose_agent_has_no_clear_monitor_is_passed_over() -> None:
     cluster = SimulatedCluster("ocf:1")
-    cluster.services.faults.operations["n2", "ocf:1", ANY, "monitor"] = "fails"
-    cluster.give_command("relocate ocf:1 n2")
-    cluster.wait_for_node("ocf:1", "n2")
-    cluster.wait_until(60, lambda: cluster.find_nodes("ocf:1") in (["n1"], ["n3"]))
+    cluster.inject("n2", "ocf:1", "monitor", "fails")
+    cluster.move("ocf:1", "n2")
+    cluster.wait_for_move("ocf:1", "n2", 60)
 
 
 @pytest.mark.parametrize("is_store_down", [False, True])
@@ -45,7 +43,7 @@ def test_sick_services_leave_a_worker_for_a_healthy_one(operation: Operation, is
     cluster.add(*SICK, within_s=60)
     cluster.run(cluster.timing.monitor_s)
     for sid in SICK:
-        cluster.services.faults.operations["n1", sid, ANY, operation] = "hangs"
+        cluster.inject("n1", sid, operation, "hangs")
         cluster.crash(sid)
     cluster.run(3 * cluster.timing.monitor_s)
     if is_store_down:

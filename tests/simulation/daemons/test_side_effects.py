@@ -7,15 +7,13 @@ from collections.abc import Callable
 import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
+from hacore.core.documents.rules import NodeAffinity
 from hacore.core.documents.schema import Resource
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.services import ServiceStep
 from hacore.core.operations import footprints
 from hacore.core.supervision import jobs
-from hacore_lab.sim.faults.fault_injection import FaultRun
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin, prefer, together, violates
 
 APP, CONTAINER, MOUNT = "ct:app", "container:app", "mount:/backup"
 PATIENCE_S = 60
@@ -29,7 +27,7 @@ class LeakingCluster(SimulatedCluster):
         self.services.leaking[APP] = CONTAINER
         self.configure(APP, Resource("n1", if_isolated="kill", holds=[*holds]))
         if is_awaited:
-            self.wait_until(30, lambda: self.status["services"].get(APP, {}).get("running", False))
+            self.wait_until(30, lambda: self.records.get(APP, {}).get("running"))
 
     def assert_app_is_left_alone(self) -> None:
         self.assert_runs_on(PATIENCE_S, APP, "n1")
@@ -53,22 +51,22 @@ def shut_down(policy: str) -> Callable[[LeakingCluster], None]:
         cluster.sim.ends_slow_shutdowns = False
         cluster.set_settings(shutdown_policy=policy)
         cluster.run(2)
-        cluster.sim.shut_down("n1", "shutdown")
+        cluster.shut_down("n1")
 
     return request
 
 
 MOVES: dict[str, Callable[[LeakingCluster], None]] = {
     "drain": lambda cluster: cluster.give_command("enable-node-maintenance n1"),
-    "failback": lambda cluster: cluster.set_rules(rule=NodeAffinity([APP], {"n2": 1})),
-    "rule": lambda cluster: cluster.set_rules(rule=NodeAffinity([APP], {"n2": 1}, strict=True)),
+    "failback": lambda cluster: cluster.set_rules(rule=prefer(APP, "n2")),
+    "rule": lambda cluster: cluster.set_rules(rule=pin(APP, "n2")),
     **{f"shutdown with {policy}": shut_down(policy) for policy in ("conditional", "failover", "migrate")},
 }
 
 
 @pytest.mark.thorough
 def test_unrelated_mount_during_a_failover_keeps_no_service_down_at_the_next_drain() -> None:
-    cluster, sids = SimulatedCluster("ct:1", nodes=3), [f"ct:s{number}" for number in range(40)]
+    cluster, sids = SimulatedCluster("ct:1"), [f"ct:s{number}" for number in range(40)]
     cluster.set_rules(place=NodeAffinity(sids, {"n1": 2, "n2": 1}))
     cluster.set_settings(light_types="ct", max_light_workers=64)
     cluster.add(*sids, within_s=PATIENCE_S)
@@ -100,7 +98,7 @@ def test_move_waits_for_the_operator_and_stops_nothing(move: str) -> None:
 @pytest.mark.parametrize("moved", [APP, "ct:1"])
 def test_command_is_refused_also_for_a_companion(moved: str) -> None:
     cluster = LeakingCluster()
-    cluster.set_rules(rule=ResourceAffinity([APP, "ct:1"], "positive"))
+    cluster.set_rules(rule=together(APP, "ct:1"))
     cluster.give_command(f"relocate {moved} n2")
     cluster.assert_never(20, lambda: cluster.nodes["n1"].running != {APP, "ct:1"})
     assert f"hacore node dismiss {CONTAINER}" in cluster.read_refusals()[-1]
@@ -133,18 +131,12 @@ def test_warning_outlasts_a_restart_of_the_daemons_and_ends_with_its_cause() -> 
     cluster.wait_until(PATIENCE_S, lambda: not list_warned(cluster))
 
 
-def test_warning_ends_with_a_reboot() -> None:
+@pytest.mark.parametrize("can_lrm_work", [True, False])
+def test_warning_ends_with_a_reboot(can_lrm_work: bool) -> None:
     cluster = LeakingCluster()
     cluster.stop(APP)
-    cluster.sim.shut_down("n1", "reboot")
-    cluster.wait_until(PATIENCE_S, lambda: not list_warned(cluster))
-
-
-def test_warning_ends_with_a_boot_after_which_the_lrm_cannot_work() -> None:
-    cluster = LeakingCluster()
-    cluster.stop(APP)
-    cluster.nodes["n1"].has_watchdog = False
-    cluster.sim.shut_down("n1", "reboot")
+    cluster.nodes["n1"].has_watchdog = can_lrm_work
+    cluster.shut_down("n1", "reboot")
     cluster.wait_until(PATIENCE_S, lambda: not list_warned(cluster))
 
 
@@ -163,8 +155,7 @@ def move_before_the_warning() -> None:
     cluster.services.hanging.add(APP)
     cluster.wait_for_state(APP, "started")
     cluster.wait_until(30, lambda: cluster.nodes["n1"].operations)
-    cluster.give_command(f"relocate {APP} n2")
-    cluster.wait_for_state(APP, "relocate")
+    cluster.begin_move(APP, "n2", "relocate")
     assert not list_warned(cluster)
     cluster.run(PATIENCE_S)
     cluster.assert_app_is_left_alone()
@@ -195,7 +186,7 @@ def isolate_without_a_lock() -> None:
     cluster = LeakingCluster()
     cluster.stop(APP)
     cluster.give_command("enable-node-maintenance n1")
-    cluster.wait_until(PATIENCE_S, lambda: not cluster.nodes["n1"].armed)
+    cluster.wait_for_release("n1", PATIENCE_S)
     cluster.cut("n1")
     cluster.run(20)
     cluster.request(APP, "started")
@@ -220,21 +211,13 @@ def test_service_runs_twice_without_a_guard_for_side_effects(
 ) -> None:
     scenario()
     monkeypatch.setattr(owner, guard, replacement)
-    with pytest.raises(ViolationError, match="SingleOwner"):
+    with violates("SingleOwner"):
         scenario()
 
 
 @pytest.mark.parametrize("holds", [(), (CONTAINER,)])
 def test_isolated_node_is_reset_and_the_service_recovered(holds: tuple[str, ...]) -> None:
     cluster = LeakingCluster(*holds)
-    boots = cluster.boot_numbers()
     cluster.cut("n1")
     cluster.await_move()
-    assert cluster.boot_numbers()[0] > boots[0] or not cluster.nodes["n1"].powered
-
-
-@pytest.mark.thorough
-@pytest.mark.parametrize("seed", range(4))
-def test_random_faults_with_side_effects(seed: int) -> None:
-    kinds = ("leak", "unrelated_mount", "crash", "relocate", "maintenance", "shutdown", "request", "cut", "kill")
-    FaultRun(seed, fault_kinds=kinds).run()
+    assert cluster.boot_numbers()[0] > 1 or not cluster.nodes["n1"].powered

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -11,13 +10,18 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.crm import Crm
 from hacore.core.documents.schema import lrm_key
-from hacore.core.protocol.requests import Request, RowFired, Start
+from hacore.core.protocol.requests import Request, Start
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
+from tests.simulation.daemons.simulated_cluster import (
+    SIDS,
+    SimulatedCluster,
+    delay_renewal_answer,
+    pause_former_master,
+    violates,
+)
 from tests.simulation.daemons.weakened_variants import BlindFencingCrm, DeadlineFromKeepaliveLrm, TokenlessCrm
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -46,9 +50,8 @@ def test_failover_of_the_masters_node(seed: int) -> None:
 def test_paused_lrm_causes_a_reset_and_a_failover() -> None:
     cluster = SimulatedCluster()
     cluster.pause("n2", "lrm", 60)
-    timing = cluster.timing
-    assert cluster.wait_for_power_off("n2") <= timing.watchdog_s + timing.reset_s
-    cluster.wait_for_running(*SIDS, within_s=60)
+    cluster.wait_for_reset("n2")
+    cluster.wait_for_all(60)
 
 
 def test_multiplexer_that_is_not_replaced_causes_a_reset() -> None:
@@ -56,7 +59,7 @@ def test_multiplexer_that_is_not_replaced_causes_a_reset() -> None:
     cluster.nodes["n2"].disabled_daemons.add("mux")
     cluster.kill("n2", "mux")
     assert cluster.wait_for_power_off("n2") <= cluster.timing.hardware_s
-    cluster.wait_for_running(*SIDS, within_s=60)
+    cluster.wait_for_all(60)
 
 
 def test_update_leaves_services_running() -> None:
@@ -64,16 +67,11 @@ def test_update_leaves_services_running() -> None:
     for name in cluster.nodes:
         lrm = cluster.get_daemon(name, "lrm")
         cluster.update_lrm(name)
-        running = [node.running.copy() for node in cluster.nodes.values()]
-
-        def has_changed(running: list[set[str]] = running) -> bool:
-            return [node.running for node in cluster.nodes.values()] != running
-
-        cluster.assert_never(20, has_changed)
+        cluster.assert_uninterrupted(20)
         assert not lrm.alive
-        cluster.wait_for_running(*SIDS, within_s=20)
+        cluster.wait_for_all(20)
         assert cluster.nodes[name].armed
-    assert cluster.boot_numbers() == [1, 1, 1]
+    assert not cluster.count_resets()
 
 
 def test_update_without_a_master_waits_with_an_armed_watchdog() -> None:
@@ -84,8 +82,8 @@ def test_update_without_a_master_waits_with_an_armed_watchdog() -> None:
     cluster.update_lrm("n2")
     cluster.assert_never(29, lambda: not lrm.alive or not cluster.nodes["n2"].armed)
     cluster.wait_until(20, lambda: not lrm.alive)
-    cluster.wait_for_running(*SIDS, within_s=20)
-    assert cluster.boot_numbers() == [1, 1, 1]
+    cluster.wait_for_all(20)
+    assert not cluster.count_resets()
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -98,7 +96,7 @@ def test_lrm_killed_while_waiting_for_a_master_causes_a_reset_unless_it_restarts
     cluster.kill("n2", "lrm")
     cluster.nodes["n2"].disabled_daemons.update([] if restarts else ["lrm"])
     assert cluster.sim.run(10, lambda: not cluster.nodes["n2"].powered) != restarts
-    cluster.wait_for_running(*SIDS, within_s=90)
+    cluster.wait_for_all(90)
 
 
 @pytest.mark.parametrize("mode", ["freeze", "ignore"])
@@ -111,8 +109,8 @@ def test_disarm_and_arm(mode: str) -> None:
     cluster.heal(*cluster.nodes)
     cluster.run(10)
     cluster.give_command("arm-ha")
-    cluster.wait_for_running(*SIDS, within_s=20)
-    assert cluster.boot_numbers() == [1, 1, 1]
+    cluster.wait_for_all(20)
+    assert not cluster.count_resets()
     assert all(node.armed for node in cluster.nodes.values())
 
 
@@ -123,7 +121,7 @@ def test_maintenance_and_return() -> None:
     assert cluster.find_nodes("ct:2") != ["n2"]
     cluster.give_command("disable-node-maintenance n2")
     cluster.wait_until(40, lambda: cluster.find_nodes("ct:2") == ["n2"] and cluster.is_running(*SIDS))
-    assert cluster.boot_numbers() == [1, 1, 1]
+    assert not cluster.count_resets()
 
 
 def test_only_a_relocation_stops_the_service() -> None:
@@ -137,30 +135,15 @@ def test_only_a_relocation_stops_the_service() -> None:
     cluster.wait_for_running("vm:1", "ct:2", within_s=20)
 
 
-def test_stop_and_start() -> None:
-    cluster = SimulatedCluster()
-    cluster.give_command("stop ct:2 5")
-    cluster.wait_until(20, lambda: cluster.service_state("ct:2") == "stopped" and not cluster.find_nodes("ct:2"))
-    cluster.request("ct:2", "started")
-    cluster.wait_for_running(*SIDS, within_s=20)
-
-
 def test_requested_restart_is_carried_out_once() -> None:
     cluster = SimulatedCluster()
-    started = []
-
-    def note_start(process: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, Start):
-            started.append((process.node.name, request.sid))
-
-    cluster.sim.before_request = note_start
-    resource = cluster.resources["ct:1"]
-    cluster.configure("ct:1", replace(resource, version=1))
-    cluster.assert_never(20, lambda: started)
-    cluster.configure("ct:1", replace(resource, version=2, restart_version=2))
-    cluster.wait_until(10, lambda: bool(started) and cluster.is_running(*SIDS))
+    cluster.record_calls(Start)
+    cluster.change("ct:1", version=1)
+    cluster.assert_never(20, lambda: cluster.calls)
+    cluster.change("ct:1", version=2, restart_version=2)
+    cluster.wait_until(10, lambda: cluster.calls and cluster.is_running(*SIDS))
     cluster.run(30)
-    assert started == [("n1", "ct:1")]
+    assert [(call.node, call.sid) for call in cluster.calls] == [("n1", "ct:1")]
 
 
 class RestartInjector(FaultInjector):
@@ -199,28 +182,19 @@ def test_restarts_among_faults(seed: int) -> None:
 @pytest.mark.thorough
 def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
     cluster = SimulatedCluster()
-    starts: list[str] = []
-    starts_s: list[float] = []
-
-    def count(process: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, RowFired) and request.row == "worker.begin.start" and process.machine.job.sid == "ct:2":
-            starts.append(process.node.name)
-            starts_s.append(cluster.sim.now)
-
-    cluster.sim.before_request = count
-    cluster.wait_until(5, lambda: cluster.read_record("ct:2").get("running", False))
+    cluster.wait_until(5, lambda: cluster.read_record("ct:2").get("running"))
+    cluster.record_calls(Start)
     cluster.services.failing.add("ct:2")
-    cluster.nodes["n2"].running.discard("ct:2")
+    cluster.stop_by_hand("ct:2", "n2")
     longest_s = cluster.timing.max_start_pause_s
     cluster.wait_until(
-        900,
-        lambda: len(starts_s) > 6 and all(later - earlier > longest_s for earlier, later in pairwise(starts_s[-6:])),
+        900, lambda: len(cluster.calls) > 6 and min(cluster.list_pauses_s(Start, "ct:2")[-5:]) > longest_s
     )
+    starts, pauses_s = cluster.list_nodes(Start, "ct:2"), cluster.list_pauses_s(Start, "ct:2")
     assert Counter(starts[:6]) == {"n1": 2, "n2": 2, "n3": 2}, "max_restart 1: two starts on each node"
-    pauses_s = [later - earlier for earlier, later in pairwise(starts_s)]
     assert sum(pauses_s[:5]) < longest_s < min(pauses_s[-5:]) < longest_s + 10
     cluster.services.failing.clear()
-    cluster.wait_for_running(*SIDS, within_s=longest_s + 10)
+    cluster.wait_for_all(longest_s + 10)
     cluster.wait_until(5, lambda: "failed_cycles" not in cluster.read_record("ct:2"))
 
 
@@ -234,7 +208,7 @@ def test_service_that_only_one_node_can_run_finds_it(name: str, monkeypatch: pyt
         "start",
         lambda node, sid, member: start(node, sid, member) if name == node or sid != "ct:2" else None,
     )
-    cluster.nodes["n2"].running.discard("ct:2")
+    cluster.stop_by_hand("ct:2", "n2")
     cluster.wait_for_node("ct:2", name)
     cluster.assert_runs_on(300, "ct:2", name)
 
@@ -244,23 +218,21 @@ def test_service_that_keeps_crashing_on_its_node_runs_elsewhere() -> None:
     cluster = SimulatedCluster()
 
     def crash() -> None:
-        cluster.nodes["n2"].running.discard("ct:2")
+        cluster.stop_by_hand("ct:2", "n2")
         cluster.sim.schedule(3.0, crash)
 
     crash()
-    cluster.wait_until(60, lambda: cluster.find_nodes("ct:2") in (["n1"], ["n3"]))
+    cluster.wait_for_move("ct:2", "n2", 60)
     cluster.assert_never(300, lambda: cluster.find_nodes("ct:2") in ([], ["n2"]))
 
 
 def test_service_in_error_is_recovered_once_its_node_is_fenced() -> None:
     cluster = SimulatedCluster()
-    cluster.services.stuck.add("ct:2")
-    cluster.give_command("stop ct:2 5")
-    cluster.wait_for_state("ct:2", "error", 60)
+    cluster.put_into_error("ct:2", 60)
     cluster.request("ct:2", "started")
     cluster.assert_state(60, "ct:2", "error")
     cluster.power_off("n2")
-    cluster.wait_for_running(*SIDS, within_s=60)
+    cluster.wait_for_all(60)
 
 
 @pytest.mark.thorough
@@ -271,13 +243,13 @@ def test_service_that_cannot_be_monitored_keeps_its_state_and_is_recovered() -> 
     assert cluster.find_nodes("ct:2") == ["n2"]
     cluster.services.unresponsive.clear()
     cluster.run(90)
-    cluster.nodes["n2"].running.discard("ct:2")
-    cluster.wait_for_running(*SIDS)
+    cluster.stop_by_hand("ct:2", "n2")
+    cluster.wait_for_all()
     cluster.services.unresponsive.add("ct:2")
     cluster.run(90)
     cluster.power_off("n2")
     cluster.services.unresponsive.clear()
-    cluster.wait_for_running(*SIDS, within_s=60)
+    cluster.wait_for_all(60)
 
 
 @pytest.mark.parametrize("fault", ["pause", "cut", "kill"])
@@ -322,7 +294,7 @@ def test_paused_former_master_writes_nothing(row: str) -> None:
     ],
 )
 def test_unchecked_write_of_a_former_master_is_detected(row: str, crm: type[Crm], name: str) -> None:
-    with pytest.raises(ViolationError, match=name):
+    with violates(name):
         pause_former_master(row, crm=crm)
 
 
@@ -330,5 +302,5 @@ def test_unchecked_write_of_a_former_master_is_detected(row: str, crm: type[Crm]
 @pytest.mark.parametrize("seed", range(0, 5, 2))
 def test_deadline_counts_from_when_the_renewal_was_sent(seed: int) -> None:
     delay_renewal_answer(seed)
-    with pytest.raises(ViolationError, match="FenceBeforeRecover"):
+    with violates("FenceBeforeRecover"):
         delay_renewal_answer(seed, lrm=DeadlineFromKeepaliveLrm)

@@ -12,18 +12,21 @@ from hacore.core.protocol.requests import Transact
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Deferral, SimProcess
+from hacore_lab.sim.part_faults import ANY
 from hacore_lab.sim.simulator import Simulator
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.rare_interleavings import CheckedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
 
 
-class StartedCluster(SimulatedCluster):
+class StartedCluster(CheckedCluster):
     """A cluster whose services are configured before its nodes boot, and have run for a while."""
 
     def __init__(self, *sids: str) -> None:
         self.attach(Simulator(1))
+        sids = sids or ("ct:1", "ct:2")
         self.sim.start_cluster(dict(zip(sids, self.nodes, strict=False)))
         self.wait_for_running(*sids)
         self.run(5)
@@ -31,10 +34,10 @@ class StartedCluster(SimulatedCluster):
 
 def test_late_write_of_the_mode_active_thaws_no_unguarded_service() -> None:
     """The write of an LRM's mode active is delayed until the LRM has released its lock and watchdog."""
-    cluster = StartedCluster("ct:1", "ct:2")
+    cluster = StartedCluster()
     n1 = cluster.nodes["n1"]
     cluster.update_lrm("n1")
-    cluster.wait_until(30, lambda: "lrm" not in n1.daemons)
+    cluster.wait_for_lrm_exit("n1")
     cluster.wait_until(30, lambda: "lrm" in n1.daemons)
 
     def defer_write(_: SimProcess, request: Transact) -> Deferral | None:
@@ -42,7 +45,7 @@ def test_late_write_of_the_mode_active_thaws_no_unguarded_service() -> None:
         if status is None or status["mode"] != "active":
             return None
         cluster.sim.defer_write = lambda _, __: None
-        cluster.sim.schedule(0.6, lambda: cluster.update_lrm("n1"))
+        cluster.sim.schedule(0.6, cluster.update_lrm, "n1")
         return partial(cluster.sim.schedule, 4.0)
 
     cluster.sim.defer_write = defer_write
@@ -65,26 +68,26 @@ def test_slow_store_causes_no_reset(services: int, slowness: float) -> None:
 
 
 def test_moving_service_does_not_delay_a_reboot() -> None:
-    cluster = StartedCluster("ct:1", "ct:2")
+    cluster = StartedCluster()
     cluster.give_command("relocate ct:1 n3")
     cluster.wait_for_state("ct:1", "relocate", 10)
-    cluster.sim.shut_down("n1", "reboot")
+    cluster.shut_down("n1", "reboot")
     cluster.wait_for_reboot("n1", 50)
 
 
 def test_service_in_error_does_not_delay_a_reboot() -> None:
-    cluster = StartedCluster("ct:1", "ct:2")
-    cluster.services.stuck.add("ct:1")
+    cluster = StartedCluster()
+    cluster.block_stops("ct:1")
     cluster.give_command("stop ct:1 5")
     cluster.wait_for_state("ct:1", "error", 60)
     cluster.services.stuck.clear()
-    cluster.sim.shut_down("n1", "reboot")
+    cluster.shut_down("n1", "reboot")
     cluster.wait_for_reboot("n1", 50)
 
 
 def test_failed_stop_is_retried_only_after_another_request() -> None:
-    cluster = StartedCluster("ct:1", "ct:2")
-    cluster.services.stuck.add("ct:1")
+    cluster = StartedCluster()
+    cluster.block_stops("ct:1")
     cluster.request("ct:1", "disabled")
     cluster.run(60)
     assert (cluster.service_state("ct:1"), len(cluster.list_events("stop_failed"))) == ("error", 1)
@@ -99,23 +102,21 @@ def test_failed_stop_is_retried_only_after_another_request() -> None:
 
 def test_blocked_recovery_is_reported_once() -> None:
     cluster = StartedCluster("ct:1", "ct:2", "ct:3")
-    rule = {"type": "node-affinity", "resources": ["ct:3"], "nodes": {"n3": 1}, "strict": True}
-    cluster.sim.write("rules", {"here": rule})
-    for _ in range(2):
-        count_before = len(cluster.list_events("recovery_blocked"))
+    cluster.set_rules(here=pin("ct:3", "n3"))
+    for count in (1, 2):
         cluster.power_off("n3")
         cluster.wait_for_state("ct:3", "recovery", 60)
         cluster.run(30)
-        assert len(cluster.list_events("recovery_blocked")) == count_before + 1
+        assert len(cluster.list_events("recovery_blocked")) == count
         cluster.boot("n3")
         cluster.wait_for_running("ct:3", within_s=60)
 
 
 def test_service_that_was_ignored_for_a_while_runs_once() -> None:
     """Meanwhile its node's LRM becomes idle. Then the node is disconnected, and the service is managed again."""
-    cluster = StartedCluster("ct:1", "ct:2")
+    cluster = StartedCluster()
     cluster.request("ct:1", "ignored")
-    cluster.wait_until(90, lambda: not cluster.nodes["n1"].armed)
+    cluster.wait_for_release("n1", 90)
     cluster.cut("n1")
     cluster.run(5)
     cluster.request("ct:1", "started")
@@ -123,16 +124,8 @@ def test_service_that_was_ignored_for_a_while_runs_once() -> None:
 
 
 def test_disarm_completes_if_the_release_of_a_lock_is_lost() -> None:
-    cluster = StartedCluster("ct:1", "ct:2")
-
-    def defer_write(_: SimProcess, request: Transact) -> Deferral | None:
-        lock = request.writes.get("lock/agent/n1")
-        if lock is None or lock["owner"]:
-            return None
-        cluster.sim.defer_write = lambda _, __: None
-        return partial(cluster.sim.schedule, 1000.0)
-
-    cluster.sim.defer_write = defer_write
+    cluster = StartedCluster()
+    cluster.hold_release()
     cluster.give_command("disarm-ha freeze")
     cluster.wait_until(10, lambda: not any(node.armed for node in cluster.nodes.values()))
     cluster.wait_until(60, lambda: (cluster.status.get("disarm") or {}).get("state") == "disarmed")
@@ -144,7 +137,7 @@ def test_service_that_arrives_on_an_unguarded_node_is_not_recovered_elsewhere() 
     cluster.give_command("migrate vm:1 n2")
     cluster.wait_for_state("vm:1", "migrate", 20)
     cluster.reset("n2")
-    lrm = cluster.nodes["n2"].daemons["lrm"]
+    lrm = cluster.get_daemon("n2", "lrm")
     cluster.sim.pause(lrm, 600.0)
     cluster.wait_for_node("vm:1", "n2")
     assert not cluster.nodes["n2"].armed
@@ -160,19 +153,18 @@ def test_update_of_the_target_and_live_move_do_not_deadlock() -> None:
     """The target restarts only when no service is arriving; the source waits for an active target (seed 47)."""
     cluster = StartedCluster("vm:1", "ct:2")
     n2 = cluster.nodes["n2"]
-    crms = [node.daemons["crm"] for node in cluster.nodes.values()]
-    for crm in crms:
-        cluster.sim.pause(crm, 2.0)
+    for name in cluster.nodes:
+        cluster.pause(name, "crm", 2.0)
     cluster.give_command("migrate vm:1 n2")
-    cluster.sim.send_signal(n2, "lrm", "restart")
+    cluster.update_lrm("n2")
     cluster.wait_until(60, lambda: "lrm" not in n2.daemons or cluster.find_nodes("vm:1") == ["n2"])
 
 
 def test_returning_node_is_not_fenced_before_its_first_heartbeat() -> None:
     """Its LRM is active, so the master thaws its services, but also considers the node lost (seed 5023)."""
-    cluster = StartedCluster("ct:1", "ct:2")
+    cluster = StartedCluster()
     cluster.set_settings(shutdown_policy="freeze")
-    cluster.sim.shut_down("n2", "shutdown")
+    cluster.shut_down("n2")
     cluster.wait_for_power_off("n2")
     cluster.run(6)
     cluster.boot("n2")
@@ -188,11 +180,10 @@ def test_shutdown_stops_a_service_that_has_just_arrived() -> None:
     """The source loses its power before it reports that the service has moved, so the record still names the source."""
     cluster = StartedCluster("vm:1", "ct:2")
     cluster.set_settings(shutdown_policy="failover")
-    cluster.give_command("migrate vm:1 n2")
-    cluster.wait_until(20, lambda: "vm:1" in cluster.nodes["n2"].running)
+    cluster.move("vm:1", "n2", 20, "migrate")
     cluster.power_off("n1")
-    cluster.sim.schedule(2, lambda: cluster.boot("n1"))
-    cluster.sim.shut_down("n2", "reboot")
+    cluster.sim.schedule(2, cluster.boot, "n1")
+    cluster.shut_down("n2", "reboot")
     cluster.wait_for_reboot("n2", 60)
     cluster.wait_for_running("vm:1", "ct:2", within_s=60)
 
@@ -200,7 +191,7 @@ def test_shutdown_stops_a_service_that_has_just_arrived() -> None:
 def test_service_in_error_can_be_configured_on_another_node() -> None:
     """The old node's LRM must report it stopped, although it is now configured for another node (seed 158)."""
     cluster = SimulatedCluster()
-    cluster.services.stuck.add("ct:1")
+    cluster.block_stops("ct:1")
     cluster.give_command("stop ct:1 5")
     cluster.wait_for_state("ct:1", "error")
     cluster.services.stuck.clear()
@@ -240,26 +231,25 @@ def test_new_service_starts_although_its_first_probe_has_failed() -> None:
 @pytest.mark.thorough
 def test_crash_loop_does_not_pause_the_move_of_a_service_that_a_check_keeps_down() -> None:
     """Only a stable run ends a crash loop, and only the move could lead to one (seed 1029)."""
-    cluster = SimulatedCluster("ct:1", nodes=3)
+    cluster = SimulatedCluster("ct:1")
     check = NodeCheck(["ct:1"], CheckOfNode("true", interval_s=2, timeout_s=1))
     cluster.set_rules(uplink=check)
     cluster.run(20)
-    cluster.services.stuck.add("ct:1")
+    cluster.block_stops("ct:1")
     cluster.give_command("relocate ct:1 n2")
     cluster.wait_until(30, lambda: cluster.read_record("ct:1").get("failed_target") == "n2")
     cluster.services.stuck.clear()
     cluster.services.check_outcomes["n1", "uplink"] = "failed"
-    status = cluster.status
-    cluster.sim.write(STATUS, status | {"crash_loops": {"ct:1": dump(CrashLoop(3, "exit", is_looping=True))}})
+    cluster.sim.write(STATUS, cluster.status | {"crash_loops": {"ct:1": dump(CrashLoop(3, "exit", is_looping=True))}})
     cluster.crash("ct:1")
-    cluster.wait_until(120, lambda: cluster.find_nodes("ct:1") in (["n2"], ["n3"]))
+    cluster.wait_for_move("ct:1", "n1", 120)
 
 
 @pytest.mark.thorough
 def test_group_that_is_repaired_before_it_has_ever_been_ready_has_a_warning() -> None:
     cluster = SimulatedCluster("group:1")
     sid = "group:1"
-    cluster.services.faults.operations["*", sid, "ocf:disk", "monitor"] = "times_out"
+    cluster.inject(ANY, sid, "monitor", "times_out", "ocf:disk")
     cluster.power_off("n1")
 
     def is_warned() -> bool:
@@ -277,7 +267,7 @@ def test_spare_worker_goes_to_the_service_that_has_crashed_after_the_slow_ones()
     cluster = SimulatedCluster("ct:1")
     cluster.add(*sick, within_s=60)
     for sid in sick:
-        cluster.services.faults.operations["*", sid, sid, "start"] = "hangs"
+        cluster.inject(ANY, sid, "start", "hangs")
         cluster.crash(sid)
     cluster.run(2 * cluster.timing.monitor_s)
     cluster.crash("ct:1")

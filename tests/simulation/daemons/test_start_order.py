@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.rules import StartOrder
-from hacore.core.protocol.requests import Request, Start
+from hacore.core.protocol.requests import Start
 from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -23,23 +23,20 @@ class OrderedCluster(SimulatedCluster):
         self.starts: list[bool] = []
         """For each start of the application: whether the database was running."""
         self.run(5)
-        self.sim.before_request = self._record_start
+        self.on_request(Start, self._record_start)
 
-    def _record_start(self, _: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, Start) and request.sid == APP:
+    def _record_start(self, _: SimProcess, request: Start) -> None:
+        if request.sid == APP:
             self.starts.append(bool(self.find_nodes(DB)))
-
-    def wait_for_all(self) -> None:
-        self.wait_for_running(*SIDS, within_s=200)
 
     def make_application_wait(self) -> None:
         self.stop(DB)
-        self.services.running["n1"].discard(APP)
+        self.stop_by_hand(APP, "n1")
         self.assert_never(30, lambda: self.starts)
 
     def restart_lrm(self) -> None:
         old = self.get_daemon("n1", "lrm")
-        self.sim.send_signal(old.node, "lrm", "restart")
+        self.update_lrm("n1")
         self.wait_until(30, lambda: old.node.daemons.get("lrm", old) is not old)
         self.run(15)
 
@@ -52,8 +49,8 @@ def test_cold_start_does_not_trust_the_old_status(late_s: int, disable: bool) ->
     cluster.services.hanging.add(DB)
     cluster.power_off(*cluster.nodes)
     cluster.boot("n1", "n3")
-    cluster.sim.schedule(late_s, lambda: cluster.boot("n2"))
-    cluster.wait_for_all()
+    cluster.sim.schedule(late_s, cluster.boot, "n2")
+    cluster.wait_for_all(200)
     assert cluster.starts == [not disable]
 
 
@@ -61,8 +58,7 @@ def test_cold_start_does_not_trust_the_old_status(late_s: int, disable: bool) ->
 @pytest.mark.parametrize("seed", range(3))
 def test_maintenance_and_recovery(seed: int) -> None:
     cluster = OrderedCluster(seed)
-    cluster.give_command(f"relocate {DB} n1")
-    cluster.wait_for_node(DB, "n1")
+    cluster.move(DB, "n1")
     cluster.services.hanging.add(DB)
     cluster.give_command("enable-node-maintenance n1")
     cluster.wait_until(200, lambda: len(cluster.starts) == 1)
@@ -70,7 +66,7 @@ def test_maintenance_and_recovery(seed: int) -> None:
     cluster.give_command("disable-node-maintenance n1")
     cluster.wait_until(200, lambda: cluster.services.running["n1"] == {APP, DB})
     cluster.power_off("n1")
-    cluster.wait_for_all()
+    cluster.wait_for_all(200)
     assert cluster.starts == [True] * 3
 
 
@@ -81,7 +77,7 @@ def test_timeout(strict: bool) -> None:
     cluster.make_application_wait()
     cluster.run(30)
     cluster.request(DB, "started")
-    cluster.wait_for_all()
+    cluster.wait_for_all(200)
     assert cluster.starts == [strict]
 
 
@@ -91,10 +87,10 @@ def test_waiting_start_blocks_neither_restart_nor_maintenance_nor_shutdown() -> 
     cluster.restart_lrm()
     cluster.give_command("enable-node-maintenance n1")
     cluster.wait_until(30, lambda: cluster.read_record(APP)["node"] != "n1")
-    node = cluster.nodes[cluster.read_record(APP)["node"]]
+    node = cluster.read_record(APP)["node"]
     cluster.run(5)
-    cluster.sim.shut_down(node.name, "shutdown")
-    cluster.wait_until(10, lambda: not node.powered)
+    cluster.shut_down(node)
+    cluster.wait_for_power_off(node, 10)
     assert cluster.starts == []
 
 

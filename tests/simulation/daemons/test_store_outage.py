@@ -72,7 +72,7 @@ def test_crashed_service_is_restarted_in_place(timing: Timing) -> None:
         cluster.wait_for_node("ct:2", "n2", 2 * timing.monitor_s)
     cluster.regain_store()
     cluster.assert_uninterrupted(timing.lock_ttl_s)
-    assert cluster.sim.store["lrm/n2"].value["exits"] == {"ct:2": 2}
+    assert cluster.read("lrm/n2")["exits"] == {"ct:2": 2}
 
 
 @pytest.mark.thorough
@@ -111,7 +111,7 @@ def test_node_that_fails_during_an_outage_ends_all_leases(timing: Timing) -> Non
     cluster.run(timing.lock_ttl_s)
     assert not any(node.running for node in cluster.nodes.values())
     cluster.regain_store()
-    cluster.wait_for_running(*SIDS)
+    cluster.wait_for_all()
     assert cluster.boot_numbers() == [2, 2, 1]
 
 

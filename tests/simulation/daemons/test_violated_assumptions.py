@@ -10,8 +10,7 @@ import pytest
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED
 from hacore_lab.sim.node_state import Node
-from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -20,7 +19,7 @@ pytestmark = traced_in_long_tests
 def check_runs_twice(cluster: SimulatedCluster, sid: str) -> None:
     """Run until the service runs on two nodes; earlier signs of the violation are ignored."""
     cluster.sim.checker.disabled_properties = frozenset({FENCE_BEFORE_RECOVER, SERVICES_GUARDED})
-    with pytest.raises(ViolationError, match=f"SingleOwner: {sid} runs on"):
+    with violates(f"SingleOwner: {sid} runs on"):
         cluster.run(120)
 
 
@@ -53,7 +52,7 @@ def test_slow_clock_runs_a_service_twice() -> None:
 def test_watchdog_that_never_resets_runs_a_service_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = SimulatedCluster()
     monkeypatch.setattr(cluster.sim, "reset", lambda _: None)
-    cluster.services.stuck.add("ct:2")
+    cluster.block_stops("ct:2")
     cluster.cut("n2")
     check_runs_twice(cluster, "ct:2")
 
@@ -71,7 +70,7 @@ def test_false_confirmation_runs_a_service_twice() -> None:
 def test_unmanaged_service_of_a_node_that_is_cut_off_runs_twice() -> None:
     """The service was left running on n3, which cannot report it, and which no watchdog resets."""
     cluster = SimulatedCluster("ct:1", "ct:2")
-    cluster.nodes["n3"].running.add("ct:3")
+    cluster.start_by_hand("ct:3", "n3")
     cluster.cut("n3")
     cluster.run(30)
     cluster.configure("ct:3", Resource("n1"))
@@ -80,6 +79,6 @@ def test_unmanaged_service_of_a_node_that_is_cut_off_runs_twice() -> None:
 
 def test_service_started_by_hand_runs_twice() -> None:
     cluster = SimulatedCluster()
-    cluster.nodes["n3"].running.add("ct:2")
+    cluster.start_by_hand("ct:2", "n3")
     cluster.give_command("relocate ct:2 n1")
     check_runs_twice(cluster, "ct:2")

@@ -10,9 +10,8 @@ from hacore.core.evidence.observations import MainProcess, Processes, Unknown
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import KillServices
 from hacore_lab.sim.faults.fault_injection import FaultRun
-from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.outage_scenarios import OutageCluster
-from tests.simulation.daemons.simulated_cluster import SIDS
+from tests.simulation.daemons.simulated_cluster import SIDS, violates
 from tests.simulation.daemons.weakened_variants import mutate_tables
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -28,15 +27,15 @@ def test_isolated_node_kills_its_services_and_rejoins(timing: Timing, name: str,
     cluster.wait_until(5, lambda: cluster.status["nodes"][name] == "online")
     cluster.give_command(f"relocate {sid} {name}")
     cluster.wait_for_node(sid, name, 20)
-    assert cluster.boot_numbers() == [1, 1, 1]
+    assert not cluster.count_resets()
 
 
 def test_marked_node_is_reset_although_its_services_are_declared_safe_to_kill(timing: Timing) -> None:
     cluster = OutageCluster(timing=timing, if_isolated="kill")
     cluster.give_command("fence n2")
     cluster.wait_for_end("ct:2", timing.watchdog_s)
-    cluster.wait_for_power_off("n2", timing.watchdog_s + timing.reset_s)
-    cluster.wait_for_running(*SIDS, within_s=timing.failover_s)
+    cluster.wait_for_reset("n2")
+    cluster.wait_for_all(timing.failover_s)
 
 
 @pytest.mark.thorough
@@ -48,7 +47,7 @@ def test_isolated_node_is_reset_unless_the_end_of_its_services_is_verified(timin
     else:
         cluster.on_row("n2/lrm", "lrm.lost.kill", lambda lrm: cluster.sim.pause(lrm, 60))
     cluster.cut("n2")
-    cluster.wait_for_power_off("n2", timing.watchdog_s + timing.reset_s)
+    cluster.wait_for_reset("n2")
 
 
 @pytest.mark.parametrize(("fault", "kind"), [("hidden", Unknown), ("stuck", MainProcess)])
@@ -64,7 +63,7 @@ def test_service_runs_twice_if_the_verdict_takes_its_remains_for_an_end(
     isolate()
     weigh = verdicts.weigh
     monkeypatch.setattr(verdicts, "weigh", lambda it: weigh(Processes("") if isinstance(it, kind) else it))
-    with pytest.raises(ViolationError):
+    with violates():
         isolate()
 
 
@@ -90,7 +89,7 @@ def test_undeclared_service_causes_a_reset_although_nothing_is_found(shared_stor
 @pytest.mark.parametrize(("shared_storage", "is_detectable"), [(False, True), (True, False)])
 def test_false_declaration_allows_a_late_write(shared_storage: bool, is_detectable: bool) -> None:
     resource = Resource("n2", if_isolated="kill", shared_storage=shared_storage)
-    with pytest.raises(ViolationError, match="NoLateWrite"):
+    with violates("NoLateWrite"):
         isolate_a_writer(resource, is_detectable=is_detectable)
 
 
@@ -104,18 +103,13 @@ def test_fault_runs_notice_a_kill_of_undeclared_services(monkeypatch: pytest.Mon
 
     run_seeds()
     monkeypatch.setattr(Resource, "is_safe_to_kill", lambda *_: True)
-    with pytest.raises(ViolationError, match="NoLateWrite"):
+    with violates("NoLateWrite"):
         run_seeds()
 
 
 def test_storage_that_is_mounted_just_before_the_kill_causes_a_reset() -> None:
     cluster = OutageCluster(if_isolated="kill")
-
-    def mount(_: object, request: object) -> None:
-        if isinstance(request, KillServices):
-            cluster.services.on_shared_storage.add("ct:2")
-
-    cluster.sim.before_request = mount
+    cluster.on_request(KillServices, lambda *_: cluster.services.on_shared_storage.add("ct:2"))
     cluster.cut("n2")
     cluster.wait_for_failover("ct:2", "n2")
     assert cluster.boot_numbers() == [1, 2, 1]
@@ -129,7 +123,7 @@ def test_signal_does_not_prevent_a_needed_reset(signal: str) -> None:
     cluster.give_command("fence n2")
     cluster.wait_until(cluster.timing.watchdog_s, lambda: n2.pending_writes)
     cluster.sim.send_signal(n2, "lrm", signal)
-    cluster.wait_until(cluster.timing.watchdog_s + cluster.timing.reset_s, lambda: not n2.powered)
+    cluster.wait_for_reset("n2")
 
 
 @pytest.mark.parametrize("kind", ["lrm", "crm", "mux"])
@@ -171,7 +165,7 @@ def test_multiplexer_killed_while_it_closes_leaves_no_deadline(timing: Timing) -
     n2 = cluster.nodes["n2"]
     cluster.on_row("n2/mux", "watchdog.armed.close", cluster.sim.kill)
     cluster.give_command("enable-node-maintenance n2")
-    cluster.wait_until(30, lambda: not n2.armed)
+    cluster.wait_for_release("n2")
     assert n2.kills_s
     assert n2.powered
 
@@ -192,18 +186,18 @@ def test_killed_lrm_causes_a_reset_with_a_second_fault(timing: Timing, second_fa
     else:
         cluster.lose_store("n2")
     cluster.kill("n2", "lrm")
-    cluster.wait_for_power_off("n2", timing.watchdog_s + timing.reset_s)
+    cluster.wait_for_reset("n2")
 
 
 def test_reset_after_a_cut_is_needless() -> None:
     cluster = OutageCluster(if_isolated="kill", tables=mutate_tables("lrm.lost.give_up: left out"))
     cluster.cut("n2")
-    with pytest.raises(ViolationError, match="NoNeedlessReset"):
+    with violates("NoNeedlessReset"):
         cluster.run(20)
 
 
 def test_reset_after_one_kill_is_needless() -> None:
     cluster = OutageCluster(tables=mutate_tables("lrm.wait.end_orphans: left out"))
     cluster.kill("n2", "lrm")
-    with pytest.raises(ViolationError, match="NoNeedlessReset"):
+    with violates("NoNeedlessReset"):
         cluster.run(20)
