@@ -10,12 +10,12 @@ from hacore.admin.api.members import Membership, create_cluster
 from hacore.admin.api.node_queries import DeviceStatus
 from hacore.admin.api.timing import preview_timing
 from hacore.core.documents.rules import NodeAffinity
-from hacore.core.documents.schema import STATUS, FenceDevice, Secret
+from hacore.core.documents.schema import FenceDevice, Secret
 from hacore.core.errors import NotFoundError, RefusedError
 from hacore.core.protocol.durations import Timing
 from hacore.node.config.store_backends import EtcdBackend
 from tests.support.fence_agent import write_fence_agent
-from tests.unit.cli.fake_cluster import NODES, FakeCluster
+from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_record
 
 
 def test_rule_is_planned_added_and_removed(api: Cluster) -> None:
@@ -48,7 +48,7 @@ def test_fence_device_is_added_queried_and_removed(
 
 
 def test_check_of_a_fencing_names_the_services(api: Cluster, cluster: FakeCluster) -> None:
-    cluster.put(STATUS, {"services": {"proc:web": {"state": "started", "node": "node1", "request_id": "1"}}})
+    cluster.put_record("proc:web", make_record("started"))
     assert (api.check_fencing("node1"), api.check_fencing("node2")) == (["proc:web"], [])
 
 

@@ -22,7 +22,5 @@ from tests.unit.cli.fake_cluster import FakeCluster
     ],
 )
 def test_bad_argument_changes_nothing(api: Cluster, populated_cluster: FakeCluster, call: str) -> None:
-    before = populated_cluster.snapshot()
-    with pytest.raises(ArgumentError):
+    with populated_cluster.assert_unchanged(), pytest.raises(ArgumentError):
         eval(call, {"api": api, "nan": nan, "NodeAffinity": NodeAffinity})
-    assert populated_cluster.snapshot() == before

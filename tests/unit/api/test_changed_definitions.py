@@ -49,15 +49,15 @@ def test_change_needs_the_report_of_each_node(
     with pytest.raises(RefusedError, match=f"{problem} on node3.*--no-check"):
         api.change(SID, settings=OTHER, state="stopped", restart=True)
     assert cluster.run(f"set {SID} --set unit=other.service").exit_code == 1
-    assert cluster.value(RESOURCES) == OLD
+    assert cluster.resources == OLD
     assert cluster.value(ADMITTED)[SID]["config"] == {}
     cluster.run_ok(f"set {SID} --set unit=other.service --no-check")
-    assert cluster.value(RESOURCES) == {SID: {**NEW[SID], "searched_version": 1}}
+    assert cluster.resources == {SID: {**NEW[SID], "searched_version": 1}}
 
 
 def test_other_options_follow_the_admission(api: Cluster, cluster: FakeCluster) -> None:
     api.change(SID, settings=OTHER, comment="new")
-    assert cluster.value(RESOURCES) == {SID: {**NEW[SID], "comment": "new"}}
+    assert cluster.resources == {SID: {**NEW[SID], "comment": "new"}}
     assert cluster.value(ADMITTED)[SID]["config"] == OTHER
 
 
@@ -68,7 +68,7 @@ def test_new_member_is_declared_in_the_same_change(api: Cluster, cluster: FakeCl
     options: dict[str, Any] = {"members": ["unit:db", "proc:app"], "settings": {"app.command": "docker start -a app"}}
     with pytest.raises(RefusedError, match="not yet checked"), cluster.replace_sleep(cluster.run_round):
         api.change(group, holds=["container:app"], **options)
-    assert cluster.value(RESOURCES) == {group: old}
+    assert cluster.resources == {group: old}
     with cluster.replace_sleep(lambda: run_round(cluster, reports, group)):
         api.change(group, holds=["container:app"], **options)
     assert api.config(group)[group].holds == ["container:app"]
@@ -79,7 +79,7 @@ def test_reports_on_an_earlier_change_do_not_count(api: Cluster, cluster: FakeCl
     reports.clear()
     with pytest.raises(RefusedError, match="not yet checked on node2, node3"):
         api.change(SID, settings=THIRD)
-    assert cluster.value(RESOURCES) == NEW
+    assert cluster.resources == NEW
 
 
 def test_change_is_undone_without_a_master(api: Cluster, cluster: FakeCluster) -> None:
@@ -88,13 +88,13 @@ def test_change_is_undone_without_a_master(api: Cluster, cluster: FakeCluster) -
         pytest.raises(RefusedError, match="has not accepted the new configuration"),
     ):
         api.change(SID, settings=OTHER)
-    assert cluster.value(RESOURCES) == OLD
+    assert cluster.resources == OLD
 
 
 def test_change_is_undone_after_an_interrupt(api: Cluster, cluster: FakeCluster) -> None:
     with cluster.replace_sleep(Mock(side_effect=KeyboardInterrupt)), pytest.raises(KeyboardInterrupt):
         api.change(SID, settings=OTHER)
-    assert cluster.value(RESOURCES) == OLD
+    assert cluster.resources == OLD
 
 
 def test_admission_just_before_the_undo_counts(
@@ -103,7 +103,7 @@ def test_admission_just_before_the_undo_counts(
     transact = api.store.transact
 
     def admit_first(*arguments: Any) -> Any:
-        if cluster.value(RESOURCES) == NEW:
+        if cluster.resources == NEW:
             for _ in range(2):
                 run_round(cluster, {"node2": "absent", "node3": "absent"})
         return transact(*arguments)
@@ -111,13 +111,13 @@ def test_admission_just_before_the_undo_counts(
     monkeypatch.setattr(api.store, "transact", admit_first)
     with cluster.replace_sleep(lambda: None):
         api.change(SID, settings=OTHER)
-    assert cluster.value(RESOURCES) == NEW
+    assert cluster.resources == NEW
 
 
 def test_undo_keeps_the_changes_of_other_writers(api: Cluster, cluster: FakeCluster) -> None:
     with cluster.replace_sleep(lambda: api.change(SID, comment="kept")), pytest.raises(RefusedError):
         api.change(SID, settings=OTHER)
-    assert cluster.value(RESOURCES) == {SID: {"node": "node1", "comment": "kept"}}
+    assert cluster.resources == {SID: {"node": "node1", "comment": "kept"}}
 
 
 def test_definition_of_another_writer_is_not_undone(api: Cluster, cluster: FakeCluster) -> None:
@@ -127,14 +127,14 @@ def test_definition_of_another_writer_is_not_undone(api: Cluster, cluster: FakeC
         pytest.raises(RefusedError, match="another command"),
     ):
         api.change(SID, settings=OTHER)
-    assert cluster.value(RESOURCES) == other
+    assert cluster.resources == other
 
 
 def test_offline_node_is_named(api: Cluster, cluster: FakeCluster) -> None:
-    cluster.run_round({}, frozenset(NODES[:2]))
+    cluster.run_round({}, NODES[:2])
     _, warning = api.change(SID, settings=OTHER).warnings
     assert (warning.code, "not online on node3," in warning.text) == ("nodes_unchecked", True)
-    assert cluster.value(RESOURCES) == NEW
+    assert cluster.resources == NEW
 
 
 def test_change_that_keeps_the_unit_needs_no_reports(api: Cluster, reports: dict[str, str]) -> None:

@@ -13,22 +13,26 @@ from hacore.core.protocol.requests import WHOLE, Health, Problem
 from tests.unit.manager.cluster_state import WEB, ClusterState
 
 
+def make_cluster(record: ServiceRecord) -> ClusterState:
+    cluster = ClusterState()
+    cluster.add_service(WEB, record)
+    return cluster
+
+
 def make_view(cluster: ClusterState) -> ClusterView:
     return ClusterView(cluster.snapshot(), 0.0)
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
 def test_failed_move_has_the_reason_of_source_or_target(node: str) -> None:
-    cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("started", "n1", "1"))
+    cluster = make_cluster(ServiceRecord("started", "n1", "1"))
     cluster.lrms[node].problems[WEB] = Problem("no route", 1.0)
     text = f"the move of proc:web to n2 failed on {node}: no route. proc:web is assigned to n1."
     assert check_goal(partial(arrive, WEB, "n2"), make_view(cluster)) == Progress(text, done=False)
 
 
 def test_move_names_the_health_check_that_it_waits_for() -> None:
-    cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("started", "n2", "1"))
+    cluster = make_cluster(ServiceRecord("started", "n2", "1"))
     cluster.lrms["n2"].health["1"] = {WHOLE: Health("starting", "refused")}
     snapshot = with_documents(cluster.snapshot(), {agent_lock_key("n2"): Lock("n2").to_document()})
     assert check_goal(partial(arrive, WEB, "n2"), ClusterView(snapshot, 0.0)).text.endswith(
@@ -38,8 +42,7 @@ def test_move_names_the_health_check_that_it_waits_for() -> None:
 
 @pytest.mark.parametrize(("failures", "done"), [(1, False), (2, True)])
 def test_command_is_not_blamed_for_a_service_that_has_left_after_a_failure(failures: int, done: bool) -> None:
-    cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("started", "n1", "1", running=True))
+    cluster = make_cluster(ServiceRecord("started", "n1", "1", running=True))
     cluster.status.failures = {"n1": {WEB: 1}}
     goal = partial(run_after_moves, make_view(cluster))
     cluster.add_service(WEB, ServiceRecord("started", "n2", "2"))
@@ -79,8 +82,7 @@ def test_move_from_a_lost_node_waits_for_the_recovery(node: str, done: bool) -> 
     ],
 )
 def test_shutdown_fails_only_if_a_service_cannot_be_stopped(record: ServiceRecord, done: bool | None) -> None:
-    cluster = ClusterState()
-    cluster.add_service(WEB, record)
+    cluster = make_cluster(record)
     assert check_goal(stop_all_services, make_view(cluster)).done is False, "it was cancelled"
     cluster.status.shutdown = True
     assert check_goal(stop_all_services, make_view(cluster)).done is done

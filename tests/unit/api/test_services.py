@@ -25,7 +25,16 @@ from hacore.core.errors import (
 )
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.services.local_host import StartedConfigs
-from tests.unit.cli.fake_cluster import RESOURCES, STATUS, FakeCluster, resource
+from tests.unit.cli.fake_cluster import (
+    NODES,
+    ONLINE,
+    RESOURCES,
+    STATUS,
+    FakeCluster,
+    make_record,
+    make_stored_rule,
+    resource,
+)
 
 WEB, NEW = "proc:web", "proc:new"
 
@@ -76,10 +85,8 @@ def test_missing_cluster_is_a_store_error(tmp_path: Path) -> None:
 def test_errors_are_typed_and_change_nothing(
     api: Cluster, cluster: FakeCluster, error: type[Exception], call: Callable[[Any], object]
 ) -> None:
-    before = cluster.snapshot()
-    with pytest.raises(error):
+    with cluster.assert_unchanged(), pytest.raises(error):
         call(api)
-    assert cluster.snapshot() == before
 
 
 @pytest.mark.parametrize("field", [{"node": "node2"}, {"searched_version": 9}, {"config": {}}, {"lock": "backup"}])
@@ -91,7 +98,7 @@ def test_options_cannot_set_guarded_fields(api: Cluster, field: dict[str, Any]) 
 def test_options_are_stored_and_secrets_hidden(api: Cluster, cluster: FakeCluster) -> None:
     api.add("group:a", "node1", members=("proc:b",), settings={"b.command": "x", "b.environment.A": "5ecret"})
     stored = {"members": ["proc:b"], "b": {"command": "x", "environment": {"A": "5ecret"}}}
-    assert cluster.value(RESOURCES)["group:a"]["config"] == stored
+    assert cluster.resources["group:a"]["config"] == stored
     assert api.config("group:a")["group:a"].config["b"]["environment"] == {"A": "***"}
 
 
@@ -109,7 +116,7 @@ def test_wait_for_a_change_includes_its_restart(api: Cluster, cluster: FakeClust
     with cluster.run_master():
         change = api.change(WEB, command="exec ./new", stop_timeout_s=3, restart=True)
     assert (change.restarts, change.progress().done) == ((WEB,), None)
-    cluster.put(lrm_key("node1"), {**cluster.value(lrm_key("node1")), "versions": {WEB: 1}})
+    cluster.update(lrm_key("node1"), versions={WEB: 1})
     assert change.progress().done
 
 
@@ -149,7 +156,7 @@ def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) ->
 def test_service_that_runs_elsewhere_is_not_added(api: Cluster, cluster: FakeCluster) -> None:
     def report_running() -> None:
         cluster.run_round()
-        cluster.put(PRESENCE_REPORT.key("node2"), {cluster.value(STATUS)["services"][NEW]["request_id"]: "running"})
+        cluster.put(PRESENCE_REPORT.key("node2"), {cluster.records[NEW]["request_id"]: "running"})
 
     cluster.put(heartbeat_key("node1"), {})
     with cluster.run_master(), cluster.replace_sleep(report_running), pytest.raises(RefusedError, match="on node2"):
@@ -160,14 +167,14 @@ def test_service_that_runs_elsewhere_is_not_added(api: Cluster, cluster: FakeClu
 def test_warnings_of_add(api: Cluster, cluster: FakeCluster) -> None:
     StartedConfigs(cluster.directory / "nodes/node1").write(NEW, {"command": "exec ./old"})
     cluster.put(heartbeat_key("node1"), {})
-    with cluster.run_master(online=frozenset({"node1", "node2"})):
+    with cluster.run_master(online=NODES[:2]):
         addition = api.add(NEW, "node1", command="exec ./new", check_timeout_s=1)
     assert codes(addition) == ["restart_needed", "nodes_unchecked"]
     assert {warning.subject for warning in addition.warnings} == {NEW}
 
 
 def test_warnings_of_a_start_without_effect(api: Cluster, cluster: FakeCluster) -> None:
-    cluster.put(STATUS, {"services": {WEB: {"state": "error", "node": "node1", "request_id": "1"}}})
+    cluster.put_record(WEB, make_record("error"))
     assert codes(api.change(WEB, state="started")) == ["service_error"]
     assert codes(api.change(WEB, state="disabled")) == []
 
@@ -198,9 +205,7 @@ def test_only_a_certain_lack_refuses_a_move(api: Cluster, cluster: FakeCluster) 
 def test_cancellation_is_done_only_if_the_service_has_stayed(
     api: Cluster, cluster: FakeCluster, node: str, is_done: bool
 ) -> None:
-    status = {"nodes": {"node1": "online", "node2": "online"}}
-    record = {"state": "migrate", "node": "node1", "request_id": "9", "target": "node2"}
-    cluster.put(STATUS, {**status, "services": {WEB: record}})
+    cluster.put_record(WEB, make_record("migrate", "node1", "9", target="node2"), nodes=ONLINE)
     for command in ("status", f"why {WEB}"):
         assert f"hacore move {WEB} --cancel" in cluster.run_flat(command)
     cluster.run_ok(f"move {WEB} --cancel")
@@ -208,17 +213,15 @@ def test_cancellation_is_done_only_if_the_service_has_stayed(
     operation = api.cancel_move(WEB)
     cluster.put(COMMANDS, {})
     assert operation.progress().done is None
-    cluster.put(STATUS, {**status, "services": {WEB: {"state": "started", "node": node, "request_id": "10"}}})
+    cluster.put_record(WEB, make_record("started", node, "10"), nodes=ONLINE)
     assert operation.progress().done is is_done
 
 
 def test_warnings_of_a_move(api: Cluster, cluster: FakeCluster) -> None:
-    cluster.put(RULES, {"home": {"type": "node-affinity", "resources": [WEB], "nodes": {"node1": 0}}})
+    cluster.put(RULES, {"home": make_stored_rule("node-affinity", WEB, nodes={"node1": 0})})
     assert codes(api.move(WEB, "node2")) == ["will_not_stay"]
-    nodes = {"node1": "online", "node2": "online", "node3": "unknown"}
-    record = {"state": "stopped", "node": "node3", "request_id": "0"}
     cluster.put(RESOURCES, {NEW: resource("node3", "disabled")})
-    cluster.put(STATUS, {"nodes": nodes, "services": {NEW: record}})
+    cluster.put_record(NEW, make_record("stopped", "node3", "0"), nodes=ONLINE | {"node3": "unknown"})
     assert codes(api.move(NEW, "node2")) == ["will_not_stay"]
 
 

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, pretend_local_cluster, resource
 from tests.unit.cli.healthy_host import HealthyHost
 
 
@@ -30,8 +29,8 @@ def populated_cluster(cluster: FakeCluster) -> FakeCluster:
 @pytest.fixture
 def active_master(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Let a master renew its lock. Otherwise the status shows no service as running."""
-    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
-    cluster.put(MANAGER_LOCK_KEY, Lock("node1", 1, 1, 7.51).to_document())
+    pretend_local_cluster(monkeypatch)
+    cluster.put_manager_lock("node1", 1, 1, 7.51)
     with cluster.renew_manager_lock():
         yield
 

@@ -6,7 +6,7 @@ import json
 import re
 import shlex
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
 from itertools import count
@@ -16,6 +16,7 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+import pytest
 from click.testing import CliRunner, Result
 
 from hacore.admin.cli import main
@@ -28,11 +29,20 @@ from hacore_lab.local.sqlite import SqliteStore
 from tests.unit.manager.cluster_state import decide
 
 NODES = ["node1", "node2", "node3"]
+ONLINE = dict.fromkeys(NODES, "online")
 ROUNDS_PER_RENEWAL = 50
 
 
 def resource(node: str, state: str = "started", **more: Any) -> dict[str, Any]:
     return {"node": node, "state": state, "config": {"command": "exec sleep 1000"}, **more}
+
+
+def make_record(state: str, node: str = "node1", request_id: str = "1", **more: Any) -> dict[str, Any]:
+    return {"state": state, "node": node, "request_id": request_id, **more}
+
+
+def make_stored_rule(kind: str, *sids: str, **fields: Any) -> dict[str, Any]:
+    return {"type": kind, "resources": [*sids], **fields}
 
 
 def make_report(node: str, *request_ids: str, **fields: Any) -> dict[str, JSON]:
@@ -44,6 +54,18 @@ def make_report(node: str, *request_ids: str, **fields: Any) -> dict[str, JSON]:
 def run_hacore(directory: Path, line: str, *words: str, **options: Any) -> Result:
     """Run ``hacore -C DIRECTORY LINE WORDS...`` in this process. ``options`` are those of ``CliRunner.invoke``."""
     return CliRunner().invoke(main, ["-C", str(directory), *shlex.split(line), *words], **options)
+
+
+def run_without_cluster(exit_code: int, *words: object) -> str:
+    """Return the output of a command, which must end with this exit code."""
+    result = CliRunner().invoke(main, [*map(str, words)])
+    assert result.exit_code == exit_code, result.output
+    return result.output
+
+
+def pretend_local_cluster(monkeypatch: pytest.MonkeyPatch, **machines: JSON) -> None:
+    """Let the emulated hardware answer, as that of a running local cluster does."""
+    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": machines})
 
 
 @cache
@@ -69,6 +91,32 @@ class FakeCluster:
 
     def put(self, key: str, value: JSON) -> None:
         self.write(**{key: value})
+
+    def update(self, key: str, **fields: JSON) -> None:
+        """Replace some fields of a document."""
+        self.put(key, self.value(key) | fields)
+
+    def configure(self, *sids: str) -> None:
+        """Replace all services: the first is on node1, the second on node2, the third on node3."""
+        self.put(RESOURCES, dict(zip(sids, map(resource, NODES), strict=False)))
+
+    def put_record(self, sid: str, record: JSON, **status: JSON) -> None:
+        """Replace the master's status by one with this record, and these further fields."""
+        self.put(STATUS, {"services": {sid: record}, **status})
+
+    @property
+    def resources(self) -> Any:
+        return self.value(RESOURCES)
+
+    @property
+    def records(self) -> Any:
+        return self.value(STATUS)["services"]
+
+    @contextmanager
+    def assert_unchanged(self) -> Iterator[None]:
+        before = self.snapshot()
+        yield
+        assert self.snapshot() == before
 
     def snapshot(self) -> Snapshot:
         answer = self.store.read(("",))
@@ -97,11 +145,29 @@ class FakeCluster:
         (path := self.directory / "cluster.toml").write_text(text)
         return str(path)
 
+    def run_expecting(self, exit_code: int, *words: str) -> Result:
+        result = self.run(*words)
+        assert result.exit_code == exit_code, result.output
+        return result
+
     def run_ok(self, *words: str) -> str:
         """Run a command that must succeed, and return what it prints."""
-        result = self.run(*words)
-        assert result.exit_code == 0, result.output
-        return result.stdout
+        return self.run_expecting(0, *words).stdout
+
+    def apply(self, text: str, options: str = "") -> str:
+        """Apply a file with this text, which must succeed, and return the output."""
+        return self.run_ok(f"apply {options}", self.write_file(text))
+
+    def apply_refused(self, text: str, options: str = "") -> str:
+        return self.run_refused(f"apply {options}", self.write_file(text))
+
+    def read_json(self, *words: str) -> Any:
+        """Return the answer of a command, whatever its exit code."""
+        return json.loads(self.run(*words, "--json").stdout)
+
+    def list_warnings(self, code: str) -> dict[str, str]:
+        """Return the texts of the status's warnings with this code, by subject."""
+        return {it["subject"]: it["text"] for it in self.run_json("status")["warnings"] if it["code"] == code}
 
     def run_flat(self, *words: str) -> str:
         """Run a command, and return all that it prints as one line, without the alignment of tables."""
@@ -112,33 +178,26 @@ class FakeCluster:
 
     def run_refused(self, *words: str) -> str:
         """Run a command that must fail with one line and change nothing, and return that line."""
-        before = self.snapshot()
-        result = self.run(*words)
-        assert result.exit_code == 1, result.output
+        with self.assert_unchanged():
+            result = self.run_expecting(1, *words)
         assert result.stdout == ""
         assert re.match(r"hacore: |\S+\.toml:\d+: ", result.stderr)
         assert result.stderr.count("\n") == 1
-        assert self.snapshot() == before
         return result.stderr.partition(": ")[2].strip()
 
     def run_usage_error(self, *words: str) -> str:
         """Run a command that must end with a usage error and change nothing, and return that error."""
-        before = self.snapshot()
-        result = self.run(*words)
-        assert result.exit_code == 2, result.output
-        assert self.snapshot() == before
-        return result.stderr
+        with self.assert_unchanged():
+            return self.run_expecting(2, *words).stderr
 
-    def run_round(
-        self, answers: Mapping[str, str] = {}, online: frozenset[str] = frozenset(NODES), **fields: Any
-    ) -> None:
+    def run_round(self, answers: Mapping[str, str] = {}, online: Collection[str] = NODES, **fields: Any) -> None:
         """Run one round of a master on node1, and of every online LRM.
 
         ``answers`` maps the state of a service to the LRM's result for it; other requests succeed.
         ``fields`` are further fields of each LRM's status.
         """
         seen = self.snapshot()
-        decision = decide("node1", seen, NodeObservations(online=online))
+        decision = decide("node1", seen, NodeObservations(online=frozenset(online)))
         status = status_of(seen)
         writes = dict(decision.writes)
         for node in online:
@@ -164,10 +223,16 @@ class FakeCluster:
         if writes:
             self.store.transact(decision.basis, writes)
 
-    def settle(self, online: frozenset[str] = frozenset(NODES)) -> None:
+    def settle(self, online: Collection[str] = NODES, rounds: int = 5) -> None:
         """Run enough rounds for the services to reach their requested states."""
-        for _ in range(5):
+        for _ in range(rounds):
             self.run_round({}, online)
+
+    def put_manager_lock(self, *fields: Any) -> None:
+        self.put(MANAGER_LOCK_KEY, Lock(*fields).to_document())
+
+    def _renew(self) -> None:
+        self.put(MANAGER_LOCK_KEY, Lock.from_document(self.snapshot()[MANAGER_LOCK_KEY]).renew().to_document())
 
     @contextmanager
     def renew_manager_lock(self) -> Iterator[None]:
@@ -176,7 +241,7 @@ class FakeCluster:
 
         def work() -> None:
             while not stopped.wait(0.05):
-                self.put(MANAGER_LOCK_KEY, Lock.from_document(self.snapshot()[MANAGER_LOCK_KEY]).renew().to_document())
+                self._renew()
 
         thread = threading.Thread(target=work)
         thread.start()
@@ -188,17 +253,17 @@ class FakeCluster:
 
     @contextmanager
     def run_master(
-        self, answers: Mapping[str, str] | None = None, online: frozenset[str] = frozenset(NODES), **fields: Any
+        self, answers: Mapping[str, str] = {}, online: Collection[str] = NODES, **fields: Any
     ) -> Iterator[None]:
         """Settle the services; until the context ends, run a round whenever a command or the API waits."""
-        self.put(MANAGER_LOCK_KEY, Lock("node1", 1, 0, 1.0).to_document())
+        self.put_manager_lock("node1", 1, 0, 1.0)
         self.settle(online)
         rounds = count(1)
 
         def work() -> None:
-            self.run_round(answers or {}, online, **fields)
+            self.run_round(answers, online, **fields)
             if next(rounds) % ROUNDS_PER_RENEWAL == 0:
-                self.put(MANAGER_LOCK_KEY, Lock.from_document(self.snapshot()[MANAGER_LOCK_KEY]).renew().to_document())
+                self._renew()
 
         with self.replace_sleep(work):
             yield

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from click.testing import Result
@@ -12,11 +13,11 @@ from hacore.admin.api import machine_checks
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.api.watchdog_checks import WatchdogStatus
-from hacore.core.documents.schema import RESOURCES, SETTINGS, STATUS
+from hacore.core.documents.schema import RESOURCES, SETTINGS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.services.unit import unit_reader
 from tests.support.fence_agent import write_fence_agent
-from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_report
+from tests.unit.cli.fake_cluster import ONLINE, FakeCluster, make_record, make_report
 
 SYSTEMCTL = """#!/bin/sh
 case "$*" in *StatusText*) cat {state}/hacore; exit;; esac
@@ -55,9 +56,13 @@ class HealthyHost:
         cluster.put(SETTINGS, {"fencing": {"node2": [[{"agent": "fence_stand_in", "parameters": {}}]]}})
         cluster.put(RESOURCES, {"unit:web": {"node": "node2"}})
         cluster.write(**make_report("node2", "1"))
-        running = {"state": "started", "node": "node2", "request_id": "1", "running": True}
-        cluster.put(STATUS, {"nodes": dict.fromkeys(NODES, "online"), "services": {"unit:web": running}})
+        cluster.put_record("unit:web", make_record("started", "node2", running=True), nodes=ONLINE)
         patch.setattr(StatusReader, "_watch_master", lambda reader: (read_unchecked(reader.store), True))
+
+    def answer(self, owner: object, name: str, answer: object) -> None:
+        """Let a function always return this answer, or raise it if it is an exception."""
+        function = Mock(side_effect=answer) if isinstance(answer, Exception) else Mock(return_value=answer)
+        self.patch.setattr(owner, name, function)
 
     def write(self, config: str) -> None:
         (self.directory / CONFIG_NAME).write_text(config)

@@ -1,6 +1,5 @@
 """Sizes, priorities and avoided nodes, as operators set them and see their effects."""
 
-import json
 from functools import partial
 
 import pytest
@@ -22,18 +21,12 @@ def full(cluster: FakeCluster) -> FakeCluster:
     return cluster
 
 
-def list_warnings(cluster: FakeCluster, code: str) -> dict[str, str]:
-    with cluster.renew_manager_lock():
-        warnings = json.loads(cluster.run("status --json").stdout)["warnings"]
-    return {warning["subject"]: warning["text"] for warning in warnings if warning["code"] == code}
-
-
 def test_sizes_are_checked_and_reach_the_plan_of_an_export(full: FakeCluster) -> None:
     for bad in ("--memory 4096", "--cpus inf", "--cpus nan"):
         assert full.run(f"set proc:node1 {bad}").exit_code in {1, 2}
-    assert full.value(RESOURCES)["proc:node1"] == resource("node1", memory="48G")
+    assert full.resources["proc:node1"] == resource("node1", memory="48G")
     full.run_ok("set proc:node1 --memory 20G --cpus 1.5 --priority -1")
-    lost = json.loads(full.run("plan failures --json", full.write_file(full.run_ok("export"))).stdout)["losses"]
+    lost = full.read_json("plan failures", full.write_file(full.run_ok("export")))["losses"]
     assert sorted((loss["services"], loss["reason"]) for loss in lost) == [
         ([f"proc:{node}"], "too little memory is free") for node in NODES
     ]
@@ -47,13 +40,14 @@ def test_commands_name_the_service_that_does_not_fit(full: FakeCluster) -> None:
         assert SHORTAGE in full.run("node drain node1").output
         full.settle()
     assert SHORTAGE in check_goal(partial(drain_node, "node1"), ClusterView(full.snapshot(), 0.0)).text
-    assert SHORTAGE in list_warnings(full, "no_room")["proc:node1"]
+    with full.renew_manager_lock():
+        assert SHORTAGE in full.list_warnings("no_room")["proc:node1"]
 
 
 def test_overcommitted_node_is_only_reported(full: FakeCluster) -> None:
     with full.run_master():
         full.run_ok("set proc:node1 --memory 65G")
         full.run_round()
-    assert list(list_warnings(full, "node_overcommitted")) == ["node1"]
     with full.renew_manager_lock():
+        assert list(full.list_warnings("node_overcommitted")) == ["node1"]
         assert 'hacore_node_memory_limit_bytes{node="node1"} 6.8719476736e+10' in full.run_ok("cluster metrics")

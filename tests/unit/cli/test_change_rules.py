@@ -42,8 +42,8 @@ def test_unsafe_change_of_a_document_is_refused(cluster: FakeCluster, command: s
 
 def test_node_can_change_only_once_the_service_is_handed_over(cluster: FakeCluster) -> None:
     """A disarm that is still deferred can be withdrawn without any record following its configuration."""
-    change, status = "cluster document resources unit:db node --set node3", cluster.value(STATUS)
-    cluster.put(STATUS, status | {"disarm": {"mode": "ignore", "state": "deferred"}})
+    change = "cluster document resources unit:db node --set node3"
+    cluster.update(STATUS, disarm={"mode": "ignore", "state": "deferred"})
     assert "unit:db may be running on node2" in cluster.run_refused(change)
     cluster.settle()
     cluster.run_ok(change)
@@ -104,9 +104,9 @@ def test_conflict_is_explained_and_blocks_only_the_newcomer(cluster: FakeCluster
     problem = "group:a is held back: unit:web manages web.service already"
     assert problem in cluster.run("status").stdout
     (cluster.directory / "events.jsonl").touch()
-    findings = json.loads(cluster.run("doctor --json").stdout)
+    findings = cluster.read_json("doctor")
     assert [problem in finding["text"] for finding in findings if finding["code"] == "service_conflict"] == [True]
     cluster.run_ok("set unit:web --stop-timeout 5")
     cluster.run_ok("set group:a --set a.unit=free.service")
     cluster.settle()
-    assert cluster.value(STATUS)["services"]["group:a"]["state"] == "started"
+    assert cluster.records["group:a"]["state"] == "started"

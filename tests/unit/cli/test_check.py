@@ -7,19 +7,15 @@ import multiprocessing
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES, export
+from tests.unit.cli.fake_cluster import run_without_cluster
 
 EARLY_ACTIVE = Path(__file__).parents[3] / "docs" / "examples" / "early_active.py"
 
 
 def check(exit_code: int, *options: object) -> str:
-    """Return the output of a quick check, which must end with this exit code."""
-    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", *map(str, options)])
-    assert answer.exit_code == exit_code, answer.output
-    return answer.output
+    return run_without_cluster(exit_code, "protocol", "check", "--quick", *options)
 
 
 @pytest.mark.thorough
@@ -56,7 +52,7 @@ def test_unsafe_upgrade_has_a_counterexample_with_both_versions(tmp_path: Path) 
 @pytest.mark.slow
 def test_upgrade_to_the_same_tables_passes(tmp_path: Path) -> None:
     old = tmp_path / "old.json"
-    old.write_text(CliRunner().invoke(main, ["protocol", "tables", "--json"]).output)
+    old.write_text(run_without_cluster(0, "protocol", "tables", "--json"))
     check(0, "--upgrade", old)
 
 

@@ -9,7 +9,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.schema import Disarm, ServiceRecord, Status, dump
 from hacore.core.protocol.requests import JSON, Document, Snapshot, Unavailable
 from hacore_lab.local.sqlite import SqliteStore
-from tests.unit.cli.fake_cluster import STATUS, FakeCluster
+from tests.unit.cli.fake_cluster import NODES, STATUS, FakeCluster, make_record
 
 DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}
 
@@ -42,7 +42,7 @@ def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
 
 
 def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: FakeCluster) -> None:
-    with cluster.run_master(online=frozenset({"node1", "node2"})):
+    with cluster.run_master(online=NODES[:2]):
         for _ in range(2):
             cluster.run_ok("node drain node3 --timeout 10")
 
@@ -51,8 +51,7 @@ def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: Fak
 def test_maintenance_waits_for_a_frozen_service_unless_it_was_stopped(
     cluster: FakeCluster, results: dict[str, str], is_done: bool | None
 ) -> None:
-    frozen = {"state": "freeze", "node": "node3", "request_id": "1"}
-    cluster.put(STATUS, {"nodes": {"node3": "maintenance"}, "maintenance": ["node3"], "services": {"proc:a": frozen}})
+    cluster.put_record("proc:a", make_record("freeze", "node3"), nodes={"node3": "maintenance"}, maintenance=["node3"])
     cluster.put("lrm/node3", {"results": results})
     assert check_goal(partial(drain_node, "node3"), ClusterView(cluster.snapshot(), 0.0)).done is is_done
 
@@ -73,7 +72,7 @@ OUTAGE = Unavailable("no leader")
 def test_shutdown_outlasts_an_outage_of_the_store(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     def end_outage() -> None:
         monkeypatch.undo()
-        cluster.run_round({}, frozenset({"node1"}))
+        cluster.run_round({}, ["node1"])
 
     with cluster.run_master(), cluster.replace_sleep(end_outage):
         monkeypatch.setattr(SqliteStore, "read", lambda *_: OUTAGE)
@@ -106,5 +105,4 @@ def test_shutdown_gives_up_at_its_timeout(
 ) -> None:
     monkeypatch.setattr(SqliteStore, call, lambda *_: OUTAGE)
     with cluster.replace_sleep(lambda: None):
-        result = cluster.run("cluster shutdown --timeout 3")
-    assert (result.exit_code, text in result.stderr.splitlines()[-1]) == (code, True)
+        assert text in cluster.run_expecting(code, "cluster shutdown --timeout 3").stderr.splitlines()[-1]

@@ -10,7 +10,7 @@ import jsonschema
 import pytest
 
 from hacore.admin.api.cluster_file import read_cluster_file
-from hacore.core.documents.schema import RULES, dump, resources_of, status_of
+from hacore.core.documents.schema import RULES, dump, resources_of
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore
@@ -34,13 +34,8 @@ def pin(sid: str, *nodes: str) -> str:
     return f'[rules.pin]\nservices = ["{sid}"]\nprefer = {{ {priorities} }}\nstrict = true\n'
 
 
-def apply(cluster: FakeCluster, text: str, options: str = "") -> str:
-    """Apply a file with this text, which must succeed, and return the output."""
-    return cluster.run_ok(f"apply {options}", cluster.write_file(text))
-
-
 def list_nodes(cluster: FakeCluster) -> dict[str, str]:
-    return {sid: service.node for sid, service in resources_of(cluster.snapshot()).items()}
+    return {sid: service["node"] for sid, service in cluster.resources.items()}
 
 
 # ----------------------------------------------------------------------------------------------------------- apply
@@ -48,11 +43,11 @@ def list_nodes(cluster: FakeCluster) -> dict[str, str]:
 
 def test_file_is_applied_in_one_transaction_and_only_once(cluster: FakeCluster) -> None:
     before = cluster.snapshot().revision
-    assert apply(cluster, ALL).endswith("6 changes applied\n")
+    assert cluster.apply(ALL).endswith("6 changes applied\n")
     seen = cluster.snapshot()
     assert {seen[key].revision for key in (RESOURCES, RULES, SETTINGS)} == {before + 1}
     assert seen.revision == before + 2, "the second transaction records the change in the history"
-    assert apply(cluster, ALL, "--prune") == "no changes\n"
+    assert cluster.apply(ALL, "--prune") == "no changes\n"
     assert cluster.run_json("apply", cluster.write_file(ALL))["changed"] is False
     assert cluster.snapshot() == seen
 
@@ -60,24 +55,24 @@ def test_file_is_applied_in_one_transaction_and_only_once(cluster: FakeCluster) 
 def test_move_changes_neither_the_export_nor_a_later_apply(cluster: FakeCluster) -> None:
     text = WEB + 'node = "node2"\n'
     with cluster.run_master():
-        apply(cluster, text, "--timeout 60")
+        cluster.apply(text, "--timeout 60")
         exported = cluster.run_ok("export")
         assert list_nodes(cluster) == {"proc:web": "node2"}
         cluster.run_ok("move proc:web node3 --timeout 60")
-    assert apply(cluster, text) == "no changes\n"
+    assert cluster.apply(text) == "no changes\n"
     assert (list_nodes(cluster), cluster.run_ok("export")) == ({"proc:web": "node3"}, exported)
 
 
 def test_export_recreates_the_configuration(cluster: FakeCluster, tmp_path: Path) -> None:
     second = DEVICE.replace("10.0.0.1", "10.0.0.2") + "level = 5\n"
-    apply(cluster, ALL + second + DEVICE.replace("10.0.0.1", "10.0.0.3"))
+    cluster.apply(ALL + second + DEVICE.replace("10.0.0.1", "10.0.0.3"))
     assert [len(level) for level in cluster.value(SETTINGS)["fencing"]["node1"]] == [2, 1]
     exported = cluster.run_ok("export")
-    assert apply(cluster, exported, "--prune") == "no changes\n"
+    assert cluster.apply(exported, "--prune") == "no changes\n"
     (tmp_path / "other").mkdir()
     other = FakeCluster(tmp_path / "other")
-    apply(other, exported)
-    assert other.snapshot()[SETTINGS].value == cluster.value(SETTINGS)
+    other.apply(exported)
+    assert other.value(SETTINGS) == cluster.value(SETTINGS)
     assert other.run_ok("export") == exported
     other.store.close()
 
@@ -190,11 +185,10 @@ outage = "20s"
 
 def test_output_of_apply(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     with cluster.run_master():
-        apply(cluster, WEB + DB + 'avoid = ["node3"]', "--timeout 60")
+        cluster.apply(WEB + DB + 'avoid = ["node3"]', "--timeout 60")
     monkeypatch.chdir(cluster.directory)
-    before = cluster.snapshot()
     changed = WEB.replace('"web"', '"web2"') + f'stop_timeout = 120\n{DB}only_on = ["node3"]'
-    with compare_with_golden("apply", cluster.directory) as shell:
+    with compare_with_golden("apply", cluster.directory) as shell, cluster.assert_unchanged():
         for text, options in (
             (changed, " --dry-run --restart now"),
             (MISTAKES, ""),
@@ -204,7 +198,6 @@ def test_output_of_apply(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) 
         ):
             cluster.write_file(text)
             shell.run(f"apply cluster.toml{options}")
-    assert cluster.snapshot() == before
 
 
 def test_output_of_export(cluster: FakeCluster) -> None:
@@ -215,28 +208,23 @@ def test_output_of_export(cluster: FakeCluster) -> None:
     services["proc:old"] = {"node": "node1", "state": "disabled", "config": {"command": "old", "environment": {}}}
     cluster.write(**{RESOURCES: services, RULES: dump(file.rules)})
     with compare_with_golden("export", cluster.directory) as shell:
-        for words in ("export", "export proc:app", "export unit:postgresql --json", "export proc:ap"):
-            shell.run(words)
-    before = cluster.snapshot()
-    assert (
-        cluster.run_json("apply", cluster.write_file(cluster.run_ok("export")), "--prune", "--no-wait")["changed"]
-        is False
-    )
-    assert cluster.snapshot() == before
+        shell.run_each("export", "", "proc:app", "unit:postgresql --json", "proc:ap")
+    with cluster.assert_unchanged():
+        assert json.loads(cluster.apply(cluster.run_ok("export"), "--prune --json"))["changed"] is False
 
 
 def test_only_a_service_whose_start_has_changed_is_restarted(cluster: FakeCluster) -> None:
     with cluster.run_master():
-        apply(cluster, WEB + DB, "--timeout 60")
+        cluster.apply(WEB + DB, "--timeout 60")
     changed = WEB.replace('"web"', '"web2"') + DB + "stop_timeout = 5\n"
-    assert json.loads(apply(cluster, changed, "--restart now --json"))["warnings"] == []
+    assert json.loads(cluster.apply(changed, "--restart now --json"))["warnings"] == []
     versions = {sid: (new.version, new.restart_version) for sid, new in resources_of(cluster.snapshot()).items()}
     assert versions == {"proc:web": (1, 1), "proc:db": (0, 0)}
 
 
 def test_restart_can_follow_in_a_later_run(cluster: FakeCluster) -> None:
     with cluster.run_master():
-        apply(cluster, WEB, "--timeout 60")
+        cluster.apply(WEB, "--timeout 60")
     path = cluster.write_file(WEB.replace('"web"', '"web2"'))
     for is_changed in (True, False):
         answer = cluster.run_json("apply", path)
@@ -253,53 +241,47 @@ def test_copy_elsewhere_is_reported(cluster: FakeCluster) -> None:
     cluster.put("heartbeat/node1", {"at_s": time_of_day_s() + 1000})
     assert "hacore is not online on node2, node3, so" in cluster.run("apply", cluster.write_file(WEB)).stderr
     cluster.run_round()
-    cluster.put("presence/node3", {status_of(cluster.snapshot()).services["proc:web"].request_id: "running"})
-    answer = cluster.run("apply", cluster.write_file(WEB), "--timeout", "60")
-    assert (answer.exit_code, "already runs on node3" in answer.stderr) == (1, True)
+    cluster.put("presence/node3", {cluster.records["proc:web"]["request_id"]: "running"})
+    assert "already runs on node3" in cluster.run_expecting(1, "apply --timeout 60", cluster.write_file(WEB)).stderr
 
 
 def test_wait_fails_while_the_master_holds_a_change_back(cluster: FakeCluster) -> None:
     text = '[services."ocf:ip"]\nagent = "heartbeat:IPaddr2"\nparameters.ip = "192.0.2.7"'
     with cluster.run_master():  # its nodes do not answer the search for a change
-        apply(cluster, text, "--timeout 60")
+        cluster.apply(text, "--timeout 60")
         for _ in range(2):
-            answer = cluster.run("apply", cluster.write_file(text.replace(".7", ".8")), "--timeout", "1")
-            assert (answer.exit_code, "ocf:ip is held back: its new configuration" in answer.stderr) == (1, True)
+            answer = cluster.run_expecting(1, "apply --timeout 1", cluster.write_file(text.replace(".7", ".8")))
+            assert "ocf:ip is held back: its new configuration" in answer.stderr
 
 
 def test_rule_keeps_its_service_from_being_pruned(cluster: FakeCluster) -> None:
-    apply(cluster, WEB + DB + ORDER)
-    assert (
-        cluster.run_refused("apply", cluster.write_file(WEB + ORDER), "--prune")
-        == "rules.order: there is no service proc:db"
-    )
-    cluster.put(RESOURCES, {"proc:web": cluster.value(RESOURCES)["proc:web"]})
+    cluster.apply(WEB + DB + ORDER)
+    assert cluster.apply_refused(WEB + ORDER, "--prune") == "rules.order: there is no service proc:db"
+    cluster.put(RESOURCES, {"proc:web": cluster.resources["proc:web"]})
     assert "rule order names proc:db, which does not exist" in cluster.run("export").stderr
 
 
 def test_node_counts_when_a_service_is_managed_again(cluster: FakeCluster) -> None:
-    apply(cluster, WEB + 'state = "unmanaged"')
-    assert "will run on node3" in apply(cluster, WEB + 'node = "node3"')
+    cluster.apply(WEB + 'state = "unmanaged"')
+    assert "will run on node3" in cluster.apply(WEB + 'node = "node3"')
     assert list_nodes(cluster) == {"proc:web": "node3"}
 
 
 def test_only_prune_removes_and_never_a_running_service(cluster: FakeCluster) -> None:
     with cluster.run_master():
-        apply(cluster, ALL)
+        cluster.apply(ALL)
         cluster.run_ok("start proc:db --timeout 60")
-        assert apply(cluster, WEB) == "no changes\n"
-        assert "proc:db is not in the file, and may be running" in cluster.run_refused(
-            "apply", cluster.write_file(WEB), "--prune"
-        )
+        assert cluster.apply(WEB) == "no changes\n"
+        assert "proc:db is not in the file, and may be running" in cluster.apply_refused(WEB, "--prune")
         cluster.run_ok("stop proc:db --timeout 60")
-    apply(cluster, WEB, "--prune")
+    cluster.apply(WEB, "--prune")
     assert (list(list_nodes(cluster)), cluster.value(RULES), cluster.value(SETTINGS)) == (["proc:web"], {}, {})
 
 
 def test_service_that_starts_during_the_apply_is_not_pruned(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    apply(cluster, WEB + DB)
+    cluster.apply(WEB + DB)
     transact = SqliteStore.transact
 
     def after_master(store: SqliteStore, *arguments: dict[str, JSON]) -> Committed | Conflict | Unavailable:
@@ -314,13 +296,13 @@ def test_service_that_starts_during_the_apply_is_not_pruned(
 
 def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster) -> None:
     text = WEB + 'environment = { A = "5ecret", B = { file = "/b" } }\n'
-    outputs = [apply(cluster, text, options) for options in ("--dry-run --json", "--dry-run", "")]
-    outputs += [apply(cluster, text.replace("5ecret", "5ecret2")), cluster.run_ok("export")]
+    outputs = [cluster.apply(text, options) for options in ("--dry-run --json", "--dry-run", "")]
+    outputs += [cluster.apply(text.replace("5ecret", "5ecret2")), cluster.run_ok("export")]
     assert all("***" in output and "5ecret" not in output for output in outputs)
     place = 'services."proc:web".environment.A'
     assert f"{place} is masked;" in cluster.run("export").stderr
-    assert cluster.run_refused("apply", cluster.write_file(outputs[-1])).startswith(f"{place}: *** stands for")
-    assert apply(cluster, cluster.run_ok("export --secrets")) == "no changes\n"
+    assert cluster.apply_refused(outputs[-1]).startswith(f"{place}: *** stands for")
+    assert cluster.apply(cluster.run_ok("export --secrets")) == "no changes\n"
     assert "***" in cluster.run_refused("set proc:web --set 'environment.A=***'")
     masked = cluster.run_ok("cluster document resources")
     assert "***" in cluster.run_refused("cluster document resources --set", masked)
@@ -333,7 +315,7 @@ CHECK_RULE = '[rules.up]\nservices = ["proc:web"]\n'
 def test_secrets_in_checks_are_masked(cluster: FakeCluster, check: str) -> None:
     group = '[services."group:g"]\nmembers = ["proc:db"]\ndb.command = "db"\n'
     text = f"{WEB}health.{check}\n{group}db.health.{check}\n{CHECK_RULE}check.{check}\n"
-    outputs = [apply(cluster, text)]
+    outputs = [cluster.apply(text)]
     outputs += [cluster.run_ok(words) for words in ("export --json", "export proc:web", "export")]
     assert all("***" in output and "5ecret" not in output for output in outputs)
     assert (
@@ -342,19 +324,19 @@ def test_secrets_in_checks_are_masked(cluster: FakeCluster, check: str) -> None:
         )
         == 3
     )
-    assert apply(cluster, cluster.run_ok("export --secrets")) == "no changes\n"
+    assert cluster.apply(cluster.run_ok("export --secrets")) == "no changes\n"
 
 
 def test_new_rule_shows_no_secret_and_takes_no_mask(cluster: FakeCluster) -> None:
-    apply(cluster, WEB, "--no-wait")
+    cluster.apply(WEB, "--no-wait")
     assert "5ecret" not in cluster.run_ok("cluster rule a proc:web --check-command 'probe --token 5ecret'")
     assert "*** stands for" in cluster.run_refused("cluster rule b proc:web --check-command '***'")
 
 
 def test_export_of_checks_without_secrets_can_be_applied(cluster: FakeCluster) -> None:
     text = f'{WEB}health.http = "http://localhost/?full=1"\n{CHECK_RULE}check.command = "ping -c 1 192.0.2.1"\n'
-    apply(cluster, text)
-    assert apply(cluster, cluster.run_ok("export")) == "no changes\n"
+    cluster.apply(text)
+    assert cluster.apply(cluster.run_ok("export")) == "no changes\n"
 
 
 SCHEMA_ERRORS = {
@@ -400,7 +382,7 @@ OTHER_ERRORS = {
 
 @pytest.mark.parametrize(("text", "error"), (SCHEMA_ERRORS | OTHER_ERRORS).items())
 def test_mistake_is_located_and_nothing_is_written(cluster: FakeCluster, text: str, error: str) -> None:
-    assert error in cluster.run_refused("apply", cluster.write_file(text))
+    assert error in cluster.apply_refused(text)
 
 
 @pytest.mark.parametrize(
@@ -411,15 +393,15 @@ def test_mistake_is_located_and_nothing_is_written(cluster: FakeCluster, text: s
     ],
 )
 def test_conflict_is_reported_at_both_places(cluster: FakeCluster, text: str, error: str) -> None:
-    before, answer = cluster.snapshot(), cluster.run("apply", cluster.write_file(text))
-    assert (answer.exit_code, [error in line for line in answer.stderr.splitlines()]) == (1, [True, True])
-    assert cluster.snapshot() == before
+    with cluster.assert_unchanged():
+        lines = cluster.run_expecting(1, "apply", cluster.write_file(text)).stderr.splitlines()
+    assert [error in line for line in lines] == [True, True]
 
 
 def test_schema_agrees_with_apply(cluster: FakeCluster) -> None:
     validator = jsonschema.Draft202012Validator(json.loads(cluster.run_ok("export --schema")))
     validator.check_schema(validator.schema)
-    apply(cluster, ALL)
+    cluster.apply(ALL)
     for text in (ALL, DESIGN + DETAILS, cluster.run_ok("export")):
         validator.validate(tomllib.loads(text))
     assert [text for text in SCHEMA_ERRORS if validator.is_valid(tomllib.loads(text))] == []
@@ -434,7 +416,7 @@ def test_files_of_the_guide_survive_failures(cluster: FakeCluster) -> None:
 
 def test_unreadable_service_is_neither_left_out_nor_added_again(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:web": resource("node3", "on")})
-    assert "how to repair" in cluster.run_refused("apply", cluster.write_file(WEB))
+    assert "how to repair" in cluster.apply_refused(WEB)
     assert "how to repair" in cluster.run_refused("export")
 
 
@@ -447,22 +429,22 @@ def test_other_nodes_in_the_file_are_reported(cluster: FakeCluster) -> None:
 
 
 def test_first_nodes_follow_the_rules(cluster: FakeCluster) -> None:
-    apply(cluster, WEB + DB + APART + pin("proc:web", "node1"))
+    cluster.apply(WEB + DB + APART + pin("proc:web", "node1"))
     assert list_nodes(cluster) == {"proc:web": "node1", "proc:db": "node2"}
 
 
 def test_add_chooses_the_online_node_with_the_least_load(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {"proc:a": resource("node1")})
-    with cluster.run_master(online=frozenset({"node1", "node3"})):
+    cluster.configure("proc:a")
+    with cluster.run_master(online=["node1", "node3"]):
         assert cluster.run_ok("add proc:b --command b").startswith("Added proc:b on node3")
 
 
 def test_service_that_still_has_a_record_returns_to_its_node(cluster: FakeCluster) -> None:
     with cluster.run_master():
-        apply(cluster, WEB + 'node = "node3"', "--timeout 60")
+        cluster.apply(WEB + 'node = "node3"', "--timeout 60")
     cluster.put(RESOURCES, {})
-    apply(cluster, WEB)
-    assert list_nodes(cluster)["proc:web"] == status_of(cluster.snapshot()).services["proc:web"].node == "node3"
+    cluster.apply(WEB)
+    assert list_nodes(cluster)["proc:web"] == cluster.records["proc:web"]["node"] == "node3"
 
 
 # --------------------------------------------------------------------------------------------------- plan failures
@@ -500,4 +482,4 @@ def test_failures_of_nodes(cluster: FakeCluster, text: str, count: int, losses: 
 
 def test_previews_state_what_they_have_not_checked(cluster: FakeCluster) -> None:
     text = f'{NODES}[services."group:a"]\nmembers = ["ocf:b"]\nb.agent = "missing:Agent"\n'
-    assert "not checked: whether each node has" in apply(cluster, text, "--dry-run")
+    assert "not checked: whether each node has" in cluster.apply(text, "--dry-run")

@@ -7,7 +7,7 @@ from hacore.admin.api.file_keys import make_schema
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 from hacore.core.protocol.requests import JSON
 from hacore_lab.sim.scenario_format import Scenario, initial_documents
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
 
 
 def choose_other_value(declared: SettingField) -> JSON:
@@ -29,12 +29,12 @@ def spell_option(name: str, value: JSON) -> str:
 @pytest.mark.parametrize("name", SERVICE_SETTINGS)
 def test_option_is_exported_and_applied(cluster: FakeCluster, name: str) -> None:
     value = choose_other_value(SERVICE_SETTINGS[name])
-    cluster.put(RESOURCES, {"proc:a": resource("node1")})
+    cluster.configure("proc:a")
     cluster.run_ok(f"set proc:a {spell_option(name, value)}")
     file = cluster.write_file(cluster.run_ok("export"))
-    cluster.put(RESOURCES, {"proc:a": resource("node1")})
+    cluster.configure("proc:a")
     cluster.run_ok("apply", file)
-    assert cluster.value(RESOURCES)["proc:a"][name] == value
+    assert cluster.resources["proc:a"][name] == value
 
 
 @pytest.mark.parametrize("name", SERVICE_SETTINGS)

@@ -5,7 +5,6 @@ import time
 from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
 
@@ -36,9 +35,7 @@ Change = Callable[[HealthyHost], object]
 
 
 def answering(owner: object, name: str, answer: object) -> Change:
-    """Return the change by which a function always returns this answer, or raises it if it is an exception."""
-    function = Mock(side_effect=answer) if isinstance(answer, Exception) else Mock(return_value=answer)
-    return lambda host: host.patch.setattr(owner, name, function)
+    return lambda host: host.answer(owner, name, answer)
 
 
 def printing(**outputs: str) -> Change:
@@ -83,7 +80,7 @@ ERROR_CASES: dict[str, tuple[str, Change]] = {
 @pytest.mark.parametrize("case", ERROR_CASES)
 def test_each_problem_is_an_error(host: HealthyHost, case: str) -> None:
     code, apply = ERROR_CASES[case]
-    host.patch.setattr(doctor, "_measure_write_s", lambda *_: 0.0)  # independent of the load on this machine
+    host.answer(doctor, "_measure_write_s", 0.0)  # independent of the load on this machine
     apply(host)
     assert host.list_codes("fail") == {code}
 
@@ -125,7 +122,7 @@ def test_certificate_expiry(host: HealthyHost, age_days: int, is_valid: bool) ->
 
 def add_disk(host: HealthyHost, device: str) -> None:
     config = {"agent": "heartbeat:Filesystem", "parameters": {"device": device, "directory": "/srv"}}
-    host.patch.setattr(doctor, "find_missing", lambda *_: {})
+    host.answer(doctor, "find_missing", {})
     disk = {"node": "node2", "state": "ignored", "config": config}
     host.cluster.put(RESOURCES, {"unit:web": {"node": "node2"}, "ocf:disk": disk})
 
@@ -165,7 +162,7 @@ WARNING_CASES: dict[str, tuple[str, Change]] = {
 @pytest.mark.parametrize("case", WARNING_CASES)
 def test_each_risk_is_a_warning(host: HealthyHost, case: str) -> None:
     code, apply = WARNING_CASES[case]
-    host.patch.setattr(doctor, "_measure_write_s", lambda *_: 0.0)  # independent of the load on this machine
+    host.answer(doctor, "_measure_write_s", 0.0)  # independent of the load on this machine
     apply(host)
     result = host.run_doctor("--json")
     codes = sorted(condition["code"] for condition in json.loads(result.stdout))
@@ -187,7 +184,14 @@ def test_limited_clock_rate_is_accepted(host: HealthyHost) -> None:
 
 @pytest.mark.parametrize(
     ("version", "is_risky"),
-    [("3.4.21", True), ("3.4.22", False), ("3.5.5", True), ("3.5.6-rc.0", False), ("3.6.0", False)],
+    [
+        ("3.4.21", True),
+        ("3.4.22", False),
+        ("3.5.5", True),
+        ("3.5.6-rc.0", False),
+        ("3.5.6", False),
+        ("3.6.0-rc.1", False),
+    ],
 )
 def test_versions_of_etcd_with_known_bugs(version: str, is_risky: bool) -> None:
     assert bool(find_version_risk(version)) == is_risky
@@ -209,20 +213,20 @@ def pretend_pmxcfs(host: HealthyHost, *, token_s: float = 0.1, running: int = 3)
     process_group = ProcessGroup(votes, dict.fromkeys(list(votes)[:running], 100))
     host.patch.setattr(store_checks, "PmxcfsBackend", SqliteBackend)
     host.patch.setattr(SqliteBackend, "path", "/etc/pve/hacore", raising=False)
-    host.patch.setattr(store_checks, "read_timeouts", lambda: CorosyncTimeouts(token_s, token_s))
-    host.patch.setattr(PmxcfsStore, "read_process_group", lambda *_: process_group)
+    host.answer(store_checks, "read_timeouts", CorosyncTimeouts(token_s, token_s))
+    host.answer(PmxcfsStore, "read_process_group", process_group)
 
 
 def break_pmxcfs(host: HealthyHost) -> None:
     pretend_pmxcfs(host)
-    host.patch.setattr(store_checks, "read_timeouts", Mock(side_effect=CorosyncError("corosync does not run")))
-    host.patch.setattr(PmxcfsStore, "read_process_group", Mock(side_effect=StoreError("no answer")))
+    host.answer(store_checks, "read_timeouts", CorosyncError("corosync does not run"))
+    host.answer(PmxcfsStore, "read_process_group", StoreError("no answer"))
 
 
 def run_pmxcfs_on_two_nodes(host: HealthyHost) -> None:
     pretend_pmxcfs(host)
     votes = {"node1": 1, "node2": 1}
-    host.patch.setattr(PmxcfsStore, "read_process_group", lambda *_: ProcessGroup(votes, votes))
+    host.answer(PmxcfsStore, "read_process_group", ProcessGroup(votes, votes))
 
 
 def fill_etcd(host: HealthyHost) -> None:
@@ -231,7 +235,7 @@ def fill_etcd(host: HealthyHost) -> None:
     space = SpaceReport({"a": full}, {"b": "b does not answer"}, has_alarm=True)
     host.patch.setattr(store_checks, "EtcdStore", SqliteStore)
     host.patch.setattr(SqliteStore, "gateway", None, raising=False)
-    host.patch.setattr(store_checks, "read_space", lambda _: space)
+    host.answer(store_checks, "read_space", space)
 
 
 def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
@@ -244,9 +248,9 @@ def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
     host.write('node = "node1"\n[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9", "http://127.0.0.1:10"]\n')
     host.patch.setattr(etcd.EtcdStore, "read", read)
     host.patch.setattr(etcd.EtcdStore, "transact", lambda _, *request: host.cluster.store.transact(*request))
-    host.patch.setattr(store_checks, "read_version", lambda _: "3.5.5")
-    host.patch.setattr(store_checks, "read_space", Mock(side_effect=StoreError("no answer")))
-    host.patch.setattr(relay, "read_member_health", lambda _: health or make_etcd())
+    host.answer(store_checks, "read_version", "3.5.5")
+    host.answer(store_checks, "read_space", StoreError("no answer"))
+    host.answer(relay, "read_member_health", health or make_etcd())
     host.patch.setattr(store_checks, "LARGE_DOCUMENT_MIB", 0.0)
 
 

@@ -8,10 +8,10 @@ import pytest
 
 from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.core.protocol.requests import JSON
-from tests.unit.cli.fake_cluster import FakeCluster, resource
+from tests.unit.cli.fake_cluster import FakeCluster, make_record, make_stored_rule, resource
 
-RULE = {"type": "resource-affinity", "resources": ["proc:a", "proc:b"], "affinity": "negative"}
-RECORD = {"state": "started", "node": "node1", "request_id": "1"}
+RULE = make_stored_rule("resource-affinity", "proc:a", "proc:b", affinity="negative")
+RECORD = make_record("started")
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_status_shows_the_command_that_repairs_a_document(
 ) -> None:
     """Where the command has VALUE, the operator must know the value."""
     if key == RULES:
-        cluster.put(RESOURCES, {"proc:a": resource("node1"), "proc:b": resource("node2")})
+        cluster.configure("proc:a", "proc:b")
     cluster.put(key, value)
     (invalid,) = cluster.run_json("status")["invalid"]
     verb, *place = repair.split()
@@ -67,7 +67,7 @@ def test_invalid_entry_does_not_prevent_other_changes(cluster: FakeCluster) -> N
     cluster.put(RESOURCES, {"proc:a": broken, "proc:b": resource("node2", from_a_newer_version=1)})
     cluster.run_ok("set proc:b --state stopped")
     cluster.run_ok("add proc:c --node node3 --command true")
-    after = cluster.value(RESOURCES)
+    after = cluster.resources
     assert after["proc:a"] == broken
     assert after["proc:b"] == resource("node2", "stopped", from_a_newer_version=1)
     assert "proc:c" in after
@@ -92,7 +92,7 @@ def test_nothing_is_changed_while_the_services_are_unknown(cluster: FakeCluster)
 
 
 def test_rule_cannot_be_edited_so_that_it_switches_off_another(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {"proc:a": resource("node1"), "proc:b": resource("node2")})
+    cluster.configure("proc:a", "proc:b")
     cluster.put(RULES, {"first": RULE, "second": RULE})
     refused = cluster.run_refused("cluster document rules second affinity --set positive")
     assert refused.startswith("rule second would switch off rule first")
@@ -108,7 +108,7 @@ def test_rule_cannot_be_edited_so_that_it_switches_off_another(cluster: FakeClus
     ],
 )
 def test_text_that_cannot_be_stored_is_refused(cluster: FakeCluster, command: str) -> None:
-    cluster.put(RESOURCES, {"proc:a": resource("node1"), "proc:b": resource("node2")})
+    cluster.configure("proc:a", "proc:b")
     assert "is not UTF-8 text" in cluster.run_usage_error(command)
 
 

@@ -110,17 +110,13 @@ def test_directory_without_permission(cluster: FakeCluster) -> None:
 
 def test_busy_store(populated_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.node.config.directory.OPERATOR_TIMEOUT_S", 0.05)
-    before = populated_cluster.snapshot()
     with closing(sqlite3.connect(populated_cluster.directory / "store.db", isolation_level=None)) as db:
         db.execute("BEGIN IMMEDIATE")
-        assert "'resources' may or may not have been changed" in run_failing(
-            populated_cluster.directory, "set proc:web --state stopped"
+        assert "'resources' may or may not have been changed" in populated_cluster.run_refused(
+            "set proc:web --state stopped"
         )
-        assert "'commands' may or may not have been changed" in run_failing(
-            populated_cluster.directory, "move proc:web node2"
-        )
+        assert "'commands' may or may not have been changed" in populated_cluster.run_refused("move proc:web node2")
         populated_cluster.run_ok("status")
-    assert populated_cluster.snapshot() == before
 
 
 # ----------------------------------------------------------------------------------------- reading and changing

@@ -6,17 +6,15 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.schema import STATIC_STATS, lrm_key, resources_of, status_of
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 WEB = "proc:web"
 
 
 def run_failing_drill(cluster: FakeCluster) -> Any:
     """Return the report of a drill that must move nothing."""
-    result = cluster.run(f"drill {WEB} --yes --json")
-    assert result.stdout, result.output
-    [report] = json.loads(result.stdout)
-    assert (result.exit_code, report["passed"], report["moves"]) == (1, False, [])
+    [report] = json.loads(cluster.run_expecting(1, f"drill {WEB} --yes --json").stdout)
+    assert (report["passed"], report["moves"]) == (False, [])
     return report
 
 
@@ -36,12 +34,11 @@ def test_all_started_services_are_drilled_once_and_keep_their_settings(cluster: 
 
 
 def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {WEB: resource("node1")})
+    cluster.configure(WEB)
     with cluster.run_master():
         cluster.run_ok(f"start {WEB} --timeout 9")
-    with cluster.run_master(online=frozenset({"node1", "node2"})):
-        result = cluster.run(f"drill {WEB} --yes")
-    assert result.exit_code == 1
+    with cluster.run_master(online=NODES[:2]):
+        result = cluster.run_expecting(1, f"drill {WEB} --yes")
     assert "node3 cannot be tried: node3 is not online" in result.stdout
     assert "move to node2: running" in result.stdout
 
@@ -80,7 +77,7 @@ def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
         records, key = status_of(cluster.snapshot()).services, lrm_key("node3")
         if records[WEB].node == "node2":
             report = {records["proc:proxy"].request_id: {"": {"state": health}}}
-            cluster.put(key, {**cluster.value(key), "health": report})
+            cluster.update(key, health=report)
 
     others = {"proc:app": resource("node2"), "proc:proxy": resource("node3"), "proc:off": resource("node3", "stopped")}
     cluster.put(RESOURCES, {WEB: resource("node1"), **others})
@@ -88,7 +85,7 @@ def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
         cluster.run_ok("cluster rule", name, f"proc:{name}", "--requires", required)
     with cluster.run_master(), cluster.replace_sleep(run_round):
         cluster.run_ok("start proc:proxy --timeout 9")
-        return json.loads(cluster.run(f"drill {WEB} --yes --timeout 5 --json").stdout)[0]
+        return cluster.read_json(f"drill {WEB} --yes --timeout 5")[0]
 
 
 def test_drill_ends_when_the_dependents_run_again(cluster: FakeCluster) -> None:

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from hacore.core.documents.schema import RULES
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, make_stored_rule, resource
 
-HOME = {"type": "node-affinity", "resources": ["proc:web", "proc:old"], "nodes": {"node1": 0}}
-APART = {"type": "resource-affinity", "resources": ["proc:web", "proc:old"], "affinity": "negative"}
+HOME = make_stored_rule("node-affinity", "proc:web", "proc:old", nodes={"node1": 0})
+APART = make_stored_rule("resource-affinity", "proc:web", "proc:old", affinity="negative")
 
 
 @pytest.fixture
@@ -32,12 +32,11 @@ def configured(cluster: FakeCluster) -> FakeCluster:
     ],
 )
 def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, words: str, expected: str) -> None:
-    before = configured.snapshot()
-    output = configured.run_ok(f"{words} --dry-run")
+    with configured.assert_unchanged():
+        output = configured.run_ok(f"{words} --dry-run")
     assert expected in output
     assert output.endswith("; nothing was written\n")
     assert "s3cret" not in output
-    assert configured.snapshot() == before
 
 
 @pytest.mark.parametrize(
@@ -60,13 +59,12 @@ def test_dry_run_is_refused_like_the_command(configured: FakeCluster, words: str
     "command", ["plan node-down node1", "node drain node1 --dry-run", "move proc:web node3 --dry-run"]
 )
 def test_plan_changes_nothing(configured: FakeCluster, command: str) -> None:
-    before = configured.snapshot()
-    configured.run_ok(command)
-    assert configured.snapshot() == before
+    with configured.assert_unchanged():
+        configured.run_ok(command)
 
 
 def test_removed_service_leaves_its_rules(configured: FakeCluster) -> None:
-    order = {"type": "start-order", "resources": ["proc:web"], "after": ["proc:old"]}
+    order = make_stored_rule("start-order", "proc:web", after=["proc:old"])
     other = {**HOME, "resources": ["proc:later"]}
     configured.put(RULES, {"home": HOME, "apart": APART, "order": order, "other": other})
     configured.run_ok("remove proc:old")
@@ -82,6 +80,6 @@ def test_broken_drbd_file_blocks_only_a_new_drbd_service(
     cluster.put(RESOURCES, {"group:db": {"node": "node1", "config": {"members": ["drbd:r0"]}}})
     cluster.run_ok("set group:db --state stopped")
     cluster.run_ok("set group:db --set r0.start_timeout=90")
-    cluster.run_ok("apply", cluster.write_file(cluster.run_ok("export")))
+    cluster.apply(cluster.run_ok("export"))
     refusal = cluster.run_refused("add group:other --members drbd:r1")
     assert refusal.endswith("Parse error")

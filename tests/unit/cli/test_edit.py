@@ -46,7 +46,7 @@ def test_difference_is_shown_and_applied_and_the_secret_stays(cluster: FakeClust
     result = edit(CHANGE, "y")
     assert result.exit_code == 0
     assert 'command: "serve" -> "serve2"' in result.stdout.partition("Apply?")[0]
-    assert cluster.value(RESOURCES)[WEB]["config"] == {"command": "serve2", "environment": {"TOKEN": SECRET}}
+    assert cluster.resources[WEB]["config"] == {"command": "serve2", "environment": {"TOKEN": SECRET}}
     assert not [*tmp_path.glob("hacore-edit-*")]
 
 
@@ -68,10 +68,9 @@ def test_unchanged_text_needs_no_answer(edit: Edit) -> None:
     ],
 )
 def test_text_is_kept_privately(cluster: FakeCluster, edit: Edit, script: str, answers: str, message: str) -> None:
-    before = cluster.snapshot()
-    result = edit(script, answers)
+    with cluster.assert_unchanged():
+        result = edit(script, answers)
     assert message in result.output
-    assert cluster.snapshot() == before
     kept = Path(find_kept(result))
     assert kept.stat().st_mode & 0o077 == 0
     assert [SECRET in path.read_text() for path in kept.iterdir()] == [False, False]
@@ -79,7 +78,7 @@ def test_text_is_kept_privately(cluster: FakeCluster, edit: Edit, script: str, a
 
 def test_editor_gets_the_same_text_after_an_error(cluster: FakeCluster, edit: Edit) -> None:
     assert edit('s/= unquoted/= "quoted"/; s/"serve"/unquoted/', "yy").exit_code == 0
-    assert cluster.value(RESOURCES)[WEB]["config"]["command"] == "quoted"
+    assert cluster.resources[WEB]["config"]["command"] == "quoted"
 
 
 def test_changes_of_other_commands_remain(cluster: FakeCluster, edit: Edit) -> None:
@@ -104,9 +103,8 @@ def test_changes_of_other_commands_remain(cluster: FakeCluster, edit: Edit) -> N
 def test_conflict_changes_nothing(cluster: FakeCluster, edit: Edit, script: str, command: str, message: str) -> None:
     kept = find_kept(edit(script, "nn"))
     cluster.run_ok(command)
-    before = cluster.snapshot()
-    assert message in edit("", "n", "--resume", kept).stderr
-    assert cluster.snapshot() == before
+    with cluster.assert_unchanged():
+        assert message in edit("", "n", "--resume", kept).stderr
 
 
 def test_deleted_entries_are_removed_unless_they_may_run(cluster: FakeCluster, edit: Edit) -> None:
@@ -115,7 +113,7 @@ def test_deleted_entries_are_removed_unless_they_may_run(cluster: FakeCluster, e
         assert "may be running on node2" in edit(DELETE_DB, "n").stderr
         cluster.run_ok(f"stop {DB} --timeout 60")
     assert edit(f"{DELETE_DB}; /stopped/d; /scheduler/d", "y").exit_code == 0
-    assert ([*cluster.value(RESOURCES)], cluster.value(SETTINGS)) == ([WEB], {})
+    assert ([*cluster.resources], cluster.value(SETTINGS)) == ([WEB], {})
 
 
 def test_rules_of_services_stay_unless_their_keys_are_deleted(cluster: FakeCluster, edit: Edit) -> None:
@@ -143,7 +141,7 @@ def test_only_edited_services_are_restarted(cluster: FakeCluster, edit: Edit) ->
     with cluster.run_master():
         cluster.run_ok(f"set {DB} --command later")
         assert edit(CHANGE, "y", "--restart", "now").exit_code == 0
-    assert [sid for sid, service in cluster.value(RESOURCES).items() if "restart_version" in service] == [WEB]
+    assert [sid for sid, service in cluster.resources.items() if "restart_version" in service] == [WEB]
 
 
 @pytest.mark.parametrize(

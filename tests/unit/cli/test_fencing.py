@@ -99,8 +99,7 @@ def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path, m
         "level 1 fence_on on",
         "level 2 fence_off off",
     ]
-    result = cluster.run("node device node1 --timeout 0.1 --json")
-    assert result.exit_code == 1
+    result = cluster.run_expecting(1, "node device node1 --timeout 0.1 --json")
     assert '"state": "unknown"' in result.stdout
     assert "fence_deaf status timed out" in result.stdout
 
@@ -110,16 +109,15 @@ def test_device_that_reports_a_running_node_off_has_a_problem(cluster: FakeClust
     cluster.run_ok("node device node2 fence_wrong")
     heartbeats = SimpleNamespace(sleep=lambda _: cluster.put(heartbeat_key("node2"), {}))
     with patch("hacore.admin.api.node_queries.time", heartbeats):
-        result = cluster.run("node device node2")
-    assert (result.exit_code, "reports off, but node2 is running" in result.stdout) == (1, True)
+        assert "reports off, but node2 is running" in cluster.run_expecting(1, "node device node2").stdout
 
 
 def test_output_of_node_device(cluster: FakeCluster, agents: Path) -> None:
     write_fence_agent(agents / "fence_bmc", "echo Status: ON", ("ip", "lanplus", "password"))
     with compare_with_golden("node device", cluster.directory) as transcript:
-        for words in ("", f"node1 {BMC} --secret password=/etc/hacore/ipmi-password", "node1 fence_pdu"):
-            transcript.run(f"node device {words}".strip())
-        transcript.run("node device")
+        transcript.run_each(
+            "node device", "", f"node1 {BMC} --secret password=/etc/hacore/ipmi-password", "node1 fence_pdu", ""
+        )
         transcript.run("node device node1", (r"\d+\.\d s", "0.1 s"))
         transcript.run_refused(
             "node device",

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.needs import needs
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster
 
 IP = "--ip 127.0.0.50/8"
 
@@ -34,7 +34,7 @@ def test_service_becomes_the_last_member_with_its_own_settings(cluster: FakeClus
     own = "--command db --stop-timeout 5 --secret environment.KEY=/key --health-command ping --max-restart 3"
     output = add(cluster, f"proc:db {IP} --disk {disk}:/srv/db/ {own} --set db-disk.parameters.options=noatime")
     assert output == "group:db has the members ocf:db-ip, ocf:db-disk, proc:db.\nAdded group:db on node1.\n"
-    group = cluster.value(RESOURCES)["group:db"]
+    group = cluster.resources["group:db"]
     assert (group["max_restart"], group["member_health"]) == (3, {"db": {"command": "ping"}})
     assert group["config"] == {
         "members": ["ocf:db-ip", "ocf:db-disk", "proc:db"],
@@ -72,7 +72,7 @@ def test_disk_with_other_content_is_refused(cluster: FakeCluster, tmp_path: Path
 )
 def test_order_of_members(cluster: FakeCluster, words: str, members: str) -> None:
     add(cluster, words)
-    assert cluster.value(RESOURCES)["group:a"]["config"]["members"] == members.split()
+    assert cluster.resources["group:a"]["config"]["members"] == members.split()
 
 
 def test_address_and_disk_are_compared_with_this_machine(cluster: FakeCluster) -> None:

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.documents.schema import STATUS, resources_of
+from hacore.core.documents.schema import STATUS
 from hacore.services.engines import ListedContainer
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, make_report, resource
+from tests.unit.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_report, resource
 from tests.unit.cli.transcript import compare_with_golden
 
 WEB, DB, MOUNT = "proc:web", "proc:db", "mount:/mnt/backup"
@@ -127,24 +127,24 @@ def test_holder_that_is_added_meanwhile_is_found(cluster: FakeCluster, monkeypat
     monkeypatch.setattr("hacore.admin.api.change_checks.check_holds", add_rival)
     result = cluster.run(f"add {WEB} --node node1 --command ./run --holds {MOUNT}")
     assert f"{DB} holds {MOUNT}" in result.output
-    assert WEB not in resources_of(cluster.snapshot())
+    assert WEB not in cluster.resources
 
 
 def test_change_and_cluster_file_are_checked(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {WEB: resource("node1")})
+    cluster.configure(WEB)
     assert "--holds guest:NAME" in cluster.run_refused(f"set {WEB} --command 'virsh start db'")
     group = '[services."group:shop"]\nmembers = ["proc:app"]\napp.command = "docker start -a app"\n'
-    assert "calls docker" in cluster.run_refused("apply", cluster.write_file(group))
-    cluster.run_ok("apply", cluster.write_file(group + 'holds = ["container:app"]\n'))
+    assert "calls docker" in cluster.apply_refused(group)
+    cluster.apply(group + 'holds = ["container:app"]\n')
     assert '"container:app"' in cluster.run_ok("export")
 
 
 @pytest.fixture
 def warned(cluster: FakeCluster) -> FakeCluster:
     """A cluster in which a mount has appeared on node1 while both services were starting."""
-    records = {sid: {"state": "started", "node": "node1", "request_id": sid, "running": True} for sid in (WEB, DB)}
+    records = {sid: make_record("started", "node1", sid, running=True) for sid in (WEB, DB)}
     cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node1")})
-    cluster.put(STATUS, {"master": "node1", "nodes": dict.fromkeys(NODES, "online"), "services": records})
+    cluster.put(STATUS, {"master": "node1", "nodes": ONLINE, "services": records})
     cluster.write(**make_report("node1", WEB, DB, side_effects={WEB: [MOUNT], DB: [MOUNT]}))
     return cluster
 
@@ -183,7 +183,6 @@ def test_stopped_service_cannot_declare_what_it_has_left(warned: FakeCluster) ->
 def test_dismissal_needs_a_warning_and_outlasts_a_cluster_file(warned: FakeCluster) -> None:
     file = warned.write_file(warned.run_ok("export"))
     with compare_with_golden("node dismiss", warned.directory) as shell:
-        for words in ("mount:/mnt", f"{MOUNT} --dry-run", MOUNT):
-            shell.run(f"node dismiss {words}")
+        shell.run_each("node dismiss", "mount:/mnt", f"{MOUNT} --dry-run", MOUNT)
     warned.run_ok("apply", file)
-    assert resources_of(warned.snapshot())[WEB].dismissed == [MOUNT]
+    assert warned.resources[WEB]["dismissed"] == [MOUNT]

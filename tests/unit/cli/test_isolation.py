@@ -27,10 +27,10 @@ def test_service_outranks_the_setting(cluster: FakeCluster, service: str, settin
 
 
 def test_cluster_file_declares_only_with_if_isolated(cluster: FakeCluster) -> None:
-    cluster.run_ok("apply", cluster.write_file(f'[services."{WEB}"]\ncommand = "web"\nshared_storage = false\n'))
+    cluster.apply(f'[services."{WEB}"]\ncommand = "web"\nshared_storage = false\n')
     assert not is_declared(cluster)
 
-    cluster.run_ok("apply", cluster.write_file(f'[services."{WEB}"]\ncommand = "web"\nif_isolated = "kill"\n'))
+    cluster.apply(f'[services."{WEB}"]\ncommand = "web"\nif_isolated = "kill"\n')
     assert is_declared(cluster)
     assert 'if_isolated = "kill"' in cluster.run_ok("export")
 

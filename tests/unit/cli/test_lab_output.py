@@ -41,8 +41,7 @@ def replay_local_cluster(*arguments: Any) -> None:
 
 def test_local(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with compare_with_golden("local up", directory) as shell:
-        for words in ("--nodes 0", "--set round_s=fast", "--set rounds=1", "--set lock_ttl_s=1"):
-            shell.run(f"local up {words}", ERROR_ONLY)
+        shell.run_each("local up", "--nodes 0", "--set round_s=fast", "--set rounds=1", "--set lock_ttl_s=1")
         monkeypatch.setattr(emulated_cluster, "run_local_cluster", replay_local_cluster)
         shell.run("local up")
     with compare_with_golden("local power", directory) as shell:

@@ -23,7 +23,7 @@ def settle(cluster: FakeCluster, *commands: str) -> None:
 @pytest.fixture
 def ordered(cluster: FakeCluster) -> FakeCluster:
     """APP starts only after FIRST. All services run."""
-    cluster.put(RESOURCES, {FIRST: resource("node1"), APP: resource("node2"), DB: resource("node3")})
+    cluster.configure(FIRST, APP, DB)
     settle(cluster, f"cluster rule order {APP} --after {FIRST} --strict")
     return cluster
 
@@ -58,7 +58,7 @@ def test_required_service_stays_while_its_dependent_could_not_start_again(ordere
     assert BLOCKED in ordered.run_refused(f"restart {DB}")
     assert BLOCKED in ordered.run_refused(f"move {DB} node1")
     settle(ordered, "node drain node3")
-    assert ordered.value(RESOURCES)[DB]["node"] == "node3"
+    assert ordered.resources[DB]["node"] == "node3"
 
 
 def test_rule_that_requires_a_stopped_service_is_refused(ordered: FakeCluster) -> None:

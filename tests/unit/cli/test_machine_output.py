@@ -7,8 +7,8 @@ import pytest
 from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.watchdogs import watchdog_info
-from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
-from tests.unit.cli.transcript import ERROR_ONLY, compare_with_golden
+from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_record, resource
+from tests.unit.cli.transcript import compare_with_golden
 
 DATE = (r"\d{4}-\d\d-\d\d( \d\d:\d\d)?", "DATE")
 
@@ -17,7 +17,7 @@ def test_node_add_and_remove(cluster: FakeCluster) -> None:
     with compare_with_golden("node add", cluster.directory) as transcript:
         transcript.run_each("node add", "node4", "node4", "node9 --replace")
         transcript.run("node add node4 --replace", stdin="n\n")
-    cluster.write(**{STATUS: {"nodes": {"node2": "online", "node4": "unknown"}}})
+    cluster.put(STATUS, {"nodes": {"node2": "online", "node4": "unknown"}})
     with compare_with_golden("node remove", cluster.directory) as transcript:
         transcript.run_each("node remove", "node2", "node4", "node4")
         for node_state, state in (
@@ -26,8 +26,7 @@ def test_node_add_and_remove(cluster: FakeCluster) -> None:
             ("unknown", "stopped"),
             ("unknown", "freeze"),
         ):
-            record = {"state": state, "node": "node1", "request_id": "1"}
-            cluster.put(STATUS, {"nodes": {"node1": node_state}, "services": {"proc:web": record}})
+            cluster.put_record("proc:web", make_record(state), nodes={"node1": node_state})
             transcript.note(f"The stored state of node1 is {node_state}, and that of proc:web is {state}.")
             transcript.run_refused("node remove", "node1")
     assert cluster.value(MEMBERS) == NODES
@@ -66,10 +65,13 @@ def test_node_watchdog(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None
 def test_cluster_create_backup_and_restore(directory: Path) -> None:
     with compare_with_golden("cluster create", directory) as transcript:
         transcript.run("cluster create --node alpha=192.0.2.1 --node beta=192.0.2.2")
-        transcript.run("cluster create --node alpha=192.0.2.1 --engine pmxcfs", ERROR_ONLY)
-        transcript.run("cluster create --node beta --engine pmxcfs", ERROR_ONLY)
-        transcript.run("cluster create --node alpha --node beta --endpoint http://127.0.0.1:9")
-        transcript.run("cluster create --node alpha --node beta --engine sqlite")
+        transcript.run_each(
+            "cluster create",
+            "--node alpha=192.0.2.1 --engine pmxcfs",
+            "--node beta --engine pmxcfs",
+            "--node alpha --node beta --endpoint http://127.0.0.1:9",
+            "--node alpha --node beta --engine sqlite",
+        )
         transcript.note("after hacore.toml was deleted")
         (directory / CONFIG_NAME).unlink()
         for _ in range(2):

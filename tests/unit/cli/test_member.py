@@ -4,13 +4,13 @@ import pytest
 
 from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.core.protocol.locks import Lock, agent_lock_key
-from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_record, make_stored_rule, resource
 
 REMOVAL_OBSTACLES = {
     "configured": (RESOURCES, {"proc:web": resource("node1", "stopped")}),
     "move target": (
         STATUS,
-        {"services": {"proc:web": {"state": "relocate", "node": "node2", "request_id": "1", "target": "node1"}}},
+        {"services": {"proc:web": make_record("relocate", "node2", target="node1")}},
     ),
     "lock held": (agent_lock_key("node1"), Lock("node1", 1, 0, 9.0).to_document()),
     "online": (STATUS, {"nodes": {"node1": "online"}}),
@@ -24,7 +24,7 @@ def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> N
 
 
 def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster) -> None:
-    spread = {"type": "resource-affinity", "resources": ["proc:a", "proc:b", "proc:c"], "affinity": "negative"}
+    spread = make_stored_rule("resource-affinity", "proc:a", "proc:b", "proc:c", affinity="negative")
     cluster.put("rules", {"spread": spread})
     assert "would switch off rule spread" in cluster.run_refused("node remove node3")
     assert cluster.value(MEMBERS) == NODES

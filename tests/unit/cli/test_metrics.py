@@ -14,11 +14,10 @@ from hacore.admin.api.status_reader import ClusterMonitor
 from hacore.admin.web import metrics_server
 from hacore.admin.web.metrics_server import MAX_CONNECTIONS, MetricsServer
 from hacore.core.documents.schema import STATUS
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
 from tests.support.etcd.stand_in import write_store_config
-from tests.unit.cli.fake_cluster import FakeCluster, make_report
+from tests.unit.cli.fake_cluster import FakeCluster, make_record, make_report
 
 
 def read_metrics(cluster: FakeCluster) -> dict[str, float]:
@@ -33,15 +32,15 @@ def read_metrics(cluster: FakeCluster) -> dict[str, float]:
 
 def test_cluster_metrics(populated_cluster: FakeCluster) -> None:
     services = {
-        "proc:web": {"state": "error", "node": "node1", "request_id": "1"},
-        "proc:a": {"state": "started", "node": "node2", "request_id": "2", "running": True},
-        "proc:b": {"state": "started", "node": "node2", "request_id": "3", "failed_cycles": 3},
+        "proc:web": make_record("error"),
+        "proc:a": make_record("started", "node2", "2", running=True),
+        "proc:b": make_record("started", "node2", "3", failed_cycles=3),
     }
     populated_cluster.put(
         STATUS, {"master": "node2", "nodes": {"node1": "fence", "node2": "online"}, "services": services}
     )
     populated_cluster.write(**make_report("node2", "2"))
-    populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 16_777_217, 3, 9.0).to_document())
+    populated_cluster.put_manager_lock("node2", 16_777_217, 3, 9.0)
     with populated_cluster.renew_manager_lock():
         metrics = read_metrics(populated_cluster)
     assert metrics["hacore_store_up"] == 1
@@ -74,7 +73,7 @@ def test_missing_extra_is_named(cluster: FakeCluster, monkeypatch: pytest.Monkey
 @pytest.mark.usefixtures("fast_master_watch")
 def test_states_are_missing_without_an_active_master(populated_cluster: FakeCluster) -> None:
     populated_cluster.put(STATUS, {"master": "node2", "nodes": {"node2": "online"}})
-    populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 5, 3, 9.0).to_document())
+    populated_cluster.put_manager_lock("node2", 5, 3, 9.0)
     metrics = read_metrics(populated_cluster)
     assert metrics['hacore_master{node="node2"}'] == 0
     assert not any(name.startswith(("hacore_node_state", "hacore_service")) for name in metrics)

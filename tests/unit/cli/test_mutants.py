@@ -3,17 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from click.testing import CliRunner
 
-from hacore.admin.cli import main
 from model_check.mutants import required
 from model_check.mutants.required import RequiredKill
 from model_check.mutants.runner import check_required
-
-
-def run(*args: str) -> tuple[int, str]:
-    result = CliRunner().invoke(main, ["protocol", "mutants", *args])
-    return result.exit_code, result.output
+from tests.unit.cli.fake_cluster import run_without_cluster
 
 
 @pytest.mark.thorough
@@ -25,8 +19,7 @@ def test_listed_mutant_must_exist_and_violate_its_property(monkeypatch: pytest.M
         RequiredKill("lrm.active.no_quorum: left out", "OneMaster", "suspect"),
     )
     monkeypatch.setattr(required, "REQUIRED_KILLS", kills)
-    code, output = run()
-    assert code == 1
+    output = run_without_cluster(1, "protocol", "mutants")
     assert "service.fence.none: left out\n  missing" in output
     assert "service.fence.fenced: without FENCED\n  killed: SingleOwner is broken" in output
     assert "service.fence.fenced: left out\n  survived" in output
@@ -44,8 +37,7 @@ def test_guided_search_joins_its_runs() -> None:
 
 @pytest.mark.slow
 def test_counterexample_of_a_row() -> None:
-    code, output = run("--row", "lrm.active.exit_frozen")
-    assert code == 0
+    output = run_without_cluster(0, "protocol", "mutants", "--row", "lrm.active.exit_frozen")
     assert "lrm.active.exit_frozen: without RELEASABLE\n  killed: NodeGuarded is broken" in output
     assert "lrm.active.close_to_exit(n=0)  " in output
     assert "lrm.active.exit_frozen: left out\n  survived" in output

@@ -4,7 +4,13 @@ import pytest
 
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.schema import RULES
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
+from tests.unit.cli.fake_cluster import (
+    NODES,
+    ONLINE,
+    FakeCluster,
+    make_record,
+    make_stored_rule,
+)
 
 FAILURE = "the check gateway fails on node2: exit code 1"
 
@@ -12,10 +18,9 @@ FAILURE = "the check gateway fails on node2: exit code 1"
 @pytest.fixture
 def failing(cluster: FakeCluster) -> FakeCluster:
     """A service that runs on node1, and whose check fails on all nodes."""
-    record = {"state": "started", "node": "node1", "request_id": "1", "running": True}
-    cluster.put(RESOURCES, {"proc:web": resource("node1")})
-    cluster.put(STATUS, {"nodes": dict.fromkeys(NODES, "online"), "services": {"proc:web": record}})
-    cluster.put(RULES, {"gateway": {"type": "node-check", "resources": ["proc:web"], "check": {"command": "false"}}})
+    cluster.configure("proc:web")
+    cluster.put_record("proc:web", make_record("started", running=True), nodes=ONLINE)
+    cluster.put(RULES, {"gateway": make_stored_rule("node-check", "proc:web", check={"command": "false"})})
     for node in NODES:
         cluster.put(CHECKS_REPORT.key(node), {"gateway": {"state": "failing", "reason": "exit code 1"}})
     return cluster

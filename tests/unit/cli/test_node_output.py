@@ -10,11 +10,10 @@ import pytest
 import uvicorn
 
 from hacore.admin.api.notifications import URLS_FILE
-from hacore.core.documents.schema import STATUS, UPDATE
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.core.documents.schema import UPDATE
 from hacore.node.config.machine import CONFIG_NAME, state_path
 from hacore.services.proc import ProcessDriver
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import ONLINE, FakeCluster, make_record
 from tests.unit.cli.transcript import ERROR_ONLY, compare_with_golden
 
 
@@ -23,7 +22,7 @@ def cluster(directory: Path) -> Iterator[FakeCluster]:
     """A cluster in a relative directory, with a service on node1. This machine is node2."""
     directory.mkdir()
     cluster = FakeCluster(directory)
-    cluster.put(RESOURCES, {"proc:web": resource("node1")})
+    cluster.configure("proc:web")
     (directory / CONFIG_NAME).write_text('node = "node2"\nstate = "state"\n')
     yield cluster
     cluster.store.close()
@@ -86,8 +85,7 @@ def test_update(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
         cluster.put(UPDATE, {"node": "node1"})
         shell.run_each("node update", "node2 -- true", "node2 --clear", "node1 --clear")
         assert "ended the update of node1" in " ".join(cluster.run_ok("history").split())
-        cluster.put(MANAGER_LOCK_KEY, Lock("node1", 1).to_document())
+        cluster.put_manager_lock("node1", 1)
         for state in ("error", "relocate"):
-            services = {"proc:web": {"state": state, "node": "node2", "request_id": "1"}}
-            cluster.put(STATUS, {"nodes": dict.fromkeys(NODES, "online"), "services": services})
+            cluster.put_record("proc:web", make_record(state, "node2"), nodes=ONLINE)
             shell.run("node update node2 -- true")

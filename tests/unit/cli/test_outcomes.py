@@ -4,20 +4,20 @@ import pytest
 
 from hacore.core.documents.schema import RULES, STATUS, CrashLoop
 from hacore.core.protocol.requests import Problem
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_stored_rule, resource
 from tests.unit.cli.transcript import compare_with_golden
 
 WEB, DB = "proc:web", "proc:db"
-PINNED = {"home": {"type": "node-affinity", "resources": [WEB], "nodes": {"node1": 0}, "strict": True}}
-REQUIRES = {"needs": {"type": "start-order", "resources": [WEB], "after": [DB], "strict": True, "restart": True}}
+PINNED = {"home": make_stored_rule("node-affinity", WEB, nodes={"node1": 0}, strict=True)}
+PREFERRED = {"home": {**PINNED["home"], "strict": False}}
+REQUIRES = {"needs": make_stored_rule("start-order", WEB, after=[DB], strict=True, restart=True)}
 DOWNTIME = r"[\d.]+ s\b", "N s"
 
 
 @pytest.fixture(autouse=True)
 def services(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node2")})
-    for _ in range(8):
-        cluster.run_round()
+    cluster.configure(WEB, DB)
+    cluster.settle(rounds=8)
 
 
 def make_problem(sid: str, reason: str) -> dict[str, Problem]:
@@ -101,14 +101,14 @@ def test_start(cluster: FakeCluster) -> None:
         cluster.put(RULES, {})
         shell.run(f"start {DB}")
         shell.note("It is unmanaged.")
-        cluster.put(RESOURCES, {**cluster.value(RESOURCES), DB: resource("node2", "ignored")})
+        cluster.put(RESOURCES, {**cluster.resources, DB: resource("node2", "ignored")})
         shell.run(f"stop {DB}")
         shell.run(f"start {DB}")
         shell.note("It crashes a moment after its start.")
         cluster.run_ok(f"stop {DB} --timeout 9")
 
         def crash_when_running() -> None:
-            record = cluster.value(STATUS)["services"][DB]
+            record = cluster.records[DB]
             if not record.get("running"):
                 cluster.run_round()
                 return
@@ -119,10 +119,9 @@ def test_start(cluster: FakeCluster) -> None:
             shell.run(f"start {DB}")
         shell.note(f"{WEB} may run only on node1, which is lost.")
         cluster.run_ok(f"set {WEB} --only-on node1 --timeout 9")
-        with cluster.run_master(online=frozenset({"node2", "node3"})):
-            lost = {"state": "recovery", "node": "node1", "request_id": "9"}
-            nodes = {"node1": "unknown", "node2": "online", "node3": "online"}
-            cluster.put(STATUS, {**cluster.value(STATUS), "nodes": nodes, "services": {WEB: lost}})
+        with cluster.run_master(online=["node2", "node3"]):
+            lost = make_record("recovery", "node1", "9")
+            cluster.update(STATUS, nodes=ONLINE | {"node1": "unknown"}, services={WEB: lost})
             shell.run(f"start {WEB}")
 
 
@@ -135,7 +134,7 @@ def test_stop(cluster: FakeCluster) -> None:
         with cluster.run_master({"request_stop": "stuck"}, problems=make_problem(WEB, "/srv is busy")):
             for verb in ("stop", "start", "stop"):
                 shell.run(f"{verb} {WEB}")
-            assert cluster.value(STATUS)["services"][WEB]["stop_tried"]
+            assert cluster.records[WEB]["stop_tried"]
         with cluster.run_master():
             shell.run(f"stop {WEB}")
             shell.run(f"start {WEB}")
@@ -154,7 +153,7 @@ def test_restart(cluster: FakeCluster) -> None:
         cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node2", "ignored")})
         shell.run_refused("restart", DB)
         for state in ("new", "error", "migrate"):
-            cluster.put(STATUS, {"services": {WEB: {"state": state, "node": "node1", "request_id": "1"}}})
+            cluster.put_record(WEB, make_record(state))
             shell.run_refused("restart", WEB)
 
 
@@ -167,7 +166,7 @@ def test_move(cluster: FakeCluster) -> None:
             shell.run(f"move {DB} node1")
         with cluster.run_master({"relocate": "failed"}, problems=make_problem(WEB, "/srv is busy")):
             shell.run(f"move {WEB} node1")
-        with cluster.run_master(online=frozenset({"node1", "node3"})):
+        with cluster.run_master(online=["node1", "node3"]):
             shell.run(f"move {WEB} node2")
         shell.note(f"{WEB} may run only on node1, and {DB} is unmanaged.")
         cluster.write(
@@ -175,16 +174,15 @@ def test_move(cluster: FakeCluster) -> None:
         )
         shell.run_refused("move", f"{WEB} node2", f"{DB} node3")
         shell.note(f"{WEB} only prefers node1.")
-        cluster.put(RULES, {"home": {**PINNED["home"], "strict": False}})
+        cluster.put(RULES, PREFERRED)
         shell.run(f"move {WEB} node2 --no-wait")
 
 
 @pytest.mark.parametrize(("answer", "exit_code"), [("success", 0), ("failed", 1)])
 def test_announced_failback_is_no_failure_of_the_move(cluster: FakeCluster, answer: str, exit_code: int) -> None:
-    cluster.put(RULES, {"home": {**PINNED["home"], "strict": False}})
+    cluster.put(RULES, PREFERRED)
     with cluster.run_master({"relocate": answer}):
-        result = cluster.run(f"move {WEB} node2 --timeout 9")
-    assert result.exit_code == exit_code
+        result = cluster.run_expecting(exit_code, f"move {WEB} node2 --timeout 9")
     assert exit_code or result.stdout == f"{WEB} is running on node1.\n"
 
 
@@ -204,15 +202,14 @@ def test_remove(cluster: FakeCluster) -> None:
     with compare_with_golden("remove", cluster.directory) as shell, cluster.run_master():
         shell.run_refused("remove", "proc:web", "proc:web --stop --leave-running", "proc:web --timeout 1")
         shell.run(f"remove {WEB} --stop")
-        assert cluster.value(STATUS)["services"][WEB]["state"] == "stopped"
+        assert cluster.records[WEB]["state"] == "stopped"
         shell.run_refused("remove", WEB)
         shell.run(f"remove {DB} --leave-running")
-    assert not cluster.value(RESOURCES)
+    assert not cluster.resources
 
 
 def test_removal_during_a_pause_names_the_pause(cluster: FakeCluster) -> None:
-    frozen = {WEB: {"state": "freeze", "node": "node1", "request_id": "1"}}
-    cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}, "services": frozen})
+    cluster.put_record(WEB, make_record("freeze"), disarm={"mode": "freeze", "state": "disarmed"})
     assert "hacore cluster resume" in cluster.run_flat(f"remove {WEB} --stop")
 
 
@@ -234,7 +231,7 @@ def test_node_resume(cluster: FakeCluster) -> None:
         shell.note(f"{WEB} prefers node3, which has failed while it was drained.")
         cluster.run_ok("node drain node3 --timeout 9")
         cluster.put(RULES, {"home": {**PINNED["home"], "nodes": {"node3": 1}, "strict": False}})
-        cluster.put(STATUS, {**cluster.value(STATUS), "failures": {"node3": {"": 2}}})
+        cluster.update(STATUS, failures={"node3": {"": 2}})
         shell.run("node resume node3")
 
 

@@ -5,9 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
 
-from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES
 from model_check.checks import unmodelled_rows
 from model_check.language.expr import BOOL, TRUE, Count, Domain, every, some
@@ -16,16 +14,11 @@ from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
 from model_check.proof import theorem, timing_conditions
 from model_check.proof.induction import Prover
+from tests.unit.cli.fake_cluster import run_without_cluster
 
 
-def run(*words: str) -> Result:
-    return CliRunner().invoke(main, ["protocol", "prove", *words])
-
-
-def run_ok(*words: str) -> str:
-    result = run(*words)
-    assert result.exit_code == 0, result.output
-    return result.stdout
+def prove(*words: str, exit_code: int = 0) -> str:
+    return run_without_cluster(exit_code, "protocol", "prove", *words)
 
 
 def use_model(monkeypatch: pytest.MonkeyPatch, model: Model) -> None:
@@ -38,17 +31,17 @@ def use_model(monkeypatch: pytest.MonkeyPatch, model: Model) -> None:
 
 @pytest.mark.thorough
 def test_each_obligation_has_a_line() -> None:
-    lines = run_ok("lrm.wait.arm").splitlines()
+    lines = prove("lrm.wait.arm").splitlines()
     assert lines[-2].startswith("100%  ")
     assert all(" preserves " in line and ": proved (" in line for line in lines[:-1])
     assert lines[-1].startswith(f"{len(lines) - 1} obligations in ")
     assert lines[-1].endswith(f": {len(lines) - 1} proved, 0 refuted, 0 unknown")
-    assert run_ok("lrm.wait.arm", "--quiet").count("\n") == 1
+    assert prove("lrm.wait.arm", "--quiet").count("\n") == 1
 
 
 @pytest.mark.thorough
 def test_json_from_several_processes_lists_all_obligations() -> None:
-    answer = json.loads(run_ok("world.lrm_starts", "--json"))
+    answer = json.loads(prove("world.lrm_starts", "--json"))
     assert answer["rows"] == ["world.lrm_starts"]
     assert (answer["refuted"], answer["unknown"]) == (0, 0)
     assert answer["proved"] == len(answer["obligations"])
@@ -63,13 +56,12 @@ def test_changed_row_outside_the_model_is_not_proved(monkeypatch: pytest.MonkeyP
     model = switch_model()
     model.invariants["off"] = TRUE
     use_model(monkeypatch, model)
-    assert "always holds" in run_ok()
+    assert "always holds" in prove()
     (tmp_path / "reviewed").write_text("crm.wait.former: a row that was removed")
     monkeypatch.setattr(unmodelled_rows, "REVIEWED_PATH", tmp_path / "reviewed")
-    result = run()
-    assert result.exit_code == 4
-    assert "crm.wait.former" in result.stdout
-    assert "always holds" not in result.stdout
+    output = prove(exit_code=4)
+    assert "crm.wait.former" in output
+    assert "always holds" not in output
 
 
 def switch_model() -> Model:
@@ -101,12 +93,11 @@ def infinite_model() -> Model:
 
 def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest.MonkeyPatch) -> None:
     use_model(monkeypatch, switch_model())
-    result = run("--quiet")
-    assert result.exit_code == 4
-    assert "turn preserves off: refuted (" in result.stdout
-    assert "\n  after  on: False -> True\n" in result.stdout
-    assert "So the following always holds" not in result.stdout
-    answer = json.loads(run("--json").stdout)
+    output = prove("--quiet", exit_code=4)
+    assert "turn preserves off: refuted (" in output
+    assert "\n  after  on: False -> True\n" in output
+    assert "So the following always holds" not in output
+    answer = json.loads(prove("--json", exit_code=4))
     assert "on: False -> True" in next(
         obligation["counterexample"] for obligation in answer["obligations"] if obligation["verdict"] == "refuted"
     )
@@ -115,9 +106,8 @@ def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest
 def test_undecided_obligation_exits_with_3(monkeypatch: pytest.MonkeyPatch) -> None:
     use_model(monkeypatch, infinite_model())
     monkeypatch.setattr(Prover, "affected_invariants", lambda _, number: ["going"] if number else [])
-    result = run()
-    assert result.exit_code == 3
-    assert "end preserves going: unknown (" in result.stdout
+    output = prove(exit_code=3)
+    assert "end preserves going: unknown (" in output
 
 
 def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -125,7 +115,7 @@ def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: 
     model.actions.clear()
     model.add_action("idle", lambda c: setattr(c, "on", False))
     use_model(monkeypatch, model)
-    text = run_ok()
+    text = prove()
     assert "2 proved, 0 refuted, 0 unknown" in text
     assert [prop.sentence for prop in SAFETY_PROPERTIES if prop.sentence not in text] == []
     assert [sentence for sentence in theorem.ASSUMPTIONS.values() if sentence not in text] == []
@@ -142,7 +132,7 @@ def test_every_row_of_a_daemon_is_in_the_proof() -> None:
 
 def test_first_part_of_a_name_selects_all_that_begin_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
     explained = stub_explain(monkeypatch)
-    run_ok("--why", "start")
+    prove("--why", "start")
     assert [protocol.name for protocol, _ in explained] == [
         "start.late_watchdog",
         "start.bounded_pause",
@@ -154,16 +144,15 @@ def test_first_part_of_a_name_selects_all_that_begin_with_it(monkeypatch: pytest
 
 def test_without_a_name_all_weakened_protocols_are_explained(monkeypatch: pytest.MonkeyPatch) -> None:
     explained = stub_explain(monkeypatch)
-    assert "hacore protocol prove." in run_ok("--why")
+    assert "hacore protocol prove." in prove("--why")
     assert [protocol for protocol, _ in explained] == [*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS]
     assert not any(with_example for _, with_example in explained)
 
 
 def test_unexpected_condition_exits_with_3(monkeypatch: pytest.MonkeyPatch) -> None:
     stub_explain(monkeypatch, "impossible")
-    result = run("--why", "short_lock")
-    assert result.exit_code == 3
-    assert "impossible, expected: lock_ttl_s < watchdog_s + reset_s" in result.stdout
+    output = prove("--why", "short_lock", exit_code=3)
+    assert "impossible, expected: lock_ttl_s < watchdog_s + reset_s" in output
 
 
 def stub_explain(monkeypatch: pytest.MonkeyPatch, condition: str = "") -> list[tuple[Any, bool]]:
@@ -180,7 +169,7 @@ def stub_explain(monkeypatch: pytest.MonkeyPatch, condition: str = "") -> list[t
 
 @pytest.mark.thorough
 def test_difference_from_proxmox_ve_ha_is_explained() -> None:
-    answer = run_ok("--why", "new assumed stopped")
+    answer = prove("--why", "new assumed stopped")
     assert "A new service is assumed not to run" in answer
     assert "NodeGuarded is broken" in answer
     assert "crm.master.write service.new.start" in answer

@@ -20,7 +20,7 @@ from hacore.node.history.history_store import read_history
 from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.stores import StoreError
 from tests.support.damaged_input import damage_json
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster, make_stored_rule
 
 
 @pytest.fixture
@@ -74,8 +74,8 @@ def test_no_output_has_a_secret_and_the_relayed_status_stays_true(cluster: FakeC
     url = "http://host/?token=CANARY"
     options = f"--health-http {url} --comment password=CANARY --set environment.A=CANARY"
     cluster.run_ok(f"add proc:web --command 'PGPASSWORD=CANARY true' {options}")
-    check = {"type": "node-check", "resources": ["proc:web"], "check": {"http": url}}
-    affinity = {"type": "node-affinity", "resources": ["proc:web"], "nodes": {"node1": 1}, "comment": "pw: CANARY"}
+    check = make_stored_rule("node-check", "proc:web", check={"http": url})
+    affinity = make_stored_rule("node-affinity", "proc:web", nodes={"node1": 1}, comment="pw: CANARY")
     cluster.put("rules", {"up": check, "home": affinity})
     cluster.run_round()
     for command in ("export", "export proc:web --json", "history", "cluster document resources"):

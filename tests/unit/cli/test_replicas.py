@@ -4,7 +4,7 @@ import pytest
 
 from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.core.protocol.requests import JSON
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report
+from tests.unit.cli.fake_cluster import NODES, ONLINE, RESOURCES, STATUS, FakeCluster, make_record, make_report
 from tests.unit.cli.transcript import compare_with_golden
 
 SID, NAME = "mirror:db", "mirror:r0"
@@ -15,9 +15,8 @@ ACCEPT = f"node accept-loss {NAME}"
 
 def place(cluster: FakeCluster, state: str, node1: str = "online") -> None:
     """The service's driver is missing here, so previews keep the names that the master has published."""
-    record = {"state": state, "node": "node1", "request_id": "1", "running": state == "started"}
-    nodes = dict.fromkeys(NODES, "online") | {"node1": node1}
-    cluster.put(STATUS, {"nodes": nodes, "services": {SID: record}, "replicas": {SID: [NAME]}})
+    record = make_record(state, running=state == "started")
+    cluster.put_record(SID, record, nodes=ONLINE | {"node1": node1}, replicas={SID: [NAME]})
 
 
 def report(cluster: FakeCluster, node: str, **changes: JSON) -> None:
@@ -116,5 +115,4 @@ def test_accept_loss_and_claim(degraded: FakeCluster) -> None:
         degraded.write(**{RESOURCES: {}, STATUS: {}})
         shell.run(f"{ACCEPT} node1 --yes")
     with compare_with_golden("node claim", degraded.directory) as shell:
-        for node in ("node1", "node2"):
-            shell.run(f"node claim {NAME} --node {node}")
+        shell.run_each(f"node claim {NAME} --node", "node1", "node2")

@@ -8,11 +8,11 @@ import pytest
 
 from hacore.admin.api.file_words import show_rule
 from hacore.core.documents.schema import RESOURCES, RULES
-from tests.unit.cli.fake_cluster import FakeCluster, resource
-from tests.unit.cli.transcript import ERROR_ONLY, compare_with_golden
+from tests.unit.cli.fake_cluster import FakeCluster, make_stored_rule, resource
+from tests.unit.cli.transcript import compare_with_golden
 
-PAIR = {"type": "resource-affinity", "resources": ["proc:web", "proc:db"], "affinity": "positive"}
-HOME = {"type": "node-affinity", "resources": ["proc:db"], "nodes": {"node1": 2, "node2": 0}, "strict": True}
+PAIR = make_stored_rule("resource-affinity", "proc:web", "proc:db", affinity="positive")
+HOME = make_stored_rule("node-affinity", "proc:db", nodes={"node1": 2, "node2": 0}, strict=True)
 APART = {**PAIR, "affinity": "negative"}
 
 
@@ -23,7 +23,8 @@ def add_services(cluster: FakeCluster, *names: str) -> None:
 def test_output_of_cluster_rule(cluster: FakeCluster) -> None:
     add_services(cluster, "web", "db", "old")
     with compare_with_golden("cluster rule", cluster.directory) as shell:
-        for words in (
+        shell.run_each(
+            "cluster rule",
             "pair proc:web proc:db --together --comment 'see ticket 17'",
             "home proc:old --prefer node1=2,node2 --strict",
             "spread proc:old proc:web --apart --dry-run",
@@ -41,8 +42,7 @@ def test_output_of_cluster_rule(cluster: FakeCluster) -> None:
             "new --apart",
             "new --remove",
             "pair proc:web --remove",
-        ):
-            shell.run(f"cluster rule {words}", ERROR_ONLY)
+        )
         assert cluster.value(RULES) == {
             "pair": {**PAIR, "comment": "see ticket 17"},
             "home": {**HOME, "resources": ["proc:old"]},
@@ -54,7 +54,8 @@ def test_output_of_cluster_rule(cluster: FakeCluster) -> None:
 def test_output_of_set(cluster: FakeCluster) -> None:
     add_services(cluster, "web", "db")
     with compare_with_golden("set", cluster.directory) as shell:
-        for options in (
+        shell.run_each(
+            "set proc:web",
             "--user www --stop-timeout 2min --health-tcp 127.0.0.1:80 --health-interval 5s --dry-run",
             "--prefer node1,node2 --requires proc:db --set stop_timeout=90 --no-wait",
             "--prefer '' --never-on node1 --dry-run",
@@ -64,8 +65,7 @@ def test_output_of_set(cluster: FakeCluster) -> None:
             "--set stop_timeout_s=5",
             "--set stop_timeout=soon",
             "--set directry=/srv",
-        ):
-            shell.run(f"set proc:web {options}", ERROR_ONLY)
+        )
         shell.run_refused(
             "set",
             "proc:x --state stopped",
@@ -77,14 +77,14 @@ def test_output_of_set(cluster: FakeCluster) -> None:
             "proc:web --secret environment.PASSWORD=secret",
             "proc:web --secret environment.PASSWORD",
         )
-    assert cluster.value(RESOURCES)["proc:web"]["config"]["stop_timeout_s"] == 90
+    assert cluster.resources["proc:web"]["config"]["stop_timeout_s"] == 90
     assert list(cluster.value(RULES)) == ["proc:web/prefer", "proc:web/requires"]
 
 
 def test_rules_of_a_service_come_and_go_with_it(cluster: FakeCluster) -> None:
     add_services(cluster, "a", "b")
     cluster.run_ok("add proc:c --command c --apart proc:a,proc:b --only-on node3,node2 --no-wait")
-    assert cluster.value(RESOURCES)["proc:c"]["node"] == "node3"
+    assert cluster.resources["proc:c"]["node"] == "node3"
     cluster.run_ok("remove proc:c")
     assert cluster.value(RULES) == {}
 
@@ -93,7 +93,7 @@ def test_options_of_a_node_check_are_stored(cluster: FakeCluster) -> None:
     add_services(cluster, "web")
     cluster.run_ok("cluster rule proxy proc:web --check-command 'curl http://host' --check-retries 2")
     check = {"command": "curl http://host", "retries": 2}
-    assert cluster.value(RULES) == {"proxy": {"type": "node-check", "resources": ["proc:web"], "check": check}}
+    assert cluster.value(RULES) == {"proxy": make_stored_rule("node-check", "proc:web", check=check)}
 
 
 @pytest.mark.parametrize(
@@ -138,8 +138,10 @@ def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:
 def test_status_reports_infeasible_rules(cluster: FakeCluster) -> None:
     cluster.put(RULES, {"pair": PAIR, "away": APART})
     reason = "proc:web and proc:db would be together and apart: pair, away"
-    warnings = [it for it in cluster.run_json("status")["warnings"] if it["code"] == "rule_infeasible"]
-    assert {it["subject"] for it in warnings if reason in it["text"]} == {"away", "pair"}
+    assert {rule for rule, text in cluster.list_warnings("rule_infeasible").items() if reason in text} == {
+        "away",
+        "pair",
+    }
 
 
 @pytest.mark.parametrize(
@@ -157,14 +159,14 @@ def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster, c
 
 def test_repair_of_a_rule_that_fails_is_refused(cluster: FakeCluster) -> None:
     add_services(cluster, "a")
-    cluster.put(RULES, {"order": {"type": "resource-affinity", "resources": ["proc:a"], "affinity": "positive"}})
-    file = cluster.write_file('[rules.order]\nservices = ["proc:a"]\nafter = ["proc:a"]\n')
-    assert "rule order would not be followed" in cluster.run_refused("apply", file)
+    cluster.put(RULES, {"order": make_stored_rule("resource-affinity", "proc:a", affinity="positive")})
+    text = '[rules.order]\nservices = ["proc:a"]\nafter = ["proc:a"]\n'
+    assert "rule order would not be followed" in cluster.apply_refused(text)
 
 
 @pytest.mark.parametrize("id_", ["", " ", "a\nb", "a\x1b"])
 def test_unprintable_rule_id_is_refused(cluster: FakeCluster, id_: str) -> None:
-    rule = {"type": "node-avoidance", "resources": ["proc:web"], "nodes": ["node1"]}
+    rule = make_stored_rule("node-avoidance", "proc:web", nodes=["node1"])
     add_services(cluster, "web", "db")
     cluster.put("rules", {})
     assert "rule id" in cluster.run_refused("cluster rule", id_, "proc:web", "--avoid", "node1")
@@ -175,7 +177,7 @@ def test_unprintable_rule_id_is_refused(cluster: FakeCluster, id_: str) -> None:
 
 
 def test_plans_show_what_dependents_do(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {"proc:app": resource("node1"), "proc:db": resource("node2")})
+    cluster.configure("proc:app", "proc:db")
     output = cluster.run_ok("cluster rule needs proc:app --requires proc:db --timeout 20")
     assert output == "added needs: proc:app requires proc:db\n"
     assert cluster.value(RULES)["needs"].items() >= {"restart": True, "strict": True, "timeout_s": 20}.items()
@@ -191,7 +193,7 @@ def test_plans_show_what_dependents_do(cluster: FakeCluster) -> None:
 def test_plan_failures_follows_dependencies_and_preferences(cluster: FakeCluster) -> None:
     def find_losses() -> list[tuple[list[str], list[str]]]:
         file = cluster.write_file(cluster.run_ok("export"))
-        losses = json.loads(cluster.run("plan failures --json", file).stdout)["losses"]
+        losses = cluster.read_json("plan failures", file)["losses"]
         return [(loss["nodes"], loss["services"]) for loss in losses]
 
     add_services(cluster, "a", "b", "c")

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from hacore.services.local_host import StartedConfigs
-from tests.unit.cli.fake_cluster import MEMBERS, RESOURCES, STATUS, FakeCluster, resource
+from tests.unit.cli.fake_cluster import MEMBERS, RESOURCES, FakeCluster, make_record, resource
 
 ADD = "add proc:new --node node1 --command 'exec ./new'"
 
@@ -15,28 +15,28 @@ ADD = "add proc:new --node node1 --command 'exec ./new'"
 
 
 def test_add_writes_what_was_given(populated_cluster: FakeCluster) -> None:
-    others = populated_cluster.value(RESOURCES)
+    others = populated_cluster.resources
     populated_cluster.run_ok(f"{ADD} --max-restart 3 --stop-timeout 2.5 --state stopped --no-failback --comment grüße")
     config = {"command": "exec ./new", "stop_timeout_s": 2.5}
     added = resource("node1", "stopped", max_restart=3, failback=False, comment="grüße", config=config)
-    assert populated_cluster.value(RESOURCES) == {**others, "proc:new": added}
+    assert populated_cluster.resources == {**others, "proc:new": added}
 
 
 def test_settings_are_json_or_text(cluster: FakeCluster) -> None:
     cluster.run_ok(
         f"{ADD} --set environment.A=text --set stop_timeout=2.5 --set directory=/srv/a=b --set", 'environment.B="1"'
     )
-    config = cluster.value(RESOURCES)["proc:new"]["config"]
+    config = cluster.resources["proc:new"]["config"]
     assert config.pop("environment") == {"A": "text", "B": "1"}
     assert config == {"command": "exec ./new", "stop_timeout_s": 2.5, "directory": "/srv/a=b"}
     cluster.run_ok("set proc:new --set environment.A= --set stop_timeout= --set nothing=")
-    config = cluster.value(RESOURCES)["proc:new"]["config"]
+    config = cluster.resources["proc:new"]["config"]
     assert config == {"command": "exec ./new", "directory": "/srv/a=b", "environment": {"B": "1"}}
 
 
 def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
     cluster.run_ok("add ocf:x --node node1 --set agent=no:such --set parameters.a=1e999")
-    assert cluster.value(RESOURCES)["ocf:x"]["config"] == {"agent": "no:such", "parameters": {"a": "1e999"}}
+    assert cluster.resources["ocf:x"]["config"] == {"agent": "no:such", "parameters": {"a": "1e999"}}
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": {"node": "node2", "max_restart": 5, "comment": "c", "config": config}})
     assert cluster.run_ok("set proc:a --state stopped") == "changed proc:a\n"
     cluster.run_ok("set proc:a --command 'exec ./b' --stop-timeout 7 --no-failback")
-    assert cluster.value(RESOURCES)["proc:a"] == {
+    assert cluster.resources["proc:a"] == {
         "version": 1,
         "node": "node2",
         "state": "stopped",
@@ -116,17 +116,17 @@ def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:
         "config": {**config, "command": "exec ./b", "stop_timeout_s": 7.0},
     }
     cluster.run_ok("set proc:a --comment '' --failback --state started")
-    assert cluster.value(RESOURCES)["proc:a"].keys() == {"node", "max_restart", "config", "version"}
+    assert cluster.resources["proc:a"].keys() == {"node", "max_restart", "config", "version"}
 
 
 def put_record(cluster: FakeCluster, sid: str, state: str, **more: Any) -> None:
-    cluster.put(STATUS, {"services": {sid: {"state": state, "node": "node1", "request_id": "1", **more}}})
+    cluster.put_record(sid, make_record(state, **more))
 
 
 def test_remove_of_a_stopped_service_needs_no_option(populated_cluster: FakeCluster) -> None:
     put_record(populated_cluster, "proc:db", "stopped")
     populated_cluster.run_ok("remove proc:db")
-    assert sorted(populated_cluster.value(RESOURCES)) == ["proc:old", "proc:own", "proc:web"]
+    assert sorted(populated_cluster.resources) == ["proc:old", "proc:own", "proc:web"]
 
 
 @pytest.mark.parametrize("state", ["new", "started", "error"])
@@ -145,10 +145,9 @@ def test_remove_of_a_changing_service_is_refused(populated_cluster: FakeCluster,
 
 def test_remove_keeps_a_service_that_cannot_be_stopped(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master(answers={"request_stop": "stuck"}):
-        result = populated_cluster.run("remove proc:web --stop")
-    assert result.exit_code == 1
+        result = populated_cluster.run_expecting(1, "remove proc:web --stop")
     assert "fix the cause, then run `hacore stop proc:web`" in result.stderr
-    assert populated_cluster.value(RESOURCES)["proc:web"]["state"] == "disabled"
+    assert populated_cluster.resources["proc:web"]["state"] == "disabled"
 
 
 def test_remove_does_not_stop_an_unmanaged_service(populated_cluster: FakeCluster) -> None:
@@ -175,28 +174,27 @@ def test_set_warns_if_a_change_waits_for_a_restart(
     populated_cluster: FakeCluster, words: str, warns: bool, versions: tuple[int, int]
 ) -> None:
     put_record(populated_cluster, "proc:web", "started", running=True)
-    result = populated_cluster.run(f"set proc:web {words}")
-    assert (result.exit_code, "run `hacore restart proc:web`" in result.stderr) == (0, warns)
-    new = populated_cluster.value(RESOURCES)["proc:web"]
+    result = populated_cluster.run_expecting(0, f"set proc:web {words}")
+    assert ("run `hacore restart proc:web`" in result.stderr) == warns
+    new = populated_cluster.resources["proc:web"]
     assert (new.get("version", 0), new.get("restart_version", 0)) == versions
 
 
 def test_change_of_a_stopped_service_needs_no_restart(populated_cluster: FakeCluster) -> None:
     put_record(populated_cluster, "proc:db", "stopped")
-    result = populated_cluster.run("set proc:db --command 'exec ./b'")
-    assert (result.exit_code, result.stderr) == (0, "")
+    assert populated_cluster.run_expecting(0, "set proc:db --command 'exec ./b'").stderr == ""
 
 
 def test_each_restart_is_a_new_one(populated_cluster: FakeCluster) -> None:
     put_record(populated_cluster, "proc:web", "started", running=True)
     for number in (1, 2):
         populated_cluster.run_ok("restart proc:web")
-        assert populated_cluster.value(RESOURCES)["proc:web"]["restart_version"] == number
+        assert populated_cluster.resources["proc:web"]["restart_version"] == number
 
 
 def test_secrets_are_configured_by_their_files(cluster: FakeCluster) -> None:
     cluster.run_ok("add proc:a --node node1 --command x --secret environment.PASSWORD=/etc/a")
-    assert cluster.value(RESOURCES)["proc:a"]["config"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
+    assert cluster.resources["proc:a"]["config"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
     assert cluster.run_json("export")["services"]["proc:a"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
 
 
@@ -231,7 +229,7 @@ def test_current_node_is_taken_from_the_record(populated_cluster: FakeCluster) -
 def test_stop_can_be_repeated(populated_cluster: FakeCluster, sid: str, state: str) -> None:
     with populated_cluster.run_master():
         populated_cluster.run_ok("stop", sid, "--timeout", "10")
-    assert populated_cluster.value(RESOURCES)[sid]["state"] == state
+    assert populated_cluster.resources[sid]["state"] == state
 
 
 def test_errors_without_services_and_nodes(cluster: FakeCluster) -> None:
@@ -248,14 +246,14 @@ def test_remove_with_stop_waits_for_a_stop_in_progress(cluster: FakeCluster) -> 
     put_record(cluster, "proc:a", "request_stop")
     assert "is between two states; wait" in cluster.run_refused("remove proc:a --leave-running")
     assert "not done after 0 s" in cluster.run("remove proc:a --stop --timeout 0").stderr
-    assert cluster.value("resources")["proc:a"]["state"] == "disabled"
+    assert cluster.resources["proc:a"]["state"] == "disabled"
 
 
 @pytest.mark.parametrize("sid", ["proc:db", "proc:old", "proc:own"])
 def test_start(populated_cluster: FakeCluster, sid: str) -> None:
     with populated_cluster.run_master():
         populated_cluster.run_ok("start", sid, "--timeout", "60")
-    assert populated_cluster.value(STATUS)["services"][sid]["running"]
+    assert populated_cluster.records[sid]["running"]
 
 
 @pytest.mark.parametrize(("command", "is_changed"), [("exec ./web 8002", False), ("exec ./web 8003", True)])

@@ -47,10 +47,13 @@ def defaults_of_etcd(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> N
 def test_output(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {"timing": dict(EtcdBackend.timing)})
     with compare_with_golden("cluster set", cluster.directory) as transcript:
-        transcript.run("cluster set shutdown_policy=migrate hang_limit=5min")
-        transcript.run("cluster set hang_limit=")
-        transcript.run("cluster set timing.preset=switch-reboot --dry-run")
-        transcript.run("cluster set timing.outage=20s")
+        transcript.run_each(
+            "cluster set",
+            "shutdown_policy=migrate hang_limit=5min",
+            "hang_limit=",
+            "timing.preset=switch-reboot --dry-run",
+            "timing.outage=20s",
+        )
         transcript.run_refused("cluster set", *MISTAKES)
 
 
@@ -72,9 +75,9 @@ def test_settings_survive_an_export_and_keep_internal_values(
     assert cluster.value(SETTINGS) == expected
     text = cluster.run_ok("export")
     assert tomllib.loads(text)["settings"] == {"hang_limit": "2min", "timing": exported}
-    cluster.run_ok("apply --prune", cluster.write_file(text))
+    cluster.apply(text, "--prune")
     assert cluster.value(SETTINGS) == expected
-    cluster.run_ok("apply --prune", cluster.write_file("[settings]"))
+    cluster.apply("[settings]", "--prune")
     assert cluster.value(SETTINGS) == INTERNAL
 
 

@@ -8,9 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner
 
-from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore_lab.cli import sim_commands
@@ -20,13 +18,11 @@ from hacore_lab.sim.faults.fault_injection import FaultInjector
 from model_check.background import background_pool
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import write_scenario
+from tests.unit.cli.fake_cluster import run_without_cluster
 
 
-def run(exit_code: int, *args: object) -> str:
-    """Return the output of a command, which must end with this exit code."""
-    result = CliRunner().invoke(main, ["sim", *map(str, args)])
-    assert result.exit_code == exit_code, result.output
-    return result.output
+def run(exit_code: int, *words: object) -> str:
+    return run_without_cluster(exit_code, "sim", *words)
 
 
 def test_documented_example_runs(tmp_path: Path) -> None:

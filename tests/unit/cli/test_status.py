@@ -16,17 +16,26 @@ from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, ag
 from hacore.core.protocol.requests import Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report, resource
+from tests.unit.cli.fake_cluster import (
+    NODES,
+    RESOURCES,
+    STATUS,
+    FakeCluster,
+    make_record,
+    make_report,
+    pretend_local_cluster,
+    resource,
+)
 
 RECORDS: dict[str, dict[str, Any]] = {
-    "proc:a": {"state": "started", "node": "node1", "request_id": "1", "running": True},
-    "proc:b": {"state": "migrate", "node": "node1", "request_id": "2", "target": "node2"},
-    "proc:c": {"state": "error", "node": "node2", "request_id": "3", "failed_nodes": ["node1", "node2"]},
-    "proc:d": {"state": "recovery", "node": "node3", "request_id": "4"},
-    "proc:e": {"state": "fence", "node": "node3", "request_id": "5"},
-    "proc:f": {"state": "freeze", "node": "node2", "request_id": "6", "generation": 2},
-    "proc:g": {"state": "started", "node": "node2", "request_id": "7", "failed_nodes": ["node1"]},
-    "proc:h": {"state": "error", "node": "node2", "request_id": "8", "stop_tried": True},
+    "proc:a": make_record("started", running=True),
+    "proc:b": make_record("migrate", "node1", "2", target="node2"),
+    "proc:c": make_record("error", "node2", "3", failed_nodes=["node1", "node2"]),
+    "proc:d": make_record("recovery", "node3", "4"),
+    "proc:e": make_record("fence", "node3", "5"),
+    "proc:f": make_record("freeze", "node2", "6", generation=2),
+    "proc:g": make_record("started", "node2", "7", failed_nodes=["node1"]),
+    "proc:h": make_record("error", "node2", "8", stop_tried=True),
 }
 
 
@@ -59,7 +68,7 @@ def busy_cluster(cluster: FakeCluster) -> FakeCluster:
 @pytest.fixture
 def active_cluster(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeCluster]:
     """The same, with an active master."""
-    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
+    pretend_local_cluster(monkeypatch)
     with busy_cluster.renew_manager_lock():
         yield busy_cluster
 
@@ -142,8 +151,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
 
 
 def test_shutdown_is_no_reboot_of_one_node(active_cluster: FakeCluster) -> None:
-    record = {"state": "stopped", "node": "node1", "request_id": "1"}
-    active_cluster.put(STATUS, {"nodes": {"node1": "unknown"}, "services": {"proc:a": record}, "shutdown": True})
+    active_cluster.put_record("proc:a", make_record("stopped"), nodes={"node1": "unknown"}, shutdown=True)
     assert ("stopped_for_reboot", "proc:a") not in read_warnings(active_cluster)
     assert "the cluster is shut down" in active_cluster.run("start proc:a").output
 
@@ -167,7 +175,7 @@ def test_warnings(active_cluster: FakeCluster) -> None:
 
 @pytest.mark.usefixtures("fast_master_watch")
 def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
+    pretend_local_cluster(monkeypatch)
     busy_cluster.put(heartbeat_key("node2"), {"by": "crm", "at_s": time.time() - 3 * 3600})
     report = busy_cluster.run_json("status")
     service = report["services"]["proc:a"]
@@ -178,9 +186,9 @@ def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypat
 def test_old_renewal_does_not_show_an_active_master(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     reader = status_reader.StatusReader(busy_cluster.directory, busy_cluster.store)
     assert not reader.read(with_power=False).master.active
-    busy_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 7, 31, 7.51).to_document())
+    busy_cluster.put_manager_lock("node2", 7, 31, 7.51)
     assert reader.read(with_power=False).master.active
-    busy_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 7, 32, 7.51).to_document())
+    busy_cluster.put_manager_lock("node2", 7, 32, 7.51)
     monkeypatch.setattr(status_reader, "MAX_WATCH_GAP_S", 1.0)
     assert not reader.read(with_power=False).master.active
 
@@ -191,17 +199,15 @@ def test_format_age(age_s: float, text: str) -> None:
 
 
 def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
-    status = busy_cluster.value(STATUS)
-    busy_cluster.put(STATUS, {**status, "disarm": {"mode": "ignore", "state": "disarming"}})
-    report = busy_cluster.run_json("status")
-    assert report["disarm"] == {"mode": "ignore", "state": "disarming"}
+    disarm = {"mode": "ignore", "state": "disarming"}
+    busy_cluster.update(STATUS, disarm=disarm)
+    assert busy_cluster.run_json("status")["disarm"] == disarm
     assert ("service_frozen", "proc:f") not in read_warnings(busy_cluster)
 
 
 @pytest.mark.usefixtures("fast_master_watch")
 def test_local_cluster_power_states(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    machines = {"node1": {"power": "on"}, "node2": {"power": "off"}, "node3": {"power": "off"}}
-    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": machines})
+    pretend_local_cluster(monkeypatch, node1={"power": "on"}, node2={"power": "off"}, node3={"power": "off"})
     report = busy_cluster.run_json("status")
     assert report["local_cluster"] == {"power": {"node1": "on", "node2": "off", "node3": "off"}}
     assert ("local_cluster_stopped", "") not in read_warnings(busy_cluster)
@@ -239,11 +245,11 @@ def test_watch_refreshes_until_ctrl_c(cluster: FakeCluster) -> None:
         process.send_signal(signal.SIGINT)
         assert process.wait(60) == 0
     assert revisions[0] != revisions[1]
-    assert cluster.run("status --watch --json").exit_code == 2
+    cluster.run_usage_error("status --watch --json")
 
 
 def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {"proc:a": resource("node1")})
+    cluster.configure("proc:a")
     cluster.put(SETTINGS, {"timing": {"lock_ttl_s": 1}})
     (invalid,) = cluster.run_json("status")["invalid"]
     assert (invalid["document"], invalid["path"]) == (SETTINGS, ["timing"])
@@ -263,7 +269,7 @@ def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr("hacore.admin.api.control.time_of_day_s", lambda: 1000.0)
     monkeypatch.setattr("hacore.admin.api.status_reader.time_of_day_s", lambda: 1300.0)
     cluster.run_ok("node fence node2 --yes")
-    cluster.run_round({}, frozenset({"node1"}))
+    cluster.run_round({}, ["node1"])
     assert "Refused 5 min ago: hacore node fence node2" in cluster.run_ok("status")
 
 
@@ -275,16 +281,15 @@ def test_nodes_of_an_empty_cluster_are_online_by_their_heartbeats(cluster: FakeC
         "unknown",
         None,
     ]
-    cluster.put(RESOURCES, {"proc:web": resource("node1")})
+    cluster.configure("proc:web")
     assert cluster.run_json("status")["nodes"]["node1"]["state"] == "unknown"
 
 
 def test_why_gives_no_old_answer_without_the_store(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """It used to answer from a trace that the service runs on a machine which had lost its power."""
-    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
-    cluster.put(RESOURCES, {"proc:db": resource("node1")})
+    pretend_local_cluster(monkeypatch)
+    cluster.configure("proc:db")
     with cluster.run_master(), cluster.renew_manager_lock():
         assert "proc:db is running on node1" in cluster.run_ok("why proc:db")
     monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
-    result = cluster.run("why proc:db")
-    assert (result.exit_code, result.stdout) == (1, "")
+    assert cluster.run_expecting(1, "why proc:db").stdout == ""

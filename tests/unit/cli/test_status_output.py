@@ -17,7 +17,16 @@ from hacore.core.manager.dry_run import plan
 from hacore.core.protocol.requests import WHOLE, Unavailable, Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore_lab.local.sqlite import SqliteStore
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, make_report, resource, run_hacore
+from tests.unit.cli.fake_cluster import (
+    NODES,
+    RESOURCES,
+    FakeCluster,
+    make_record,
+    make_report,
+    make_stored_rule,
+    resource,
+    run_hacore,
+)
 from tests.unit.cli.healthy_host import HealthyHost
 from tests.unit.cli.transcript import compare_with_golden
 from tests.unit.explain.test_conditions import (
@@ -74,8 +83,8 @@ GROUP = Example(
     lrm={"health": {"1": {WHOLE: {"state": "healthy"}}}},
     documents={
         RULES: {
-            "home": {"type": "node-affinity", "resources": [WEB], "nodes": {"node1": 0}},
-            "order": {"type": "start-order", "resources": [WEB], "after": [DB], "restart": True},
+            "home": make_stored_rule("node-affinity", WEB, nodes={"node1": 0}),
+            "order": make_stored_rule("start-order", WEB, after=[DB], restart=True),
         }
     },
 )
@@ -96,7 +105,7 @@ REQUIRING = with_others(
 )
 REQUIRED_STOPPED = replace(
     REQUIRING,
-    status={"services": {**REQUIRING.status["services"], DB: {"state": "stopped", "node": "node2", "request_id": "3"}}},
+    status={"services": {**REQUIRING.status["services"], DB: make_record("stopped", "node2", "3")}},
     documents={**REQUIRING.documents, RESOURCES: {WEB: resource("node1"), DB: resource("node2", "stopped")}},
 )
 REFUSED = f"{WEB}: health check failed: Connection refused at 127.0.0.1:58081"

@@ -32,10 +32,9 @@ def with_result(result: str) -> dict[str, Any]:
 def test_status_shows_the_last_and_the_next_run(
     cluster: FakeCluster, changes: dict[str, Any], shown: str, warning: str
 ) -> None:
-    cluster.put(RESOURCES, {TIMER: {**resource("node1"), "config": {}}})
+    cluster.put(RESOURCES, {TIMER: resource("node1", config={})})
     cluster.put(f"timer/{TIMER}", WAITING | changes)
-    for _ in range(6):
-        cluster.run_round({}, frozenset({"node1", "node2", "node3"}))
+    cluster.settle(rounds=6)
     assert shown in cluster.run_ok("status", TIMER)
-    problems = [it for it in cluster.run_json("status")["warnings"] if it["code"] == "timer_failing"]
-    assert [warning in str(it) for it in problems] == ([True] if warning else [])
+    problems = cluster.list_warnings("timer_failing").values()
+    assert [warning in text for text in problems] == ([True] if warning else [])

@@ -13,18 +13,19 @@ from tests.unit.cli.transcript import compare_with_golden
 
 def test_output(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {"timing": dict(EtcdBackend.timing)})
-    before = cluster.snapshot()
     with compare_with_golden("cluster timing", cluster.directory) as transcript:
-        transcript.run("cluster timing")
-        transcript.run("cluster timing --preset switch-reboot --set timing.watchdog_timeout=10s --power 4s")
-        transcript.run("cluster timing --set watchdog_s=20 --verbose")
-        for mistake in ("outage=20", "timing.outage", "scheduler=static", "round_s=soon", "lock_ttl_s=1"):
-            transcript.run(f"cluster timing --set {mistake}")
-        assert cluster.snapshot() == before
+        with cluster.assert_unchanged():
+            transcript.run_each(
+                "cluster timing",
+                "",
+                "--preset switch-reboot --set timing.watchdog_timeout=10s --power 4s",
+                "--set watchdog_s=20 --verbose",
+            )
+            for mistake in ("outage=20", "timing.outage", "scheduler=static", "round_s=soon", "lock_ttl_s=1"):
+                transcript.run(f"cluster timing --set {mistake}")
         transcript.note("with the timing of a local cluster")
         cluster.put(SETTINGS, {})
-        for options in ("", " --set watchdog_s=20", " --set lock_ttl_s=1"):
-            transcript.run(f"cluster timing --synthesise{options}")
+        transcript.run_each("cluster timing --synthesise", "", "--set watchdog_s=20", "--set lock_ttl_s=1")
         transcript.note("without a cluster")
         transcript.run("-C /none cluster timing --preset fast")
 

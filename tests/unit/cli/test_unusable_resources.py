@@ -30,7 +30,7 @@ def test_address_of_a_node_or_its_gateway_is_refused(cluster: FakeCluster, comma
 def test_file_with_the_address_of_a_node_is_refused(cluster: FakeCluster) -> None:
     cluster.put("addresses/node2", REPORT)
     text = '[services."ocf:a"]\nagent = "heartbeat:IPaddr2"\nparameters.ip = "203.0.113.2"\n'
-    assert "is an address of node2" in cluster.run_refused("apply", cluster.write_file(text))
+    assert "is an address of node2" in cluster.apply_refused(text)
 
 
 def test_service_keeps_an_address_that_is_the_only_one_of_its_interface(cluster: FakeCluster) -> None:

@@ -16,8 +16,7 @@ def test_rolling_update_uses_via_and_stops_at_the_first_failure(cluster: FakeClu
     script = tmp_path / "reach"
     script.write_text(f'#!/bin/sh\necho "$@" >> {tmp_path}/calls\ntest $1 != node2\n')
     script.chmod(0o755)
-    result = cluster.run(f"node update --rolling --via '{script} {{node}}' -- echo 'a b'")
-    assert result.exit_code == 3
+    result = cluster.run_expecting(3, f"node update --rolling --via '{script} {{node}}' -- echo 'a b'")
     assert "stopped at node2" in result.stderr
     there = f"hacore -C {cluster.directory} node update {{node}} -- echo 'a b'"
     expected = [f"{node} {there.replace('{node}', node)}" for node in ("node1", "node2")]

@@ -142,11 +142,10 @@ GUESSES |= {old: f"`hacore {new}" for new, names in FORMER_COMMANDS.items() for 
 
 @pytest.mark.parametrize("guess", GUESSES)
 def test_wrong_guess_is_answered(populated_cluster: FakeCluster, guess: str) -> None:
-    before = populated_cluster.snapshot()
-    result = populated_cluster.run(guess)
+    with populated_cluster.assert_unchanged():
+        result = populated_cluster.run(guess)
     assert result.exit_code in {1, 2}
     assert GUESSES[guess] in result.stderr
-    assert populated_cluster.snapshot() == before
 
 
 def test_suggested_commands_options_and_pages_exist() -> None:

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from hacore.admin.machine.etcd_health import find_version_risk
 from hacore.core.documents.schema import PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.protocol.durations import CallTimeout, Timing
@@ -280,11 +279,6 @@ def test_no_change_is_reported_while_reads_are_futile(
     server.revision = 1
     store.read(("",))
     assert (store.has_changed(0, ("",)), answered) == (False, [False, True])
-
-
-def test_versions_whose_members_can_disagree_are_known() -> None:
-    versions = ("3.4.21", "3.4.22", "3.5.5", "3.5.6", "3.6.0-rc.1")
-    assert list(filter(find_version_risk, versions)) == ["3.4.21", "3.5.5"]
 
 
 def test_each_member_but_the_last_gets_half_of_the_time_left(server: FakeEtcd) -> None:

@@ -41,7 +41,7 @@ from hacore_lab.testing.driver_contract import DriverCall, DriverContract, Examp
 from tests.support.plugins import write_metadata
 from tests.support.service_handle import fails
 from tests.unit.cli.conftest import cluster
-from tests.unit.cli.fake_cluster import NODES, FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster
 
 __all__ = ["cluster"]
 
@@ -238,8 +238,7 @@ def configure(cluster: FakeCluster, devices: dict[str, str], **others: object) -
     """Write the services directly, let the master work, and return the admitted devices."""
     disks = {sid: {"node": "node1", "config": {"device": device}} for sid, device in devices.items()}
     cluster.put(RESOURCES, disks | others)
-    for _ in range(6):
-        cluster.run_round({}, frozenset(NODES))
+    cluster.settle(rounds=6)
     return {sid: entry["config"].get("device") for sid, entry in (cluster.value(ADMITTED) or {}).items()}
 
 

@@ -6,6 +6,7 @@ import json
 import tomllib
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 from xml.etree import ElementTree
 
 import pytest
@@ -78,6 +79,10 @@ RICH = make_cib(
 )
 
 
+def import_cib(resources: str, constraints: str = "", sections: str = "", **options: Any) -> Translation:
+    return translate(make_cib(resources, constraints, sections, **options))
+
+
 def run_import(directory: Path, text: str, *options: str) -> Result:
     (directory / "cib.xml").write_text(text)
     return CliRunner().invoke(main, ["import", str(directory / "cib.xml"), *options], catch_exceptions=False)
@@ -90,7 +95,7 @@ def list_ignored(result: Translation) -> set[str]:
 @pytest.mark.parametrize("options", [{}, {"critical": "false"}])
 def test_group_with_a_stopped_member_is_neither_started_nor_stopped(options: dict[str, str]) -> None:
     resources = group("G", A, dummy("B", target_role="Stopped", **options)) + C + dummy("unrelated")
-    result = translate(make_cib(resources, order("A", "C")))
+    result = import_cib(resources, order("A", "C"))
     assert list_ignored(result) == {"G", "C"}
 
 
@@ -208,19 +213,19 @@ def test_alerts_roles_and_standby_are_refused() -> None:
 
 
 def test_a_server_joins_the_group_of_its_disk_without_an_order() -> None:
-    result = translate(make_cib(A + DISK, colocation("A", "D")))
+    result = import_cib(A + DISK, colocation("A", "D"))
     assert result.services["group:A"]["config"]["members"] == ["ocf:D", "ocf:A"]
     assert "also restarts A after a crash of D" in result.render()
 
 
 @pytest.mark.parametrize(("members", "names"), [(DISK + B, "DBA"), (B + DISK, "BDA")], ids=range(2))
 def test_a_server_starts_after_the_group_that_has_its_disk(members: str, names: str) -> None:
-    result = translate(make_cib(A + group("G", members), colocation("A", "G")))
+    result = import_cib(A + group("G", members), colocation("A", "G"))
     assert result.services["group:G"]["config"]["members"] == [f"ocf:{name}" for name in names]
 
 
 def test_an_order_after_a_disk_without_a_colocation_is_stated() -> None:
-    assert "ocf:A may start on a node without D" in translate(make_cib(A + DISK, order("D", "A"))).render()
+    assert "ocf:A may start on a node without D" in import_cib(A + DISK, order("D", "A")).render()
 
 
 @pytest.mark.parametrize(
@@ -229,31 +234,31 @@ def test_an_order_after_a_disk_without_a_colocation_is_stated() -> None:
     ids=["group", "order"],
 )
 def test_a_service_gets_the_checks_that_its_clone_needs(clones: str, between: str) -> None:
-    rules = translate(make_cib(A + clones, between + colocation("A", "Y"))).rules
+    rules = import_cib(A + clones, between + colocation("A", "Y")).rules
     assert {id_: rule["resources"] for id_, rule in rules.items()} == {"data": ["ocf:A"], "proxy": ["ocf:A"]}
 
 
 def test_a_service_gets_no_check_of_a_service_that_may_run_elsewhere() -> None:
     constraints = colocation("A", "Y") + order("B", "Y") + colocation("B", "X")
-    rules = translate(make_cib(A + B + clone("X", MOUNT) + clone("Y", PROXY), constraints)).rules
+    rules = import_cib(A + B + clone("X", MOUNT) + clone("Y", PROXY), constraints).rules
     assert {id_: rule["resources"] for id_, rule in rules.items()} == {"data": ["ocf:B"], "proxy": ["ocf:A"]}
 
 
 @pytest.mark.parametrize(("ban", "is_stated"), [("", True), (location("X", "n3"), False), (location("A", "n3"), False)])
 def test_a_third_node_for_drbd_is_stated(ban: str, is_stated: bool) -> None:
-    result = translate(make_cib(A + drbd("X"), on_drbd("A", "X") + ban))
+    result = import_cib(A + drbd("X"), on_drbd("A", "X") + ban)
     assert any(remark.code == "replicas" for remark in result.remarks) == is_stated
 
 
 def test_the_ban_of_an_outdated_replica_is_kept_and_stated() -> None:
     rule = xml("rule", xml("expression", attribute="#uname", operation="ne", value="n1"), score="-INFINITY")
-    result = translate(make_cib(drbd("X"), xml("rsc_location", rule, rsc="X", id="drbd-fence-by-handler-X"), nodes=2))
+    result = import_cib(drbd("X"), xml("rsc_location", rule, rsc="X", id="drbd-fence-by-handler-X"), nodes=2)
     assert result.rules["r0-bans"]["nodes"] == ["n2"]
     assert "drbd-ban" in {task.code for task in result.list_tasks()}
 
 
 def test_no_name_ends_a_comment() -> None:
-    result = translate(make_cib(xml("bundle", id="a\nstore_members = []\n#")))
+    result = import_cib(xml("bundle", id="a\nstore_members = []\n#"))
     assert "store_members" not in tomllib.loads(result.render())
 
 
@@ -293,12 +298,12 @@ def test_no_name_ends_a_comment() -> None:
     ids=range(29),
 )
 def test_service_is_ignored_if_it_cannot_run_safely(resources: str, constraints: str, ignored: str) -> None:
-    assert list_ignored(translate(make_cib(resources + C, constraints))) == set(ignored)
+    assert list_ignored(import_cib(resources + C, constraints)) == set(ignored)
 
 
 @needs("/usr/lib/ocf/resource.d/heartbeat/Dummy")
 def test_parameter_that_the_agent_lacks_is_refused() -> None:
-    assert list_refused(translate(make_cib(primitive("A", "ocf:heartbeat:Dummy", novel=1)))) == {"primitive A"}
+    assert list_refused(import_cib(primitive("A", "ocf:heartbeat:Dummy", novel=1))) == {"primitive A"}
 
 
 @pytest.mark.thorough
@@ -307,7 +312,7 @@ def test_only_the_agents_that_need_pacemaker_are_refused() -> None:
         "mon", "ocf:pacemaker:SysInfo"
     )
     others = [primitive(name, f"ocf:heartbeat:{name}") for name in ("rabbitmq-cluster", "redis", "mysql", "pgsql")]
-    result = translate(make_cib(needing + "".join(others) + primitive("A", "ocf:pacemaker:Dummy")))
+    result = import_cib(needing + "".join(others) + primitive("A", "ocf:pacemaker:Dummy"))
     assert list_refused(result) == {"primitive link", "primitive mon"}
 
 
@@ -317,7 +322,7 @@ def test_node_comes_from_the_status() -> None:
         history("n2", A="monitor=5", B="start=0", **{"ms-drbd:1": "monitor=8"}),
         history("n3", A="start monitor=7"),
     ]
-    result = translate(make_cib(A + B + drbd("ms"), status="".join(status), maintenance_mode="true"))
+    result = import_cib(A + B + drbd("ms"), status="".join(status), maintenance_mode="true")
     assert [table.get("node") for table in result.services.values()] == ["n3", None, "n2"]
     assert list_ignored(result) == {"B"}
 
@@ -345,7 +350,7 @@ TAKEOVERS = {
 @pytest.mark.parametrize("name", TAKEOVERS)
 def test_first_apply_starts_stops_and_moves_nothing(name: str) -> None:
     resources, constraints, status, states = TAKEOVERS[name]
-    result = translate(make_cib(resources, constraints, status=status))
+    result = import_cib(resources, constraints, status=status)
     assert [table.get("state", "started") for table in result.services.values()] == states.split()
     held = [("services", sid) for sid, table in result.services.items() if "state" in table]
     assert sorted(task.entry for task in result.list_tasks()) == held
@@ -363,7 +368,7 @@ def test_first_apply_starts_stops_and_moves_nothing(name: str) -> None:
 )
 def test_only_an_expired_ban_is_dropped(operator: str, dates: dict[str, str], is_dropped: bool) -> None:
     tests = xml("expression", attribute="#uname", operation="eq", value="n2") + xml("date_expression", **dates)
-    result = translate(make_cib(A, xml("rsc_location", xml("rule", tests, score=-1, boolean_op=operator), rsc="A")))
+    result = import_cib(A, xml("rsc_location", xml("rule", tests, score=-1, boolean_op=operator), rsc="A"))
     assert ("expired" in {it.code for it in result.remarks}) == (not list_ignored(result)) == is_dropped
 
 
@@ -371,13 +376,13 @@ def test_only_an_expired_ban_is_dropped(operator: str, dates: dict[str, str], is
 def test_drbd_9_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, ignored: str) -> None:
     (tmp_path / "drbd").write_text(f"version: {version} (api:2)\n")
     monkeypatch.setattr(cib_resources, "MODULE_STATUS", tmp_path / "drbd")
-    assert list_ignored(translate(make_cib(A + drbd("X"), on_drbd("A", "X")))) == set(ignored)
+    assert list_ignored(import_cib(A + drbd("X"), on_drbd("A", "X"))) == set(ignored)
 
 
 def test_simple_rules_stand_with_their_service() -> None:
     constraints = location("A", "n1", 50) + location("A", "n2", 100) + location("A", "n3") + order("B", "A")
     constraints += order("C", "A") + colocation("B", "E") + location("C", "n1", 5) + location("C", "n2", 5)
-    file = translate(make_cib(A + B + C + dummy("E"), constraints)).to_tables()
+    file = import_cib(A + B + C + dummy("E"), constraints).to_tables()
     wanted = {"prefer": ["n2"], "never_on": ["n3"], "requires": ["ocf:B"]}
     assert {key: file["services"]["ocf:A"][key] for key in wanted} == wanted
     assert file["services"]["ocf:B"]["together"] == ["ocf:E"]
@@ -399,7 +404,7 @@ def test_only_impossible_names_change() -> None:
 def test_patterns_and_rules_that_only_name_nodes() -> None:
     constraints = xml("rsc_location", rsc_pattern="!^[AB].*", node="n1", score="-INFINITY")
     constraints += location_rule("A", "-INFINITY", attribute="#uname", operation="ne", value="n2")
-    rules = translate(make_cib(A + B + C, constraints)).rules
+    rules = import_cib(A + B + C, constraints).rules
     assert {id_: rule["nodes"] for id_, rule in rules.items()} == {"A-bans": ["n1", "n3"], "C-bans": ["n1"]}
 
 
@@ -416,7 +421,7 @@ def test_a_level_needs_all_its_devices() -> None:
     devices += bmc("n1") + primitive("old", "stonith:external/pdu")
     levels = [("n1", 5, "a,b"), ("n1", 2, "bmc-n1"), ("n2", 1, "a,old")]
     topology = [xml("fencing-level", target=node, index=index, devices=ids) for node, index, ids in levels]
-    found = translate(make_cib(devices, "", xml("fencing-topology", *topology, id=None))).fence_devices
+    found = import_cib(devices, "", xml("fencing-topology", *topology, id=None)).fence_devices
     assert list(found) == ["n1"]
     described = [(each["level"], each["parameters"]["ip"], each["parameters"].get("plug")) for each in found["n1"]]
     assert described == [(1, "n1-bmc", None), (2, "a", "1,2"), (2, "b", "1,2")]
@@ -426,7 +431,7 @@ def test_a_level_needs_all_its_devices() -> None:
 def test_pair_of_guests_differs_if_its_agent_covers_no_crash(agent: str, nodes: int, count: int) -> None:
     login = {"ip": "192.0.2.1", "username": "fencer", "password": "example"}
     device = primitive("F", f"stonith:fence_{agent}", pcmk_host_map="n1:guest1;n2:guest2", **login)
-    result = translate(make_cib(device, nodes=nodes))
+    result = import_cib(device, nodes=nodes)
     assert list(result.fence_devices) == ["n1", "n2"]
     assert len([remark for remark in result.remarks if "cover no crash" in remark.text]) == count
 
@@ -435,7 +440,7 @@ def test_levels_with_a_pattern_apply_only_to_nodes_without_their_own() -> None:
     devices = bmc("n1") + primitive("pdu", "stonith:fence_pdu", pcmk_host_map="n1:1;n2:2")
     levels = [xml("fencing-level", target="n1", index=1, devices="bmc-n1")]
     levels += [xml("fencing-level", target_pattern="n.*", index=1, devices="pdu")]
-    found = translate(make_cib(devices, "", xml("fencing-topology", *levels, id=None), nodes=2)).fence_devices
+    found = import_cib(devices, "", xml("fencing-topology", *levels, id=None), nodes=2).fence_devices
     agents = {node: [table["agent"] for table in tables] for node, tables in found.items()}
     assert agents == {"n1": ["fence_ipmilan"], "n2": ["fence_pdu"]}
 
@@ -443,7 +448,7 @@ def test_levels_with_a_pattern_apply_only_to_nodes_without_their_own() -> None:
 @pytest.mark.parametrize("option", [{"pcmk_host_list": "n1"}, {"port": "dynamic"}], ids=["list", "dynamic"])
 def test_each_node_of_the_host_map_gets_its_plug(option: dict[str, str]) -> None:
     device = primitive("F", "stonith:fence_pdu", pcmk_host_map="n1:1;n2:2", **option)
-    parameters = {node: tables[0]["parameters"] for node, tables in translate(make_cib(device)).fence_devices.items()}
+    parameters = {node: tables[0]["parameters"] for node, tables in import_cib(device).fence_devices.items()}
     assert parameters == {"n1": {"plug": "1"}, "n2": {"plug": "2"}}
 
 
@@ -460,5 +465,5 @@ def test_each_node_of_the_host_map_gets_its_plug(option: dict[str, str]) -> None
     ids=range(6),
 )
 def test_doubtful_device_is_refused(device: str) -> None:
-    result = translate(make_cib(device))
+    result = import_cib(device)
     assert (list_refused(result), result.fence_devices) == ({"primitive F"}, {})

@@ -12,7 +12,6 @@ from hacore.admin.api.cluster_file import ClusterFile, read_cluster_file
 from hacore.admin.importing import translate_files
 from hacore.admin.importing.translation import MalformedSourceError, Translation
 from hacore.core.documents.rules import CompiledRules, NodeAffinity, compile_rules
-from hacore.core.documents.schema import status_of
 from tests.unit.cli.fake_cluster import FakeCluster
 
 NODES = ["node1", "node2", "node3"]
@@ -156,12 +155,11 @@ def test_obstacles_and_limits_of_a_start_are_stated(pve: PveDirectory) -> None:
 def test_master_follows_the_imported_rules(pve: PveDirectory, rules: str, nodes: tuple[str, str]) -> None:
     text = pve.translate(rules=rules).render()
     cluster = FakeCluster(pve.path.parent)
-    cluster.run_ok("apply", str(pve.write("cluster.toml", text)))
-    for _ in range(12):
-        cluster.run_round({}, frozenset(NODES))
-    records = status_of(cluster.snapshot()).services
+    cluster.apply(text)
+    cluster.settle(rounds=12)
+    records = cluster.records
     cluster.store.close()
-    assert (records["vm:100"].node, records["vm:101"].node) == nodes
+    assert (records["vm:100"]["node"], records["vm:101"]["node"]) == nodes
 
 
 def test_only_strict_rules_forbid_nodes(pve: PveDirectory) -> None:
