@@ -8,6 +8,7 @@ from pathlib import Path
 
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.plugins import write_metadata
+from tests.support.processes import run_command
 
 LAST_RELEASE = "4ae60882"
 """The commit of version 0.2.0."""
@@ -16,7 +17,7 @@ LAST_RELEASE = "4ae60882"
 def export_build(revision: str, directory: Path) -> Path:
     """Write a git revision into the directory, and compile it as an installation does; return the directory."""
     archive = subprocess.check_output(["git", "archive", revision], cwd=ROOT)
-    subprocess.run(["tar", "-x"], cwd=directory, input=archive, check=True)
+    run_command("tar", "-x", cwd=directory, input=archive)
     compileall.compile_dir(directory, quiet=2)
     # Without metadata of its own, the build would load its drivers by the names of the installed version.
     write_metadata(directory, "hacore", (directory / "pyproject.toml").read_text())

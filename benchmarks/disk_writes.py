@@ -54,7 +54,7 @@ def measure_hacore(pmxcfs: PmxcfsCluster, services: int) -> tuple[int, float]:
         before = cluster.status().services
         rates = measure(pmxcfs, lambda: time.sleep(60), 1)
         assert cluster.status().services == before, "the cluster was not idle; try again on a less busy machine"
-        assert not cluster.hardware_events("watchdog_reset")
+        assert not cluster.list_resets()
         return rates
 
 

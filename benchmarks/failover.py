@@ -17,7 +17,7 @@ import compileall
 import sys
 import tempfile
 import time
-from contextlib import closing, nullcontext
+from contextlib import nullcontext
 from pathlib import Path
 from statistics import median
 
@@ -56,10 +56,12 @@ def main() -> int:
     compileall.compile_dir(ROOT / "hacore", quiet=1)  # as in an installation
     timing = PRESETS[options.preset]
     boot_s = BOOT_S + 2 * timing["outage_s"]  # so that the lock expires first
-    with tempfile.TemporaryDirectory() as path, closing(NamespaceCluster(Path(path), timing, boot_s=boot_s)) as cluster:
-        cluster.start()
-        with attach_bmcs(cluster, cluster.net.outside) if options.power else nullcontext():
-            return 0 if measure(cluster, options.runs) else 1
+    with (
+        tempfile.TemporaryDirectory() as path,
+        NamespaceCluster(Path(path), timing, boot_s=boot_s).run() as cluster,
+        attach_bmcs(cluster, cluster.net.outside) if options.power else nullcontext(),
+    ):
+        return 0 if measure(cluster, options.runs) else 1
 
 
 if __name__ == "__main__":

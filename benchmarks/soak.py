@@ -21,7 +21,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from fnmatch import fnmatch
 from operator import attrgetter
 from pathlib import Path
@@ -188,9 +188,8 @@ def main() -> int:
     with (
         SAMPLES_FILE.open("w") as log,
         tempfile.TemporaryDirectory() as path,
-        closing(SecureCluster(Path(path), PRESETS["default"], has_second_network=False)) as cluster,
+        SecureCluster(Path(path), PRESETS["default"], has_second_network=False).run() as cluster,
     ):
-        cluster.start()
         soak, began_s = Soak(cluster), now_s()
         try:
             while now_s() < began_s + duration_s:

@@ -22,6 +22,7 @@ from hacore.node.runtime.member_host import load_backend, open_admin
 from hacore_lab.local import overlap_detector
 from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
+from tests.support.processes import compile_library, run_command
 
 FILES = Path(__file__).parent
 PACEMAKER_ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "hacore/pacemaker"
@@ -49,7 +50,7 @@ nodelist {{
 
 def build_pacemaker_root() -> None:
     """Install Pacemaker into PACEMAKER_ROOT, unless it is there."""
-    subprocess.run([ROOT / "tools/build-debian-root.sh", "pacemaker"], stdout=sys.stderr, check=True)
+    run_command(ROOT / "tools/build-debian-root.sh", "pacemaker", stdout=sys.stderr)
 
 
 def _describe_resource(sid: str, command: str) -> str:
@@ -96,8 +97,7 @@ class HacoreCluster(NamespaceCluster):
         """Run a command in the network of the first node, as with Pacemaker."""
         node = self.nodes[0]
         enter = ["nsenter", "--net", f"--target={self.host_status()[node]['pid']}"]
-        command = [*enter, *self.hacore_command(node, *words)]
-        subprocess.run(command, capture_output=True, timeout=MAX_WAIT_S, check=True)
+        run_command(*enter, *self.hacore_command(node, *words), capture_output=True, timeout=MAX_WAIT_S)
 
     def find_leader(self) -> str:
         """Return the node with etcd's leader."""
@@ -144,9 +144,9 @@ class PacemakerCluster(NamespaceMachines):
         )
         (self.directory / "corosync.conf").write_text(_COROSYNC_CONF.format(nodes=nodes))
         (self.directory / "authkey").write_bytes(os.urandom(256))
-        library = self.directory / "emulated_hardware.so"
-        compiler = ["cc", "-shared", "-fPIC", f"-DTIMEOUT_S={WATCHDOG_S}"]
-        subprocess.run([*compiler, "-o", library, FILES / "emulated_hardware.c"], check=True)
+        compile_library(
+            f"-DTIMEOUT_S={WATCHDOG_S}", "-o", self.directory / "emulated_hardware.so", FILES / "emulated_hardware.c"
+        )
         self.bring_up()
         self.wait_for("Pacemaker to elect a DC", self.find_leader)
         self._run("crm_attribute", "--name=stonith-watchdog-timeout", f"--update={2 * WATCHDOG_S}")

@@ -27,6 +27,7 @@ from benchmarks.pacemaker import operations
 from benchmarks.pacemaker.clusters import build_pacemaker_root
 from benchmarks.pacemaker.table import OLD, PACEMAKER, SPEED_ROWS, THIS, Cell, Result, format_figures, print_table
 from tests.support.clusters.process_cluster import ROOT
+from tests.support.processes import read_output
 
 TRIALS = (*operations.OPERATIONS, "run")
 WITHOUT_PACEMAKER = {"growth", "run"}
@@ -48,11 +49,15 @@ def _run(command: list[str], directory: Path, **variables: str) -> bytes:
     return output
 
 
+def _find_commit(revision: str) -> str:
+    return read_output("git", "-C", ROOT, "rev-parse", revision)
+
+
 def time_first_run(revision: str) -> dict[str, float]:
     with tempfile.TemporaryDirectory() as path:
-        clone, commit = Path(path, "clone"), _run(["git", "rev-parse", revision], ROOT).decode().strip()
+        clone = Path(path, "clone")
         _run(["git", "clone", "-q", "--no-checkout", str(ROOT), str(clone)], ROOT)
-        _run(["git", "checkout", "-q", "--detach", commit], clone)
+        _run(["git", "checkout", "-q", "--detach", _find_commit(revision)], clone)
         return {"run_s": operations.time_s(lambda: _run(["make", "run"], clone, XDG_CACHE_HOME=f"{path}/cache"))}
 
 
@@ -81,7 +86,7 @@ def main() -> int:
     if any(system == PACEMAKER for _, system in cells):
         build_pacemaker_root()
     compileall.compile_dir(sysconfig.get_path("purelib"), quiet=2)  # otherwise the first build would pay for that
-    revisions = dict.fromkeys(names, _run(["git", "rev-parse", "HEAD"], ROOT).decode().strip()) | {OLD: options.old}
+    revisions = dict.fromkeys(names, _find_commit("HEAD")) | {OLD: options.old}
     try:
         for cell in cells * options.runs:
             try:

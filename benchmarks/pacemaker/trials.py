@@ -77,18 +77,10 @@ def _watch_services(cluster: Cluster, failed_node: str = "") -> Iterator[Figures
     figures["interrupted"] = len(healthy.items() - cluster.running_services().items())
 
 
-def unplug_network(run: Run) -> Figures:
+def disturb(fault: Callable[[Run], None], run: Run) -> Figures:
     run.wait_for_phase()
     with _watch_services(run.cluster) as figures:
-        run.cluster.unplug_all_briefly(8.0)
-        time.sleep(AFTERMATH_S)
-    return figures
-
-
-def pause_node(run: Run) -> Figures:
-    run.wait_for_phase()
-    with _watch_services(run.cluster) as figures:
-        run.cluster.suspend_briefly(run.node, 3.0)
+        fault(run)
         time.sleep(AFTERMATH_S)
     return figures
 
@@ -236,8 +228,8 @@ TRIALS = {
         cut_power, {"etcd_settings": {"ETCD_ELECTION_TIMEOUT": "1000", "ETCD_HEARTBEAT_INTERVAL": "100"}}
     ),
     "failover": Trial(partial(cut_power, of_leader=False)),
-    "network": Trial(unplug_network),
-    "pause": Trial(pause_node),
+    "network": Trial(partial(disturb, lambda run: run.cluster.unplug_all_briefly(8.0))),
+    "pause": Trial(partial(disturb, lambda run: run.cluster.suspend_briefly(run.node, 3.0))),
     "fast": Trial(partial(cut_power, of_leader=False), {"timing": PRESETS["fast"]}),
 }
 """By name, in the order in which they run."""

@@ -32,8 +32,12 @@ class PowerSwitch:
     def parameters(self) -> dict[str, str]:
         """The parameters for fence_ipmilan. Without the cipher every call takes 14 s."""
         return {
-            **{"ip": "127.0.0.1", "ipport": str(self.port), "username": USER, "password": PASSWORD},
-            **{"lanplus": "1", "cipher": "3"},
+            "ip": "127.0.0.1",
+            "ipport": str(self.port),
+            "username": USER,
+            "password": PASSWORD,
+            "lanplus": "1",
+            "cipher": "3",
         }
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup
 from tests.support.needs import needs, needs_fuse
+from tests.support.processes import mount, run_command
 from tests.support.systemd_machine import ROOT, SystemdMachine, needs_systemd
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import watchdog_machine
@@ -61,8 +62,7 @@ class Machine:
         self._start("multi-user.target")
 
     def _mount_disk(self, disk: Path) -> None:
-        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", disk], check=True)
-        self._cleanup.callback(lambda: subprocess.run(["umount", "--lazy", disk], check=True))
+        self._cleanup.enter_context(mount(disk, "-t", "tmpfs", "tmpfs"))
 
     def boot(self, target: str = "multi-user.target") -> None:
         """Power the machine on again, and wait for the target. The default one waits for a quorum of etcd."""
@@ -119,6 +119,15 @@ class Machine:
         """Write NAME.service; ``lines`` begin in the section [Service]."""
         self.write(f"/etc/systemd/system/{name}.service", "\n".join(("[Service]", *lines)))
 
+    @contextmanager
+    def change(self, script: str, undo: str) -> Iterator[None]:
+        """Run a script, and after the block another one, also if the block fails."""
+        self.run_ok(script)
+        try:
+            yield
+        finally:
+            self.run_ok(undo)
+
     def has(self, test: str) -> bool:
         """Whether the machine is on, and the shell command succeeds there."""
         return self.is_on() and self.run(test).returncode == 0
@@ -134,9 +143,8 @@ class StallingMachine(Machine):
     def _mount_disk(self, disk: Path) -> None:
         super()._mount_disk(disk)
         self._disk, self._stall = disk, ExitStack()
-        script = "truncate -s 2G $0/image; mkfs.ext4 -q -O ^has_journal $0/image; mount -o loop,noatime $0/image $0"
-        subprocess.run(["sh", "-ec", script, disk], check=True)
-        self._cleanup.callback(lambda: subprocess.run(["umount", "--lazy", disk], check=True))
+        run_command("sh", "-ec", "truncate -s 2G $0/image; mkfs.ext4 -q -O ^has_journal $0/image", disk)
+        self._cleanup.enter_context(mount(disk, "-o", "loop,noatime", disk / "image"))
 
     def stall_disk(self) -> None:
         """Let all writes hang, until the machine loses its power or boots."""

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.needs import require
+from tests.support.processes import run_captured
 
 NOBODY_UID = 65534
 
@@ -31,13 +32,4 @@ def open_path() -> Iterator[Path]:
 
 def run_as_nobody(*command: str | Path) -> subprocess.CompletedProcess[str]:
     """Run a command as the unprivileged user."""
-    return subprocess.run(
-        command,
-        capture_output=True,
-        text=True,
-        check=False,
-        cwd="/",
-        user=NOBODY_UID,
-        group=NOBODY_UID,
-        extra_groups=(),
-    )
+    return run_captured(command, cwd="/", user=NOBODY_UID, group=NOBODY_UID, extra_groups=())

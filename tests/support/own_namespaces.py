@@ -12,6 +12,7 @@ from importlib import import_module
 from hacore.linux.procfs import read_mounts
 from hacore.linux.shared_storage import find_shared_storage, is_shared
 from tests.support.needs import needs, report_missing
+from tests.support.processes import run_command
 from tests.support.repository import ROOT
 
 UNSHARE = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -34,7 +35,7 @@ def in_own_namespaces(test: Callable[..., None]) -> Callable[..., None]:
 
 
 def run_shell(script: str) -> None:
-    subprocess.run(["sh", "-ec", script], check=True)
+    run_command("sh", "-ec", script)
 
 
 if __name__ == "__main__":

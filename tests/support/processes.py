@@ -1,16 +1,47 @@
-"""Processes, threads and loop devices that last as long as a block of a test."""
+"""Commands; and processes, threads, loop devices and mounts that last as long as a block of a test."""
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+
+def run_command(*command: str | Path, **options: Any) -> None:
+    """Run a command, which must succeed."""
+    subprocess.run(command, check=True, **options)
+
+
+def read_output(*command: str | Path) -> str:
+    """Run a command, which must succeed, and return its output without the surrounding white space."""
+    return subprocess.check_output(command, text=True).strip()
+
+
+def compile_library(*arguments: str | Path, **options: Any) -> None:
+    run_command("cc", "-shared", "-fPIC", *arguments, **options)
+
+
+def signal_all(pids: Iterable[int], number: int) -> None:
+    """Send a signal to those of the processes that still exist."""
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
+@contextmanager
+def mount(point: Path, *arguments: str | Path) -> Iterator[None]:
+    run_command("mount", *arguments, point)
+    try:
+        yield
+    finally:
+        run_command("umount", "--lazy", point)
 
 
 @contextmanager
@@ -28,11 +59,11 @@ def run_process(*command: str | Path, **options: Any) -> Iterator[subprocess.Pop
 @contextmanager
 def attach_loop(file: Path | str) -> Iterator[str]:
     """Yield a loop device for the file."""
-    device = subprocess.check_output(["losetup", "--find", "--show", file], text=True).strip()
+    device = read_output("losetup", "--find", "--show", file)
     try:
         yield device
     finally:
-        subprocess.run(["losetup", "--detach", device], check=True)
+        run_command("losetup", "--detach", device)
 
 
 @contextmanager

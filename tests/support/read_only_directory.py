@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+from tests.support.processes import mount, run_command
 
 
 @contextmanager
 def make_read_only(directory: Path) -> Iterator[None]:
     """Mount the directory onto itself, read-only. Files that are open for writing remain so."""
-    subprocess.run(["mount", "--bind", directory, directory], check=True)
-    try:
-        subprocess.run(["mount", "-o", "remount,bind,ro", directory], check=True)
+    with mount(directory, "--bind", directory):
+        run_command("mount", "-o", "remount,bind,ro", directory)
         yield
-    finally:
-        subprocess.run(["umount", "--lazy", directory], check=True)

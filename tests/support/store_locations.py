@@ -10,7 +10,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
-from typing import Protocol
+from typing import TypeAlias
 
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
 from hacore.node.stores import Store
@@ -20,26 +20,6 @@ from hacore_lab.local.sqlite import SqliteStore
 
 MAX_WAIT_S = 10.0
 """Longer than any wait between healthy processes, also on a slow and busy machine."""
-
-
-class StoreLocation(Protocol):
-    """The location of one test's documents: empty at first, and opened any number of times."""
-
-    reports_changes_at_once: bool
-    """Whether ``has_changed`` is exact; otherwise it is updated in the background, and may report old changes."""
-
-    max_examples: int
-    """How many random examples to run, and how many interruptions: some backends are slow."""
-
-    def open(self) -> Store: ...
-
-    def create_another(self) -> StoreLocation:
-        """Create another location."""
-        ...
-
-    def open_expression(self) -> str:
-        """Python code that opens the store in another process, which has imported ``Path`` and the backends."""
-        ...
 
 
 _numbers = count(1)
@@ -96,6 +76,17 @@ class PmxcfsLocation:
 
     def open_expression(self) -> str:
         return f"pmxcfs.PmxcfsStore(Path({str(self.path)!r}), {MAX_WAIT_S})"
+
+
+StoreLocation: TypeAlias = SqliteLocation | EtcdLocation | PmxcfsLocation
+"""The location of one test's documents: empty at first, and opened any number of times.
+
+- ``reports_changes_at_once``: whether ``has_changed`` is exact; otherwise it is updated in the background, and may
+  report old changes.
+- ``max_examples``: how many random examples to run, and how many interruptions: some backends are slow.
+- ``open_expression``: Python code that opens the store in another process, which has imported ``Path`` and the
+  backends.
+"""
 
 
 def committed_revision(answer: Committed | Conflict | Unavailable) -> int:

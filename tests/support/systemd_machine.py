@@ -18,6 +18,7 @@ from typing import Any
 from hacore.core.operations.driver import Config
 from tests.support.needs import check_needs, needs, report_missing
 from tests.support.service_handle import DriverProcess, ServiceHandle
+from tests.support.waiting import wait_for
 
 ROOT = Path(__file__).parents[2]
 SYSTEMD = "/lib/systemd/systemd"
@@ -49,10 +50,11 @@ ENTER_GROUP = 'echo $$ > "$1/cgroup.procs" && shift && exec "$@"'
 NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--net", "--cgroup")
 
 
-def _cgroup_root() -> Path | None:
-    """Where the unified hierarchy of control groups is mounted."""
-    mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
-    return next((Path(mount[1]) for mount in mounts if mount[2] == "cgroup2"), None)
+def _find_cgroup_root() -> Path:
+    """Return where the unified hierarchy of control groups is mounted."""
+    mounts = map(str.split, Path("/proc/mounts").read_text().splitlines())
+    points = [Path(point) for _, point, kind, *_ in mounts if kind == "cgroup2"]
+    return points[0] if points else report_missing("control groups v2")
 
 
 class SystemdMachine:
@@ -67,8 +69,7 @@ class SystemdMachine:
     ) -> None:
         check_needs(needs_systemd.mark)
         self.target = target
-        groups = _cgroup_root() or report_missing("control groups v2")
-        self.cgroup = groups / f"hacore-test-{os.getpid()}-{time.monotonic_ns()}"
+        self.cgroup = _find_cgroup_root() / f"hacore-test-{os.getpid()}-{time.monotonic_ns()}"
         self.cgroup.mkdir()
         spaces = [option for option in NAMESPACES if not command_prefix or option != "--net"]
         unshare = ("unshare", *spaces, "--fork", "--kill-child", "--mount-proc", "--propagation", "private")
@@ -81,11 +82,13 @@ class SystemdMachine:
 
     def wait_until_up(self) -> None:
         """Wait until the machine is up."""
-        until_s = time.monotonic() + MAX_BOOT_S
         ask = ("systemctl", "is-active", self.target)  # its exit code may be 0 while the machine changes its root
-        while not self._init_pids() or self.run(*ask, check=False).stdout != "active\n":
-            assert time.monotonic() < until_s, "systemd does not come up"
-            time.sleep(0.02)
+        wait_for(
+            "systemd",
+            lambda: self._init_pids() and self.run(*ask, check=False).stdout == "active\n",
+            MAX_BOOT_S,
+            interval_s=0.02,
+        )
 
     def close(self) -> None:
         """Kill the machine and all of its processes."""

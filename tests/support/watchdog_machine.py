@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.support.processes import run_command
 from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[2]
@@ -52,7 +53,7 @@ def watchdog_machine(root: Path, **settings: Any) -> Iterator[WatchdogMachine]:
         try:
             wait_until(lambda: driver.poll() is None and (mount / "expired").exists())
             for path in places:  # a link would show in the device's resolved name
-                subprocess.run(["mount", "--bind", mount / path.name, path], check=True)
+                run_command("mount", "--bind", mount / path.name, path)
             yield WatchdogMachine(root)
         finally:
             driver.terminate()

@@ -7,11 +7,11 @@ It does not affect etcd, which calls the kernel directly.
 from __future__ import annotations
 
 import struct
-import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
 from tests.support.needs import needs
+from tests.support.processes import compile_library
 
 needs_compiler = needs("cc")
 
@@ -63,8 +63,7 @@ class NodeClocks:
     def __init__(self, directory: Path, nodes: Sequence[str]) -> None:
         self._library = directory / "clocks.so"
         self._paths = {node: directory / f"{node}.clocks" for node in nodes}
-        command = ["cc", "-shared", "-fPIC", "-O1", "-x", "c", "-", "-o", str(self._library)]
-        subprocess.run(command, input=SOURCE, text=True, check=True)
+        compile_library("-O1", "-x", "c", "-", "-o", self._library, input=SOURCE, text=True)
         for path in self._paths.values():
             path.write_bytes(bytes(16))
 

@@ -16,10 +16,10 @@ import sys
 import time
 import uuid
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from hacore.admin.api.cluster_settings import SETTINGS as OPERATOR_SETTINGS
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, ETCD_DIRECTORY, format_settings, format_url
@@ -36,6 +36,7 @@ from tests.support.clusters.process_cluster import ROOT, Machines, ProcessCluste
 from tests.support.etcd.cluster import call_member
 from tests.support.etcd.network import Network
 from tests.support.etcd.releases import ETCD
+from tests.support.processes import run_captured, signal_all
 
 UNSHARE = ("unshare", "--pid", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child", "--mount-proc")
 BOOT_SCRIPT = str(Path(__file__).with_name("boot_namespaces.sh"))
@@ -62,14 +63,18 @@ class NamespaceMachines(Machines, ABC):
         Machines.__init__(self, path, boot_s, node_count)  # not ProcessCluster's, which creates a store in SQLite
         self.services = {f"proc:service{number}": node for number, node in enumerate(self.nodes, 1)}
         self.net, self._cgroup = Network(node_count), f"hacore-test-{uuid.uuid4().hex}"
+        self._cleanup = ExitStack()
+        """What must go after the processes."""
+        self._cleanup.callback(self._remove_namespaces)
 
     def close(self) -> None:
-        try:
+        with self._cleanup:
             super().close()
-        finally:
-            self.net.close()
-            if cgroup := self.find_cgroup():
-                ControlGroup(cgroup).remove()
+
+    def _remove_namespaces(self) -> None:
+        self.net.close()
+        if cgroup := self.find_cgroup():
+            ControlGroup(cgroup).remove()
 
     def find_cgroup(self) -> Path | None:
         """Return the control group that has one for each node; None if this computer does not show it."""
@@ -128,18 +133,14 @@ class NamespaceMachines(Machines, ABC):
 
     def suspend(self, node: str) -> None:
         """Stop every process of the node, while its watchdog keeps running."""
-        for pid in self.list_pids(node):
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGSTOP)
+        signal_all(self.list_pids(node), signal.SIGSTOP)
 
     def suspend_briefly(self, node: str, duration_s: float) -> None:
         """Stop every process of the node for a while, as a hypervisor may. The watchdog keeps running."""
         pids = self.list_pids(node)
         self.suspend(node)
         time.sleep(duration_s)
-        for pid in pids:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGCONT)
+        signal_all(pids, signal.SIGCONT)
 
     def power_off(self, node: str) -> None:
         """Cut the node's power; it stays off until it is powered on."""
@@ -229,6 +230,14 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         self.configure({sid: self.make_service(sid, node) for sid, node in self.services.items()})
         self.settle()
 
+    @contextmanager
+    def run(self) -> Iterator[Self]:
+        """Start the cluster, and close it after the block. No service may have run twice."""
+        with closing(self):
+            self.start()
+            yield self
+            assert self.detector_events("overlap") == []
+
     def create_cluster(self) -> None:
         """Power on all nodes, and create a cluster without services."""
         self._configure_nodes()
@@ -310,7 +319,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         ]
 
     def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(self.hacore_command("node1", *words), capture_output=True, text=True, check=False)
+        return run_captured(self.hacore_command("node1", *words))
 
     def timing(self) -> Timing:
         return timing_of(read_settings(self.config_dir("node1")))
@@ -324,9 +333,13 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
 
     def kill_node(self, node: str) -> None:
         """Kill `daemon node`, and so every daemon; its service keeps running until the watchdog resets the node."""
+        os.kill(self.find_main_pid(node), signal.SIGKILL)
+
+    def find_main_pid(self, node: str) -> int:
+        """Return the pid of `daemon node`."""
         lrm = read_process(self.daemon_pid(node, "lrm"))
         assert lrm
-        os.kill(lrm.parent, signal.SIGKILL)
+        return lrm.parent
 
     def restore_placement(self) -> None:
         """End all faults, and move each service back to its own node."""

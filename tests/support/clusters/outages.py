@@ -17,6 +17,7 @@ from hacore.linux.procfs import open_pidfd, read_process, signal_pidfd
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.etcd.cluster import call_member
+from tests.support.processes import run_in_background
 
 LOAD_INTERVAL_S = 0.01
 
@@ -27,15 +28,13 @@ class Impact:
 
     reset: list[str] = field(default_factory=list)
     interrupted: list[str] = field(default_factory=list)
-    has_failed_over: bool = False
-    """Whether all services ran on other nodes when the cable was plugged in again."""
 
 
 @contextmanager
 def measure_impact(cluster: NamespaceCluster) -> Iterator[Impact]:
     """Yield the impact of the enclosed faults. It is complete afterwards, when every earlier lock has expired."""
     impact, wait_s = Impact(), cluster.timing().lock_ttl_s
-    resets, before = len(cluster.hardware_events("watchdog_reset")), cluster.running_services()
+    resets, before = len(cluster.list_resets()), cluster.running_services()
     yield impact
     time.sleep(wait_s)
     for node, machine in cluster.host_status().items():
@@ -44,70 +43,51 @@ def measure_impact(cluster: NamespaceCluster) -> Iterator[Impact]:
     cluster.wait_for("etcd", lambda: isinstance(cluster.store.transact({}, {"tests/up": 0}), Committed))
     cluster.settle()
     after = cluster.running_services()
-    impact.reset = sorted(event["node"] for event in cluster.hardware_events("watchdog_reset")[resets:])
+    impact.reset = sorted(cluster.list_resets()[resets:])
     impact.interrupted = sorted(where[0] for sid, where in before.items() if after.get(sid) != where)
     assert cluster.detector_events("overlap") == [], cluster.format_timeline()
 
 
-def pause_etcd(cluster: NamespaceCluster, duration_s: float) -> Impact:
+@contextmanager
+def expect_impact(cluster: NamespaceCluster, **expected: list[str]) -> Iterator[None]:
+    """Check the :class:`Impact` of the enclosed faults. By default, they must have none."""
+    with measure_impact(cluster) as impact:
+        yield
+    assert impact == Impact(**expected), cluster.format_timeline()
+
+
+def pause_etcd(cluster: NamespaceCluster, duration_s: float) -> None:
     """Pause all members. A reset ends the pause of its node's member."""
-    with measure_impact(cluster) as impact:
-        members = [open_pidfd(cluster.etcd_pid(node)) for node in cluster.nodes]
-        for member in members:
-            signal_pidfd(member, signal.SIGSTOP)
-        time.sleep(duration_s)
-        for member in members:
-            with suppress(ProcessLookupError):
-                signal_pidfd(member, signal.SIGCONT)
-            os.close(member)
-    return impact
+    members = [open_pidfd(cluster.etcd_pid(node)) for node in cluster.nodes]
+    for member in members:
+        signal_pidfd(member, signal.SIGSTOP)
+    time.sleep(duration_s)
+    for member in members:
+        with suppress(ProcessLookupError):
+            signal_pidfd(member, signal.SIGCONT)
+        os.close(member)
 
 
-def unplug_store_cable(cluster: NamespaceCluster, node: str, duration_s: float) -> Impact:
-    """Unplug the node from etcd's network; its peers are reachable on the second one."""
-    with measure_impact(cluster) as impact:
-        cluster.net.unplug(cluster.nodes.index(node))
-        time.sleep(duration_s)
-        cluster.heal()
-    return impact
+def unplug_until_failover(cluster: NamespaceCluster, node: str, duration_s: float, *, all_cables: bool) -> None:
+    """Unplug the node until its services run elsewhere, and for at least ``duration_s``. They must stay there."""
+    until_s = now_s() + duration_s
+    cluster.time_failover(node, partial(cluster.unplug, all_cables=all_cables))
+    time.sleep(max(0.0, until_s - now_s()))
+    assert cluster.has_failed_over(node), cluster.format_timeline()
+    cluster.heal()
+    cluster.wait_for(f"{node} to rejoin", lambda: cluster.status().nodes[node] == "online")
 
 
-def unplug_all_nodes(cluster: NamespaceCluster, duration_s: float) -> Impact:
-    """Unplug every cable, as when the switch restarts."""
-    with measure_impact(cluster) as impact:
-        cluster.unplug_all_briefly(duration_s)
-    return impact
-
-
-def pause_node(cluster: NamespaceCluster, node: str, duration_s: float) -> Impact:
-    """Pause all processes of the node, also its etcd member and its service."""
-    with measure_impact(cluster) as impact:
-        cluster.suspend_briefly(node, duration_s)
-    return impact
-
-
-def unplug_until_failover(cluster: NamespaceCluster, node: str, duration_s: float, *, all_cables: bool) -> Impact:
-    """Unplug the node until its services run elsewhere, and for at least ``duration_s``."""
-    with measure_impact(cluster) as impact:
-        until_s = now_s() + duration_s
-        cluster.time_failover(node, partial(cluster.unplug, all_cables=all_cables))
-        time.sleep(max(0.0, until_s - now_s()))
-        impact.has_failed_over = cluster.has_failed_over(node)
-        cluster.heal()
-        cluster.wait_for(f"{node} to rejoin", lambda: cluster.status().nodes[node] == "online")
-    return impact
-
-
-def kill_daemon(cluster: NamespaceCluster, daemon: str) -> Impact:
-    """Kill one daemon of the master's node."""
-    with measure_impact(cluster) as impact:
-        os.kill(cluster.daemon_pid(cluster.master().owner, daemon), signal.SIGKILL)
-    return impact
-
-
-def maintain_etcd(cluster: NamespaceCluster) -> Impact:
+def maintain_etcd(cluster: NamespaceCluster) -> None:
     """Restart the members one by one, move the leader, and compact, while another client keeps writing."""
-    with measure_impact(cluster) as impact, _write_load(cluster):
+    done = threading.Event()
+
+    def write() -> None:
+        with closing(EtcdStore(cluster.urls, 1.0)) as store:
+            while not done.wait(LOAD_INTERVAL_S):
+                store.transact({}, {"tests/load": "x" * 1000})
+
+    with run_in_background(done, write):
         for node, url in zip(cluster.nodes, cluster.urls, strict=True):
             pid = cluster.etcd_pid(node)
             os.kill(pid, signal.SIGTERM)
@@ -116,28 +96,9 @@ def maintain_etcd(cluster: NamespaceCluster) -> Impact:
         follower = call_member(cluster.urls[leader - 1], "maintenance/status", {})["header"]
         call_member(cluster.urls[leader], "maintenance/transfer-leadership", {"targetID": follower["member_id"]})
         call_member(cluster.urls[leader - 1], "kv/compaction", {"revision": follower["revision"], "physical": True})
-    return impact
 
 
 def _has_restarted(old_pid: int, url: str) -> bool:
     with suppress(OSError):
         return read_process(old_pid) is None and bool(call_member(url, "kv/range", {"key": "AA=="}))
     return False
-
-
-@contextmanager
-def _write_load(cluster: NamespaceCluster) -> Iterator[None]:
-    done = threading.Event()
-
-    def write() -> None:
-        with closing(EtcdStore(cluster.urls, 1.0)) as store:
-            while not done.wait(LOAD_INTERVAL_S):
-                store.transact({}, {"tests/load": "x" * 1000})
-
-    writer = threading.Thread(target=write)
-    writer.start()
-    try:
-        yield
-    finally:
-        done.set()
-        writer.join()

@@ -30,6 +30,8 @@ from hacore_lab.local.emulated_cluster import NODE_VARIABLE
 from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.trace_check.checker import check
 from hacore_lab.trace_check.reader import decode_lines
+from tests.support.etcd.cluster import read_snapshot
+from tests.support.processes import run_captured, signal_all
 from tests.support.waiting import wait_for
 
 ROOT = Path(__file__).parents[3]
@@ -50,9 +52,7 @@ Event = dict[str, Any]
 
 def run_hacore(directory: Path, *words: str) -> subprocess.CompletedProcess[str]:
     """Run a hacore command until it exits."""
-    return subprocess.run(
-        hacore_command(directory, *words), capture_output=True, text=True, timeout=MAX_WAIT_S, check=False, cwd=ROOT
-    )
+    return run_captured(hacore_command(directory, *words), timeout=MAX_WAIT_S, cwd=ROOT)
 
 
 def hacore_command(directory: Path, *words: str) -> list[str]:
@@ -80,12 +80,17 @@ def kill_processes(directory: Path) -> list[int]:
     until_s = time.monotonic() + MAX_WAIT_S
     while left:
         assert time.monotonic() < until_s, f"SIGKILL does not end {left}"
-        for pid in left:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+        signal_all(left, signal.SIGKILL)
         time.sleep(0.02)
         left = find_processes(directory)
     return found
+
+
+def check_traces(directory: Path) -> None:
+    """Check the traces below a directory against the protocol."""
+    judged = check([directory])
+    assert judged.rows
+    assert not judged.problems, "\n".join(map(str, judged.problems))
 
 
 class Machines:
@@ -118,8 +123,7 @@ class Machines:
     def restart_lrm(self, node: str) -> None:
         """Ask the node to restart its LRM, as a package update does, without waiting. A node that is off is skipped."""
         if pid := self.host_status()[node]["pid"]:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGHUP)
+            signal_all([pid], signal.SIGHUP)
 
     def host_status(self) -> dict[str, dict[str, Any]]:
         """Return the local cluster's status of each node: power, pid, watchdog_s."""
@@ -225,9 +229,7 @@ class ProcessCluster(Machines):
         self.check_traces()
 
     def check_traces(self) -> None:
-        judged = check([self.directory])
-        assert judged.rows
-        assert not judged.problems, "\n".join(map(str, judged.problems))
+        check_traces(self.directory)
 
     # -------------------------------------------------------------------------------------------- operating it
 
@@ -276,9 +278,7 @@ class ProcessCluster(Machines):
     # ----------------------------------------------------------------------------------------------- observing it
 
     def read(self) -> Snapshot:
-        answer = self.store.read(("",))
-        assert isinstance(answer, Snapshot), answer
-        return answer
+        return read_snapshot(self.store)
 
     def status(self) -> Status:
         return status_of(self.read())

@@ -7,12 +7,11 @@ import shlex
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from hacore.admin.machine.template import format_config
 from hacore.node.config.machine import SYSTEM_DIRECTORY
-from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.member import EtcdMember, wait_for_answer
+from tests.support.etcd.member import EtcdMember
 from tests.support.etcd.network import Network
 from tests.support.machine import Machine
 from tests.support.waiting import wait_for
@@ -54,6 +53,9 @@ class SystemdCluster(Generic[M]):
         """Wait until the shell command succeeds on the machine."""
         self.wait_for(f"`{test}` on {machine.name}", lambda: machine.has(test))
 
+    def wait_until_off(self, machine: M) -> None:
+        self.wait_for(f"{machine.name} to go down", lambda: not machine.is_on())
+
     def describe(self) -> str:
         """Return the status and the latest logs, for the message of a failed test."""
         script = "hacore status || true; journalctl -u 'hacore*' -n 30; journalctl -u etcd -n 3 | cut -c -400"
@@ -72,20 +74,26 @@ class TwoNodeCluster(SystemdCluster[M]):
         timing: str = QUICK_TIMING,
     ) -> None:
         super().__init__(cleanup, ("a", "b"))
-        self.etcd = EtcdMember(path, "etcd", f"http://{self.net.outside}:2379", f"http://{self.net.outside}:2380")
-        self.etcd.start()
-        cleanup.callback(self.etcd.kill)
+        host = f"http://{self.net.outside}"
+        self.etcd = cleanup.enter_context(EtcdMember(path, "etcd", f"{host}:2379", f"{host}:2380"))
         self.a, self.b = self.both = [self.add_machine(name, path, create_machine) for name in self._names]
-        with closing(EtcdStore((self.etcd.url,), MAX_WAIT_S)) as store:
-            wait_for_answer(store)
+        with self.etcd.connect():
+            pass  # it answers now
         risks = 'accepted_risks = ["plain-http", "no-authentication"]'
         for name, machine in self.machines.items():
             config = f"{risks}\n{format_config(SYSTEM_DIRECTORY, node=name, endpoints=[self.etcd.url])}"
             machine.run_ok(f"mkdir -p {SYSTEM_DIRECTORY}; printf %s {shlex.quote(config)} > /etc/hacore/hacore.toml")
         self.b.run_ok(f"hacore cluster create --node a --node b {timing}")
-        for machine in self.both:
-            machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
+        self.run_on_both("systemctl enable --now hacore || ! journalctl -u hacore")
         self.wait_for("both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^[ab] +online') = 2"))
+
+    def run_on_both(self, script: str) -> None:
+        for machine in self.both:
+            machine.run_ok(script)
+
+    def read_status(self) -> Any:
+        """Return the status. It lacks nodes and services while the store does not answer."""
+        return json.loads(self.b.run_ok("hacore status --json || true"))
 
     def add(self, sid: str, options: str = "") -> None:
         """Add a service on ``a``, without waiting for its start."""
@@ -93,7 +101,7 @@ class TwoNodeCluster(SystemdCluster[M]):
 
     def find_node(self, sid: str) -> M | None:
         """Return the machine on which the service is running, if both nodes are online."""
-        status = json.loads(self.b.run_ok("hacore status --json || true"))
+        status = self.read_status()
         if "nodes" not in status:  # the store has not answered, as right after a cable was plugged in
             return None
         is_online = [node["state"] for node in status["nodes"].values()] == ["online"] * 2

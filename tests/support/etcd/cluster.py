@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -17,18 +17,30 @@ from tests.support.etcd.network import Network
 from tests.support.waiting import wait_for
 
 
+def make_members(directory: Path, net: Network, numbers: Iterable[int]) -> dict[int, EtcdMember]:
+    """Return the members of a cluster, by the number of their namespace. They are not started."""
+    hosts = {number: f"http://{net.address(number)}" for number in numbers}
+    cluster = ",".join(f"m{number}={host}:2380" for number, host in hosts.items())
+    return {
+        number: EtcdMember(
+            directory,
+            f"m{number}",
+            f"{host}:2379",
+            f"{host}:2380",
+            cluster=cluster,
+            command_prefix=net.command_prefix(number),
+        )
+        for number, host in hosts.items()
+    }
+
+
 class EtcdCluster:
     """The members 0, 1, 2; all are up once :meth:`settle` has returned."""
 
     def __init__(self, directory: Path) -> None:
         self.net = Network(3)
-        peers = {f"m{number}": f"http://{self.net.address(number)}:2380" for number in range(3)}
-        cluster = ",".join(f"{name}={url}" for name, url in peers.items())
-        self.urls = [f"http://{self.net.address(number)}:2379" for number in range(3)]
-        self.members = [
-            EtcdMember(directory, name, url, peer, cluster=cluster, command_prefix=self.net.command_prefix(number))
-            for number, ((name, peer), url) in enumerate(zip(peers.items(), self.urls, strict=True))
-        ]
+        self.members = [*make_members(directory, self.net, range(3)).values()]
+        self.urls = [member.url for member in self.members]
         for member in self.members:
             member.start()
 

@@ -14,6 +14,7 @@ from itertools import count
 
 from tests.support.etcd import packet_delay
 from tests.support.needs import needs
+from tests.support.processes import run_captured, run_command
 
 needs_namespaces = needs("ip", "nft", namespaces=True)
 
@@ -69,24 +70,24 @@ class Network:
         return ["ip", "netns", "exec", self.names[number]]
 
     def drop(self, receiver: int, sources: Collection[int]) -> None:
-        """Drop all packets from ``sources`` to ``at``."""
-        self._filter(receiver, [f"ip saddr {self.address(source)} drop" for source in sources])
+        """Drop all packets from ``sources`` to ``receiver``."""
+        self._filter(receiver, "\n".join(f"ip saddr {self.address(source)} drop" for source in sources))
 
     def drop_all(self, receiver: int) -> None:
         """Drop all frames to ``receiver``, which keeps its carrier."""
-        self._filter(receiver, ["drop"])
+        self._filter(receiver, "drop")
 
     def drop_port(self, receiver: int, port: int) -> None:
         """Drop all packets to a TCP port of ``receiver``."""
-        self._filter(receiver, [f"tcp dport {port} drop"])
+        self._filter(receiver, f"tcp dport {port} drop")
 
     def drop_datagrams(self, receiver: int, source_port: int) -> None:
         """Drop all packets from a UDP port to ``receiver``."""
-        self._filter(receiver, [f"udp sport {source_port} drop"])
+        self._filter(receiver, f"udp sport {source_port} drop")
 
     def drop_data(self, receiver: int) -> None:
         """Drop the TCP segments to ``receiver`` that are longer than a SYN: connections open, but deliver nothing."""
-        self._filter(receiver, ["ip protocol tcp ip length > 60 drop"])
+        self._filter(receiver, "ip protocol tcp ip length > 60 drop")
 
     def drop_large_answers(self, sender: int) -> None:
         """Drop the large packets from ``sender`` to this process, as a link with too small an MTU does."""
@@ -96,7 +97,7 @@ class Network:
     def lose_packets(self, percent: int) -> None:
         """Drop that share of the packets between the namespaces, at random."""
         for receiver in range(len(self.names)):
-            self._filter(receiver, [f"ip saddr != {self.outside} numgen random mod 100 < {percent} drop"])
+            self._filter(receiver, f"ip saddr != {self.outside} numgen random mod 100 < {percent} drop")
 
     def delay_packets(self, round_trip_s: float) -> None:
         """Delay the packets between the namespaces, by half of the round trip in each direction."""
@@ -113,8 +114,7 @@ class Network:
         while self._relays:
             self._relays.pop().communicate()
 
-    def _filter(self, receiver: int, lines: list[str]) -> None:
-        rules = "\n".join(lines)
+    def _filter(self, receiver: int, rules: str) -> None:
         chain = f"chain in {{\ntype filter hook ingress device eth0 priority 0;\n{rules}\n}}"
         self._nft(receiver, f"table netdev parted {{\n{chain}\n}}\n")
 
@@ -152,7 +152,7 @@ class Network:
         _ip(f"link del {self.bridge}")
 
     def _nft(self, number: int, script: str) -> None:
-        subprocess.run([*self.command_prefix(number), "nft", "-f", "-"], input=script, text=True, check=True)
+        run_command(*self.command_prefix(number), "nft", "-f", "-", input=script, text=True)
 
 
 def _add_bridge() -> tuple[str, str]:
@@ -161,7 +161,7 @@ def _add_bridge() -> tuple[str, str]:
     while True:
         subnet = f"100.{rng.randrange(64, 128)}.{rng.randrange(256)}"
         command = ["ip", "link", "add", f"hb{subnet}", "up", "type", "bridge"]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        done = run_captured(command)
         if not done.returncode:
             return f"hb{subnet}", subnet
         assert "File exists" in done.stderr, done.stderr
@@ -176,4 +176,4 @@ def _set_link(device: str, *, is_up: bool) -> None:
 
 def _ip(*lines: str, namespace: str = "") -> None:
     where = ["-n", namespace] if namespace else []
-    subprocess.run(["ip", *where, "-batch", "-"], input="\n".join([*lines, ""]), text=True, check=True)
+    run_command("ip", *where, "-batch", "-", input="\n".join([*lines, ""]), text=True)

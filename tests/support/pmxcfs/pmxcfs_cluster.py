@@ -12,9 +12,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests.support.processes import compile_library
+from tests.support.repository import ROOT
+
 NODES = ("pve1", "pve2", "pve3")
 LIBRARIES = ("libcpg.so.4", "libcmap.so.4")
-ROOT = Path(__file__).parents[3]
 MAX_WAIT_S = 20.0
 
 
@@ -34,8 +36,9 @@ class PmxcfsCluster:
             (directory / f"nodelist.node.{index}.nodeid").write_bytes(struct.pack("I", index + 1))
             (directory / f"nodelist.node.{index}.name").write_text(f"{node}\0")
         for library in LIBRARIES:
-            options = ["-shared", "-fPIC", f"-Wl,-soname,{library}", "-o", str(self.bin_dir / library)]
-            subprocess.run(["cc", *options, Path(__file__).with_name("fake_corosync.c")], check=True)
+            compile_library(
+                f"-Wl,-soname,{library}", "-o", self.bin_dir / library, Path(__file__).with_name("fake_corosync.c")
+            )
         self.set_unit_states("inactive", "inactive")
 
     def set_environment(self, setenv: Callable[[str, str], None]) -> None:

@@ -20,6 +20,7 @@ import pytest
 import tomli_w
 
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
+from tests.support.processes import run_command
 from tests.system.blackbox import checker
 from tests.system.blackbox.checker import Fault, Node, Run, Service, World
 from tests.system.blackbox.machines import LabMachines
@@ -32,8 +33,15 @@ EXPIRY_S = 30
 """For how long a service that is down may be shown as running: the 19 s of troubleshoot.md, and time to report it."""
 WAIT = f"--timeout {LIMIT_S}"
 TIMING = {
-    **{"outage_s": 5, "pause_s": 3, "heartbeat_s": 1, "call_timeout_s": 0.3, "offline_s": 5},
-    **{"monitor_s": 2, "max_start_pause_s": 4, "failback_delay_s": 2, "reboot_s": 10 * LIMIT_S},
+    "outage_s": 5,
+    "pause_s": 3,
+    "heartbeat_s": 1,
+    "call_timeout_s": 0.3,
+    "offline_s": 5,
+    "monitor_s": 2,
+    "max_start_pause_s": 4,
+    "failback_delay_s": 2,
+    "reboot_s": 10 * LIMIT_S,
 }
 """A lock lives for 13 s. A service that waits for ``reboot_s`` exceeds the limit."""
 
@@ -210,8 +218,8 @@ class Lab:
         nft = [*self.machines.net.command_prefix(self.nodes.index(node)), "nft"]
         for hook, match in {"input": incoming, "output": outgoing}.items():
             chain = f"chain {hook} {{ type filter hook {hook} priority 0; {match} drop; }}"
-            subprocess.run([*nft, f"table inet lab {{ {chain}; }}"], check=True)
-        self._repairs[node].callback(subprocess.run, [*nft, "delete table inet lab"], check=True)
+            run_command(*nft, f"table inet lab {{ {chain}; }}")
+        self._repairs[node].callback(run_command, *nft, "delete table inet lab")
 
     def remove_watchdog(self, node: str) -> None:
         """Let a node that is off boot without a watchdog."""
@@ -283,23 +291,15 @@ class Lab:
         (self.path / f"flags/crashes.{service.programs[-1]}").touch()
         self.crash(sid)
 
-    # The next three hit a service, or a group's first member. Only the actions of an OCF agent can hang.
+    def break_action(self, action: str, sid: str, node: str, *, hangs: bool = False) -> None:
+        """Let each start, stop or monitor of a service, or of a group's first member, fail on the node.
 
-    def fail_starts(self, sid: str, node: str, *, hangs: bool = False) -> None:
-        self.world.services[sid].start_fails_on.add(node)
-        self._break_action("start", sid, node, hangs=hangs)
-
-    def fail_stops(self, sid: str, node: str, *, hangs: bool = False) -> None:
-        self.world.services[sid].stop_fails_on.add(node)
-        self._break_action("stop", sid, node, hangs=hangs)
-
-    def fail_monitors(self, sid: str, node: str, *, hangs: bool = False) -> None:
-        """Let the monitor hang, or answer neither that the program runs nor that it does not."""
-        self.world.services[sid].monitor_fails_on.add(node)
-        self._break_action("monitor", sid, node, hangs=hangs)
-
-    def _break_action(self, action: str, sid: str, node: str, *, hangs: bool) -> None:
-        program, effect = self.world.services[sid].programs[0], "hangs" if hangs else "fails"
+        Only the actions of an OCF agent can hang. A monitor that fails does not answer whether the program runs.
+        """
+        service = self.world.services[sid]
+        fails_on = {"start": service.start_fails_on, "stop": service.stop_fails_on, "monitor": service.monitor_fails_on}
+        fails_on[action].add(node)
+        program, effect = service.programs[0], "hangs" if hangs else "fails"
         self._log(f"{node}: each {action} of {program} {effect}")
         self._note_step()
         (self.path / f"flags/{action}-{effect}.{program}.{node}").touch()

@@ -6,14 +6,15 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-from hacore.linux.procfs import descendants, read_file, read_process
+from hacore.linux.procfs import descendants, read_file
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.machine import freeze_file_system
 from tests.support.needs import needs
 from tests.support.process_limit import forbid_new_processes
+from tests.support.processes import mount, run_captured, run_command
 from tests.system.blackbox.programs import SCRIPTS, install_programs
 
 needs_disks = needs("mkfs.ext4", "fsfreeze", "fallocate", "/dev/loop-control")
@@ -24,17 +25,13 @@ class LabMachines(NamespaceCluster):
 
     def __init__(self, path: Path, node_count: int) -> None:
         super().__init__(path, boot_s=1.0, node_count=node_count, has_second_network=False)
-        self._path, self._mounts = path, ExitStack()
+        self._path = path
         self._environment = ["env", f"LAB={path}", f"OCF_ROOT={path / 'ocf'}"]
         install_programs(path)
         self._mount(self.directory / "etc", "-t", "tmpfs", "etcd")  # so that a busy disk causes no elections
         for node in self.nodes:
             self.home(node).mkdir(mode=0o700, parents=True)
             self.connect_watchdog(node)
-
-    def close(self) -> None:
-        with self._mounts:
-            super().close()
 
     def check_traces(self) -> None:
         """Check nothing, because hacore does not judge itself here."""
@@ -63,9 +60,8 @@ class LabMachines(NamespaceCluster):
 
     def limit_processes(self, node: str) -> AbstractContextManager[None]:
         """Let the node's `daemon node` and its daemons start neither threads nor processes, until the next boot."""
-        lrm = read_process(self.daemon_pid(node, "lrm"))
-        assert lrm
-        return forbid_new_processes([lrm.parent, *descendants(lrm.parent)])
+        main = self.find_main_pid(node)
+        return forbid_new_processes([main, *descendants(main)])
 
     def connect_watchdog(self, node: str) -> None:
         (self.home(node) / "watchdog.sock").symlink_to(super().home(node) / "watchdog.sock")
@@ -82,15 +78,14 @@ class LabMachines(NamespaceCluster):
     def add_disk(self, node: str) -> None:
         """Give the state directory a file system of its own, before the first boot."""
         image = self._path / f"{node}.img"
-        subprocess.run(["mkfs.ext4", "-q", "-m", "0", image, "320M"], check=True, capture_output=True)
-        self._mounts.callback(image.unlink)
+        run_command("mkfs.ext4", "-q", "-m", "0", image, "320M")
+        self._cleanup.callback(image.unlink)
         self._mount(self.home(node), "-o", "loop", str(image))
         self.connect_watchdog(node)
 
     def _mount(self, point: Path, *arguments: str) -> None:
         point.mkdir(parents=True, exist_ok=True)
-        subprocess.run(["mount", *arguments, point], check=True)
-        self._mounts.callback(subprocess.run, ["umount", "--lazy", str(point)], check=True)
+        self._cleanup.enter_context(mount(point, *arguments))
         point.chmod(0o700)
 
     def _get_disk(self, node: str) -> Path:
@@ -103,7 +98,7 @@ class LabMachines(NamespaceCluster):
     @contextmanager
     def fill_disk(self, node: str) -> Iterator[None]:
         filler = self._get_disk(node) / "filler"
-        done = subprocess.run(["fallocate", "--length", "1G", filler], capture_output=True, text=True, check=False)
+        done = run_captured(["fallocate", "--length", "1G", filler])
         assert "No space left" in done.stderr  # ext4 keeps what it has allocated until then
         yield
         filler.unlink()

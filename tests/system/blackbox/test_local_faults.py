@@ -37,9 +37,9 @@ def test_monitors_that_hang_or_fail_hide_no_crash_and_block_no_stop(lab: Lab) ->
         Service("ocf:unclear", "node2", settings={"fence_if_stuck": True}),
     )
     for sid in hanging:
-        lab.fail_monitors(sid, "node3", hangs=True)
-    lab.fail_monitors("group:shop", "node2")
-    lab.fail_monitors("ocf:unclear", "node2")
+        lab.break_action("monitor", sid, "node3", hangs=True)
+    lab.break_action("monitor", "group:shop", "node2")
+    lab.break_action("monitor", "ocf:unclear", "node2")
     lab.settle(is_thorough=False)
 
     lab.crash("proc:dns")
@@ -67,10 +67,10 @@ def test_sick_exporter_neither_keeps_its_database_down_nor_moves_it(lab: Lab) ->
         Service("ocf:slow", "node2", companion="proc:sql"),
         Service("ocf:broken", "node3", companion="proc:ldap"),
     )
-    lab.fail_stops("ocf:stuck", "node1")
-    lab.fail_starts("ocf:slow", "node2", hangs=True)
+    lab.break_action("stop", "ocf:stuck", "node1")
+    lab.break_action("start", "ocf:slow", "node2", hangs=True)
     for node in NODES:
-        lab.fail_starts("ocf:broken", node)
+        lab.break_action("start", "ocf:broken", node)
     lab.crash("ocf:slow")
     lab.crash("ocf:broken")
     lab.wait_for_warning("ocf:slow", "service_problem")

@@ -56,7 +56,7 @@ def test_reboot_does_not_end_the_maintenance(lab: Lab) -> None:
 
 def test_drain_whose_stop_fails_half_way_is_not_repeated(lab: Lab) -> None:
     lab.start(Service("group:shop", "node1", members=("ocf:disk", "proc:app")), failback_delay_s=1)
-    lab.fail_stops("group:shop", "node1")
+    lab.break_action("stop", "group:shop", "node1")
     lab.begin_maintenance("node1")
     lab.wait_until("proc:app is started again", lambda: len(lab.list_starts("proc:app")) > 1)
     time.sleep(2 * TIMING["max_start_pause_s"])

@@ -70,7 +70,7 @@ def run_out_of_processes(lab: Lab, crashed: str) -> None:
 
 def fail_monitors(lab: Lab, sid: str, *, hangs: bool) -> None:
     """Another member of the group crashes meanwhile. A monitor that hangs for long counts as a failure, too."""
-    lab.fail_monitors(sid, lab.locate(sid), hangs=hangs)
+    lab.break_action("monitor", sid, lab.locate(sid), hangs=hangs)
     lab.settle(is_thorough=False)
     if lab.world.services[sid].members and not hangs:
         lab.crash(sid)
@@ -81,7 +81,7 @@ def fail_monitors(lab: Lab, sid: str, *, hangs: bool) -> None:
 
 def fail_move(lab: Lab, sid: str, target: str, *, hangs: bool) -> None:
     """The stop fails. The group must run again meanwhile, whereas hacore kills the program of the other service."""
-    lab.fail_stops(sid, lab.locate(sid), hangs=hangs)
+    lab.break_action("stop", sid, lab.locate(sid), hangs=hangs)
     lab.relocate(sid, target)
     lab.wait_for_warning(sid, "move_failed", "move_interrupted")
     if lab.world.services[sid].members:
@@ -135,7 +135,7 @@ def list_service_steps(lab: Lab, service: Service) -> Iterator[Step]:
     targets = [node for node in find_candidates(lab.world, lab.read_runs(), service) if node != place]
     for node in targets:
         yield partial(lab.relocate, sid, node)
-        yield partial(lab.fail_starts, sid, node)
+        yield partial(lab.break_action, "start", sid, node)
     if targets and not lab.world.nodes[place].faults:
         yield from list_local_faults(lab, service, place, targets[0])
 
@@ -150,7 +150,7 @@ def list_local_faults(lab: Lab, service: Service, place: str, target: str) -> It
     if not any(node.faults for node in lab.world.nodes.values()):
         yield partial(stall_file_server, lab, sid)
     if service.programs[0].startswith("ocf:"):
-        yield partial(lab.fail_starts, sid, target, hangs=True)
+        yield partial(lab.break_action, "start", sid, target, hangs=True)
         for hangs in (False, True):
             yield partial(fail_monitors, lab, sid, hangs=hangs)
             yield partial(fail_move, lab, sid, target, hangs=hangs)

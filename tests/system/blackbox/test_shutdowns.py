@@ -10,8 +10,8 @@ pytestmark = pytest.mark.timeout(600)
 
 def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(lab: Lab) -> None:
     lab.start(Service("proc:web", "node3"), Service("ocf:stuck", "node3"), Service("ocf:disk", "node3"))
-    lab.fail_stops("ocf:disk", "node3")
-    lab.fail_stops("ocf:stuck", "node3")
+    lab.break_action("stop", "ocf:disk", "node3")
+    lab.break_action("stop", "ocf:stuck", "node3")
     lab.begin_shutdown("node3")
     lab.settle()
     assert set(lab.list_starts("ocf:stuck")) == {"node3"}

@@ -29,7 +29,7 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Process
         rules = {"pair": ResourceAffinity([WEB, DB], "positive"), "home": NodeAffinity([WEB], {"node1": 0})}
         cluster.store.transact({}, {RESOURCES: dump({WEB: web, DB: db}), RULES: dump(rules)})
         cluster.settle()
-        cluster.wait_for("the health check", lambda: cluster.is_running(WEB) and cluster.is_running(DB))
+        cluster.wait_for_start(WEB, DB)
         yield cluster
 
 

@@ -2,7 +2,6 @@
 
 import json
 import re
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -19,8 +18,7 @@ pytestmark = [needs_etcd, needs_namespaces, pytest.mark.timed]
 
 @pytest.mark.slow
 def test_every_survivor_explains_the_death_of_the_master(tmp_path: Path) -> None:
-    with closing(NamespaceCluster(tmp_path)) as cluster:
-        cluster.start()
+    with NamespaceCluster(tmp_path).run() as cluster:
         old = cluster.master().owner
         (sid,) = (sid for sid, node in cluster.services.items() if node == old)
         survivors = sorted({*cluster.nodes} - {old})

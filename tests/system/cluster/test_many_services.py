@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -23,8 +22,7 @@ def test_isolated_node_kills_its_services_without_a_reset(tmp_path: Path) -> Non
     def wait_idly(what: str, condition: Callable[[], bool]) -> None:
         wait_for(what, condition, 600, interval_s=2, describe=cluster.format_timeline)  # it reads all services
 
-    with closing(NamespaceCluster(tmp_path, {**PRESETS["default"], "watchdog_s": 60.0}, if_isolated="kill")) as cluster:
-        cluster.start()
+    with NamespaceCluster(tmp_path, {**PRESETS["default"], "watchdog_s": 60.0}, if_isolated="kill").run() as cluster:
         cluster.services |= {f"proc:s{number}": cluster.nodes[number % 3] for number in range(3, 1000)}
         cluster.configure({sid: cluster.make_service(sid, node) for sid, node in cluster.services.items()})
         wait_idly("all starts", lambda: len(cluster.running_services()) == 1000)
@@ -35,6 +33,5 @@ def test_isolated_node_kills_its_services_without_a_reset(tmp_path: Path) -> Non
         time.sleep(cluster.timing().watchdog_s)  # looking for the services would take processor time from the kill
         wait_idly("the failover", lambda: cluster.has_failed_over(node))
         assert healthy.items() <= cluster.running_services().items(), cluster.format_timeline()
-        assert cluster.detector_events("overlap") == []
         assert "lrm.lost.kill" in {line.get("row") for line in cluster.trace(node, "lrm")}
         assert cluster.list_resets() == []

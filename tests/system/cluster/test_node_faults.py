@@ -2,27 +2,24 @@
 
 import os
 import signal
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-from hacore.admin.cli import main
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from tests.support.bmc import attach_bmcs, needs_ipmi
-from tests.support.clusters import outages
 from tests.support.clusters.fake_clocks import needs_compiler
 from tests.support.clusters.namespace_cluster import NamespaceCluster
-from tests.support.clusters.outages import Impact
+from tests.support.clusters.outages import expect_impact, maintain_etcd, pause_etcd, unplug_until_failover
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
+from tests.support.processes import run_command
+from tests.support.protocol_command import run_protocol
 
 pytestmark = [needs_etcd, needs_namespaces, needs_compiler, pytest.mark.timed, pytest.mark.timeout(300)]
 
@@ -37,8 +34,7 @@ HOUR_S = 3600
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster]:
     """The shared cluster; at the end TLC checks its traces."""
-    with closing(NamespaceCluster(tmp_path_factory.mktemp("nodes"), has_fake_clocks=True)) as cluster:
-        cluster.start()
+    with NamespaceCluster(tmp_path_factory.mktemp("nodes"), has_fake_clocks=True).run() as cluster:
         yield cluster
     check_with_tlc(cluster)
 
@@ -54,16 +50,14 @@ def cluster(shared_cluster: NamespaceCluster) -> Iterator[NamespaceCluster]:
 @pytest.fixture
 def declared_cluster(tmp_path: Path) -> Iterator[NamespaceCluster]:
     """A healthy cluster whose services are declared safe to kill; at the end TLC checks its traces."""
-    with closing(NamespaceCluster(tmp_path, if_isolated="kill")) as cluster:
-        cluster.start()
+    with NamespaceCluster(tmp_path, if_isolated="kill").run() as cluster:
         cluster.restore_placement()
         yield cluster
-        assert cluster.detector_events("overlap") == []
     check_with_tlc(cluster)
 
 
 def check_with_tlc(cluster: NamespaceCluster) -> None:
-    answer = CliRunner().invoke(main, ["protocol", "trace", "--tla", str(cluster.directory)])
+    answer = run_protocol("trace", "--tla", cluster.directory)
     assert answer.exit_code == 0, answer.output
 
 
@@ -92,8 +86,8 @@ def test_failover_after_the_nodes_main_process_was_killed(cluster: NamespaceClus
 
 def test_unplugged_node_is_reset_and_rejoins(cluster: NamespaceCluster) -> None:
     node = find_standby_node(cluster)
-    impact = outages.unplug_until_failover(cluster, node, 0, all_cables=True)
-    assert impact == Impact(reset=[node], interrupted=[node], has_failed_over=True), cluster.format_timeline()
+    with expect_impact(cluster, reset=[node], interrupted=[node]):
+        unplug_until_failover(cluster, node, 0, all_cables=True)
 
 
 def test_wall_clocks_do_not_affect_a_failover(cluster: NamespaceCluster) -> None:
@@ -144,8 +138,7 @@ def test_node_that_receives_nothing_kills_its_services(declared_cluster: Namespa
 @pytest.mark.slow
 def test_changes_start_the_next_round_at_once(tmp_path: Path) -> None:
     """A migration takes four rounds: of the master, the source LRM, the master again, and the target LRM."""
-    with closing(NamespaceCluster(tmp_path, {**PRESETS["fast"], "round_s": 30.0})) as cluster:
-        cluster.start()
+    with NamespaceCluster(tmp_path, {**PRESETS["fast"], "round_s": 30.0}).run() as cluster:
         began_s = now_s()
         cluster.run_ok("move", "proc:service1", "node2", "--timeout", "60")
         assert now_s() - began_s < 15
@@ -155,22 +148,19 @@ def test_changes_start_the_next_round_at_once(tmp_path: Path) -> None:
 @needs_ipmi
 def test_partitioned_node_is_fenced_over_another_network(tmp_path: Path) -> None:
     """It is powered off long before its watchdog would expire."""
-    with closing(NamespaceCluster(tmp_path, {**PRESETS["fast"], "watchdog_s": 40.0})) as cluster:
-        cluster.start()
+    with NamespaceCluster(tmp_path, {**PRESETS["fast"], "watchdog_s": 40.0}).run() as cluster:
         node = find_standby_node(cluster)
         with attach_bmcs(cluster, cluster.net.outside) as switches:
             took_s = cluster.fail_over(node, cluster.unplug)
         assert took_s < cluster.timing().watchdog_s
         assert {name: switch.commands for name, switch in switches.items() if switch.commands} == {node: ["off"]}
         assert cluster.list_resets() == []
-        assert cluster.detector_events("overlap") == []
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 def test_twenty_failovers_stay_within_the_bound() -> None:
-    run = subprocess.run([sys.executable, "-m", "benchmarks.failover"], cwd=ROOT, check=False)
-    assert run.returncode == 0
+    run_command(sys.executable, "-m", "benchmarks.failover", cwd=ROOT)
 
 
 @pytest.mark.slow
@@ -192,11 +182,15 @@ def test_loss_of_the_etcd_leader_resets_no_node(cluster: NamespaceCluster, numbe
 
 @pytest.mark.parametrize("duration_s", [8, pytest.param(600, marks=LONG)])
 def test_services_run_on_while_all_etcd_members_are_paused(cluster: NamespaceCluster, duration_s: float) -> None:
-    assert outages.pause_etcd(cluster, duration_s) == Impact(), cluster.format_timeline()
+    with expect_impact(cluster):
+        pause_etcd(cluster, duration_s)
 
 
 def test_services_run_on_while_peers_are_reachable_on_another_path(cluster: NamespaceCluster) -> None:
-    assert outages.unplug_store_cable(cluster, find_standby_node(cluster), 5) == Impact(), cluster.format_timeline()
+    with expect_impact(cluster):
+        cluster.unplug(find_standby_node(cluster), all_cables=False)
+        time.sleep(5)
+        cluster.heal()
 
 
 @pytest.mark.parametrize(
@@ -207,16 +201,18 @@ def test_unplugged_node_kills_its_services_and_rejoins(
 ) -> None:
     cluster = declared_cluster
     node = find_standby_node(cluster)
-    impact = outages.unplug_until_failover(cluster, node, duration_s, all_cables=all_cables)
-    assert impact == Impact(interrupted=[node], has_failed_over=True), cluster.format_timeline()
+    with expect_impact(cluster, interrupted=[node]):
+        unplug_until_failover(cluster, node, duration_s, all_cables=all_cables)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("daemon", ["lrm", "crm", "watchdog"])
 def test_services_run_on_after_a_daemon_was_killed(cluster: NamespaceCluster, daemon: str) -> None:
-    assert outages.kill_daemon(cluster, daemon) == Impact(), cluster.format_timeline()
+    with expect_impact(cluster):
+        os.kill(cluster.daemon_pid(cluster.master().owner, daemon), signal.SIGKILL)
 
 
 @pytest.mark.slow
 def test_services_run_on_during_maintenance_of_etcd(cluster: NamespaceCluster) -> None:
-    assert outages.maintain_etcd(cluster) == Impact(), cluster.format_timeline()
+    with expect_impact(cluster):
+        maintain_etcd(cluster)

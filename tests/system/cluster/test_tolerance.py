@@ -3,7 +3,6 @@
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -11,8 +10,8 @@ import pytest
 from benchmarks.pacemaker.clusters import HacoreCluster
 from benchmarks.pacemaker.trials import Run, take_all_cpu
 from hacore.core.protocol.durations import PRESETS
-from tests.support.clusters import outages
 from tests.support.clusters.namespace_cluster import NamespaceCluster
+from tests.support.clusters.outages import expect_impact
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_priority
@@ -23,13 +22,13 @@ DEFAULT = PRESETS["default"]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster]:
-    with closing(NamespaceCluster(tmp_path_factory.mktemp("tolerant"), DEFAULT)) as started:
-        started.start()
+    with NamespaceCluster(tmp_path_factory.mktemp("tolerant"), DEFAULT).run() as started:
         yield started
 
 
 def test_outage_of_the_whole_network(cluster: NamespaceCluster) -> None:
-    assert outages.unplug_all_nodes(cluster, DEFAULT["outage_s"]) == outages.Impact()
+    with expect_impact(cluster):
+        cluster.unplug_all_briefly(DEFAULT["outage_s"])
     for node in cluster.nodes:
         log = (cluster.home(node) / "console.log").read_text()
         assert "lrm: store_unavailable reason=http://" in log
@@ -37,7 +36,8 @@ def test_outage_of_the_whole_network(cluster: NamespaceCluster) -> None:
 
 
 def test_pause_of_the_node_with_the_etcd_leader(cluster: NamespaceCluster) -> None:
-    assert outages.pause_node(cluster, cluster.etcd_leader()[0], DEFAULT["pause_s"]) == outages.Impact()
+    with expect_impact(cluster):
+        cluster.suspend_briefly(cluster.etcd_leader()[0], DEFAULT["pause_s"])
 
 
 def test_failover_of_the_etcd_leader_while_packets_are_lost(cluster: NamespaceCluster) -> None:
@@ -48,8 +48,7 @@ def test_failover_of_the_etcd_leader_while_packets_are_lost(cluster: NamespaceCl
 
 @needs("curl", "/dev/net/tun")
 def test_failover_of_the_etcd_leader_with_a_long_round_trip(tmp_path: Path) -> None:
-    with closing(NamespaceCluster(tmp_path, DEFAULT, has_second_network=False)) as distant:
-        distant.start()
+    with NamespaceCluster(tmp_path, DEFAULT, has_second_network=False).run() as distant:
         distant.net.delay_packets(0.12)
         request = ["curl", "-s", "--noproxy", "*", "-o", os.devnull, "-w", "%{time_connect}", distant.urls[1]]
         assert float(subprocess.check_output([*distant.net.command_prefix(0), *request])) >= 0.12
@@ -59,14 +58,12 @@ def test_failover_of_the_etcd_leader_with_a_long_round_trip(tmp_path: Path) -> N
 @needs_priority
 def test_service_that_takes_all_cpu(tmp_path: Path) -> None:
     """The preset is ``fast``, which has the least time to spare."""
-    with closing(HacoreCluster(tmp_path, PRESETS["fast"])) as busy:
-        busy.start()
+    with HacoreCluster(tmp_path, PRESETS["fast"]).run() as busy:
         assert take_all_cpu(Run(busy, 0, 1)) == {"interrupted": 0}
         assert busy.list_resets() == []
 
 
 @needs("strace")
 def test_failover_of_the_etcd_leader_on_slow_disks(tmp_path: Path) -> None:
-    with closing(NamespaceCluster(tmp_path, DEFAULT, fsync_delay_s=0.1)) as slow:
-        slow.start()
+    with NamespaceCluster(tmp_path, DEFAULT, fsync_delay_s=0.1).run() as slow:
         slow.fail_over(slow.etcd_leader()[0], slow.power_off)

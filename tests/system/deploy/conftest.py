@@ -1,22 +1,19 @@
 """The package, and machines on which to install it."""
 
-import shutil
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
-from tests.support.systemd_machine import ROOT
-from tests.system.deploy.machines import DeployedCluster, build_package
+from tests.support.systemd_machine import SystemdMachine
+from tests.system.deploy.machines import DeployedCluster, build_package, copy_checkout
 
 
 @pytest.fixture(scope="session")
 def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The Debian package of this checkout, built in a copy of it."""
-    copy = tmp_path_factory.mktemp("package") / "checkout"
-    shutil.copytree(ROOT, copy, ignore=shutil.ignore_patterns(".*", "__pycache__", "build", "dist"))
-    return build_package(copy)
+    return build_package(copy_checkout(tmp_path_factory.mktemp("package") / "checkout"))
 
 
 @pytest.fixture
@@ -28,6 +25,14 @@ def release() -> int:
 @pytest.fixture
 def cluster(tmp_path: Path, package: Path, release: int) -> Iterator[DeployedCluster]:
     with ExitStack() as cleanup:
-        cluster = DeployedCluster(tmp_path, cleanup, package, release, 3)
+        cluster = DeployedCluster(tmp_path, cleanup, package, release)
         yield cluster
         print(cluster.describe())
+
+
+@pytest.fixture
+def machine() -> Iterator[SystemdMachine]:
+    """A machine with nothing but systemd."""
+    with closing(SystemdMachine()) as machine:
+        machine.wait_until_up()
+        yield machine

@@ -15,13 +15,14 @@ from typing import Any
 
 import pytest
 
-from hacore_lab.trace_check.checker import check
+from tests.support.clusters.process_cluster import check_traces
 from tests.support.clusters.systemd_cluster import SystemdCluster
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import Machine, needs_machines
 from tests.support.needs import needs, require
+from tests.support.processes import run_command
 from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_for
 
@@ -32,9 +33,12 @@ DEPLOY_MARKS = [
     *(pytest.mark.slow, pytest.mark.timeout(1800)),
 ]
 
-HOWTO = ROOT / "docs" / "howto"
+each_release = pytest.mark.parametrize("release", ROOTS)
+
+HOWTO = ROOT / "docs/howto"
 PAGE = HOWTO / "deploy.md"
 NAMES = ("alpha", "beta", "gamma", "delta")
+THREE = ["alpha", "beta", "gamma"]
 MAX_WAIT_S = 180.0
 
 PREPARE = """
@@ -83,9 +87,13 @@ main()
 """Runs hacore, and ends it just after its Nth written file, program or request to etcd, or else before the doctor."""
 
 
+def copy_checkout(target: Path) -> Path:
+    return shutil.copytree(ROOT, target, ignore=shutil.ignore_patterns(".*", "__pycache__", "build", "dist"))
+
+
 def build_package(sources: Path) -> Path:
     """Build the Debian package in a copy of the sources, and return its file."""
-    subprocess.run(["env", "--unset=DPKG_ADMINDIR", "make", "deb"], cwd=sources, check=True)
+    run_command("env", "--unset=DPKG_ADMINDIR", "make", "deb", cwd=sources)
     (built,) = sources.glob("dist/*.deb")
     return built
 
@@ -99,9 +107,14 @@ def read_blocks(page: Path, title: str) -> list[str]:
     return dict(read_sections(page))[title]
 
 
+def read_block(page: Path, title: str) -> str:
+    """Return the first block of a section."""
+    return read_blocks(page, title)[0]
+
+
 STEPS = {title.partition(",")[0]: blocks for title, blocks in read_steps(PAGE)}
 INSTALL, CREATE, ADD_SERVICE = (STEPS[title][0] for title in ("1. The software", "2. The cluster", "5. A service"))
-WITH_WITNESS = read_blocks(PAGE, "Two nodes and a witness")[0]
+WITH_WITNESS = read_block(PAGE, "Two nodes and a witness")
 FETCH_METRICS = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
 
 
@@ -118,7 +131,7 @@ class DeployedCluster(SystemdCluster[Machine]):
     prepare = PREPARE
     machine_class = Machine
 
-    def __init__(self, path: Path, cleanup: ExitStack, package: Path, release: int, size: int) -> None:
+    def __init__(self, path: Path, cleanup: ExitStack, package: Path, release: int = 13, size: int = 3) -> None:
         super().__init__(cleanup, NAMES)
         self.outputs: dict[str, str] = {}
         """By block of a page: what it has printed last."""
@@ -127,7 +140,7 @@ class DeployedCluster(SystemdCluster[Machine]):
         for directory in (self.checkout, self.shared):
             directory.mkdir()
         shutil.copy(package, self.checkout)
-        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.shared / "key"], check=True)
+        run_command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.shared / "key")
         for name in NAMES[:size]:
             self.add_empty_machine(name)
 
@@ -156,9 +169,12 @@ class DeployedCluster(SystemdCluster[Machine]):
         """Run a command of hacore with --json, which must succeed."""
         return json.loads(self.run_ok(name, f"hacore {command} --json"))
 
-    def run_on_all(self, script: str) -> None:
-        for name in self.machines:
-            self.run_ok(name, script)
+    def run_on_all(self, script: str) -> list[str]:
+        return [self.run_ok(name, script) for name in self.machines]
+
+    def ask(self, name: str, command: str = "status") -> str:
+        """Return the standard output of a command of hacore, which may fail."""
+        return self.run(name, f"hacore {command}").stdout
 
     def expect_error(self, name: str, script: str, text: str) -> None:
         assert text in self.run(name, script).stderr
@@ -232,7 +248,7 @@ class DeployedCluster(SystemdCluster[Machine]):
 
     def destroy(self, name: str) -> None:
         """Cut a machine's power, and put an empty one in its place."""
-        self.machines[name].power_off()
+        self.power_off(name)
         self.add_empty_machine(name)
 
     def set_version(self, version: str) -> None:
@@ -245,7 +261,7 @@ class DeployedCluster(SystemdCluster[Machine]):
             dpkg-deb -Znone --build unpacked checkout
             mkdir shared/repository && cd shared/repository && cp ../../checkout/*.deb . && dpkg-scanpackages . > Packages
         """  # noqa: E501 - a script
-        subprocess.run(["sh", "-ec", script], cwd=self._path, check=True, capture_output=True)
+        run_command("sh", "-ec", script, cwd=self._path)
 
     def upgrade(self, name: str) -> str:
         """Run an ordinary upgrade, with the repository of :meth:`set_version` as the only source."""
@@ -277,9 +293,17 @@ class DeployedCluster(SystemdCluster[Machine]):
 
     def take_down(self, name: str, command: str) -> None:
         """Run a command that takes a machine down, and wait until it is down."""
-        machine = self.machines[name]
-        machine.run(command)
-        self.wait_for(f"{name} to go down", lambda: not machine.is_on())
+        self.machines[name].run(command)
+        self.wait_until_off(self.machines[name])
+
+    def power_off(self, *names: str) -> None:
+        for name in names:
+            self.machines[name].power_off()
+
+    def boot(self, *names: str) -> None:
+        """Power machines on, without waiting for a quorum."""
+        for name in names:
+            self.machines[name].boot("basic.target")
 
     def boot_and_settle(self, name: str) -> None:
         """Power a machine on, and wait until the cluster is healthy without further action."""
@@ -290,6 +314,4 @@ class DeployedCluster(SystemdCluster[Machine]):
         """Check the traces of all daemons."""
         for name, machine in self.machines.items():
             machine.run_ok(f"mkdir -p /srv/shared/traces/{name}; cp -r /var/lib/hacore/trace /srv/shared/traces/{name}")
-        checked = check([self.shared / "traces"])
-        assert checked.rows
-        assert [str(problem) for problem in checked.problems] == []
+        check_traces(self.shared / "traces")

@@ -54,7 +54,7 @@ class Site:
 
     def power_off(self, name: str) -> None:
         self.cluster.net.unplug(NAMES.index(name))  # otherwise the shared kernel would still refuse connections
-        self.cluster.machines[name].power_off()
+        self.cluster.power_off(name)
         self.in_firmware.discard(name)
 
     def cut_link(self, *, alpha_turn: int = 0) -> None:

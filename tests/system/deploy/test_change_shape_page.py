@@ -10,8 +10,10 @@ from tests.system.deploy.machines import (
     HOWTO,
     INSTALL,
     NAMES,
+    THREE,
     DeployedCluster,
     format_witness_command,
+    read_block,
     read_blocks,
     read_steps,
 )
@@ -21,7 +23,6 @@ pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
 
 SHAPES = HOWTO / "change-shape.md"
 LOST_MAJORITY = HOWTO / "lost-majority.md"
-THREE = ["alpha", "beta", "gamma"]
 FILL_ETCD = """
 cd /etc/hacore
 export ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 ETCDCTL_USER=root:$(cat authority/root-password)
@@ -78,7 +79,7 @@ def make_it_a_node(site: Site) -> None:
 
 
 def return_to_a_pair(site: Site) -> None:
-    *preparation, removal = read_blocks(SHAPES, "Remove the third machine")[0].splitlines()
+    *preparation, removal = read_block(SHAPES, "Remove the third machine").splitlines()
     site.cluster.run_annotated("\n".join(preparation))
     assert "are a pair" in site.cluster.run_ok("alpha", repeat(removal.partition("#")[0]))
     wait_for_shape(site.cluster, [*PEERS], [*PEERS], is_pair=True)
@@ -96,13 +97,13 @@ def replace_a_machine_of_the_pair(site: Site) -> None:
     cluster.run_ok("gamma", "hacore node join root@alpha --replace --yes")
     cluster.run_ok("alpha", repeat("hacore node remove beta"))
     wait_for_shape(cluster, ["alpha", "gamma"], ["alpha", "gamma"], is_pair=True)
-    assert "gamma has no fence device" in cluster.run("alpha", "hacore status").stdout
+    assert "gamma has no fence device" in cluster.ask("alpha")
 
     # While gamma is away, the old machine finds a lone voter, but must not become the third one.
     cluster.take_down("gamma", "systemctl poweroff")
     cluster.run_ok("alpha", "hacore cluster recover --yes")
     cluster.net.heal()
-    cluster.machines["beta"].boot("basic.target")
+    cluster.boot("beta")
     site.wait_for_message("beta", "was removed from the cluster")
     assert cluster.list_voters("alpha") == ["alpha"]
 
@@ -125,10 +126,10 @@ def fill_etcd(cluster: DeployedCluster) -> None:
 
 
 def join_before_the_removal(cluster: DeployedCluster) -> None:
-    cluster.machines["gamma"].power_off()
+    cluster.power_off("gamma")
     cluster.add_empty_machine("delta")
     cluster.run_ok("delta", INSTALL)
-    cluster.wait_for("the loss", lambda: not re.search("gamma +online", cluster.run("alpha", "hacore status").stdout))
+    cluster.wait_for("the loss", lambda: not re.search("gamma +online", cluster.ask("alpha")))
     cluster.run_ok("delta", "hacore node join root@alpha")
     cluster.run_ok("alpha", repeat("hacore node remove gamma"))
     nodes = ["alpha", "beta", "delta"]
@@ -142,7 +143,7 @@ def change_address(cluster: DeployedCluster, name: str, old: int, new: int) -> N
 def change_one_address(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", "hacore node drain delta --timeout 120")
     change_address(cluster, "delta", 4, 14)
-    cluster.run_ok("delta", read_blocks(SHAPES, "New addresses")[0])
+    cluster.run_ok("delta", read_block(SHAPES, "New addresses"))
     cluster.run_ok("alpha", "hacore node resume delta --no-wait")
     cluster.run_ok("alpha", repeat("grep 10.0.0.14:2379 /etc/hacore/hacore.toml"))
     assert cluster.list_voters("alpha") == ["alpha", "beta", "delta"]
@@ -166,8 +167,7 @@ def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
     cluster.run_ok("beta", "systemctl stop etcd")
     cluster.run_ok("alpha", repeat("hacore set proc:web --comment newest --no-wait"))
     cluster.run_ok("alpha", repeat("hacore set proc:web --max-restart 2 --no-wait"))  # etcd may drop the last write
-    for name in ("alpha", "gamma"):
-        cluster.machines[name].power_off()
+    cluster.power_off("alpha", "gamma")
     cluster.run_ok("beta", "cp /root/hacore.toml /etc/hacore; sleep 3; systemctl start --no-block etcd")
     refusal = cluster.run("beta", "hacore cluster recover --yes").stderr
     assert "delta has the newest data" in refusal
@@ -176,7 +176,7 @@ def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
     cluster.run_annotated(lend_keys)
     cluster.take_down("beta", shut_down)
     cluster.run_ok("delta", f"{recover} --yes")
-    cluster.machines["beta"].boot("basic.target")
+    cluster.boot("beta")
     cluster.run_ok("beta", f"{join} --yes")
     cluster.run_annotated(remove_keys)
     assert "newest" in cluster.run_ok("beta", "hacore export")
@@ -188,15 +188,15 @@ def change_all_addresses(cluster: DeployedCluster) -> None:
     change_address(cluster, "delta", 4, 2)
     assert "hacore cluster recover" in cluster.run_ok("beta", "hacore status || true")
     cluster.expect_error("beta", "hacore cluster recover --yes", "hacore cluster recover --address")
-    cluster.run_ok("beta", read_blocks(LOST_MAJORITY, "All machines have new addresses")[0])
+    cluster.run_ok("beta", read_block(LOST_MAJORITY, "All machines have new addresses"))
     assert "beta, delta" in cluster.run_ok("beta", format_witness_command("delta", 2, "--replace"))
 
 
 def restore_on_one_machine(cluster: DeployedCluster) -> None:
     """The service belongs to a node that does not return."""
     cluster.run_ok("beta", "hacore cluster backup /srv/shared/backup")
-    cluster.run_ok("beta", read_blocks(HOWTO / "backup.md", "An old machine")[0])
-    cluster.machines["delta"].power_off()
+    cluster.run_ok("beta", read_block(HOWTO / "backup.md", "An old machine"))
+    cluster.power_off("delta")
     assert not cluster.find_web_service()
     restore = "hacore cluster restore /srv/shared/backup --node beta=10.0.0.11 --yes"
     assert "hacore node fence NODE --already-off" in cluster.run_ok("beta", restore)

@@ -16,8 +16,10 @@ from tests.system.deploy.machines import (
     MAX_WAIT_S,
     NAMES,
     PAGE,
+    THREE,
     DeployedCluster,
-    read_blocks,
+    each_release,
+    read_block,
     read_steps,
 )
 from tests.unit.cli.transcript import check_golden
@@ -28,10 +30,10 @@ MAX_COMMANDS = 12
 SHOWN_COMMANDS = ("hacore cluster create", "hacore node join", "hacore status")
 
 
-@pytest.mark.parametrize("release", [13, 12])
+@each_release
 def test_deployment_guide(cluster: DeployedCluster) -> None:
     steps = iter(read_steps(PAGE))
-    building, copying = len(read_blocks(PAGE, "The package")[0].splitlines()), len(cluster.machines)
+    building, copying = len(read_block(PAGE, "The package").splitlines()), len(cluster.machines)
     assert building + copying + cluster.follow(steps, "The result") <= MAX_COMMANDS
     check_empty_cluster(cluster)
     cluster.follow(steps, "A service")
@@ -67,7 +69,7 @@ def check_outputs(cluster: DeployedCluster) -> None:
 
 def check_empty_cluster(cluster: DeployedCluster) -> None:
     status = cluster.run_ok("gamma", "hacore status")
-    assert re.findall(r"^(\w+) +online", status, re.MULTILINE) == ["alpha", "beta", "gamma"]
+    assert re.findall(r"^(\w+) +online", status, re.MULTILINE) == THREE
     assert cluster.run_json("gamma", "status")["warnings"] == []
     for name in cluster.machines:
         findings = cluster.run_json(name, "doctor")
@@ -98,7 +100,7 @@ def move_web_service(cluster: DeployedCluster, name: str) -> None:
 def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
     master = cluster.run_json("alpha", "status")["master"]["node"]
     move_web_service(cluster, master)
-    cluster.machines[master].power_off()
+    cluster.power_off(master)
     (heir,) = cluster.wait_for_web_service()
     cluster.run_ok(heir, "hacore start proc:web --timeout 60; hacore start proc:job --timeout 60")
     assert not is_changed_by_file(cluster, heir)
@@ -129,7 +131,7 @@ def check_reset_recovery(cluster: DeployedCluster) -> None:
     wait_for("the reset", lambda: not cluster.machines["alpha"].is_on(), MAX_WAIT_S)
     cluster.wait_for_web_service()
     cluster.boot_and_settle("alpha")
-    assert any("to=fence" in host.run_ok("journalctl -u hacore -p err") for host in cluster.machines.values())
+    assert "to=fence" in "".join(cluster.run_on_all("journalctl -u hacore -p err"))
 
 
 def check_upgrades(cluster: DeployedCluster, steps: Iterator[tuple[str, list[str]]]) -> None:
@@ -160,7 +162,7 @@ def check_upgrades(cluster: DeployedCluster, steps: Iterator[tuple[str, list[str
 
 
 def count_freezes(cluster: DeployedCluster) -> int:
-    journals = "".join(machine.run_ok("journalctl -u hacore") for machine in cluster.machines.values())
+    journals = "".join(cluster.run_on_all("journalctl -u hacore"))
     return len(re.findall("sid=proc:web .*to=freeze", journals))
 
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from tests.support.needs import needs
 from tests.support.waiting import wait_for
-from tests.system.deploy.machines import DEPLOY_MARKS, INSTALL, MAX_WAIT_S, DeployedCluster
+from tests.system.deploy.machines import DEPLOY_MARKS, INSTALL, MAX_WAIT_S, THREE, DeployedCluster
 from tests.system.deploy.pairs import PEERS, Site, deploy_pair
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
@@ -14,7 +14,7 @@ OUTDATED = "This machine is outdated"
 
 
 def wait_for_status(cluster: DeployedCluster, name: str, text: str) -> None:
-    wait_for(f"'{text}' on {name}", lambda: text in cluster.run(name, "hacore status").stdout.lower(), MAX_WAIT_S)
+    wait_for(f"'{text}' on {name}", lambda: text in cluster.ask(name).lower(), MAX_WAIT_S)
 
 
 def wait_for_services(site: Site, name: str) -> None:
@@ -22,16 +22,6 @@ def wait_for_services(site: Site, name: str) -> None:
         return len(site.cluster.run(name, "pgrep -xf 'sleep infinity'").stdout.split())
 
     wait_for(f"both services on {name}", lambda: count_copies() == len(PEERS), MAX_WAIT_S)
-
-
-def boot(cluster: DeployedCluster, *names: str) -> None:
-    for name in names:
-        cluster.machines[name].boot("basic.target")
-
-
-def switch_all_off(cluster: DeployedCluster) -> None:
-    for machine in cluster.machines.values():
-        machine.power_off()
 
 
 def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(tmp_path: Path, package: Path) -> None:
@@ -43,7 +33,7 @@ def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(
         site.power_off("beta")
         cluster.net.heal()
         cluster.net.isolate(1)
-        boot(cluster, "alpha")
+        cluster.boot("alpha")
         site.wait_for_message("alpha", "may have newer data")
 
         site.in_firmware.add("beta")
@@ -52,7 +42,7 @@ def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(
         assert "Keep this one on" in cluster.run_ok("alpha", "hacore cluster recover --yes")
         wait_for_services(site, "alpha")
 
-        boot(cluster, "beta")  # its power returns before its link does
+        cluster.boot("beta")  # its power returns before its link does
         site.wait_for_message("beta", "it may have continued alone")
         wait_for_status(cluster, "beta", "this machine starts no services yet")
         cluster.run("beta", "systemctl reload hacore; sleep 30")  # longer than a registration takes
@@ -67,30 +57,30 @@ def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> 
     site = Site(cluster, is_pair=False)
     site.add_services()
     with site.expect_restarts():
-        switch_all_off(cluster)
+        cluster.power_off(*THREE)
         site.switch_on()
-    switch_all_off(cluster)
-    boot(cluster, "alpha")
+    cluster.power_off(*THREE)
+    cluster.boot("alpha")
     assert "if a majority of them boots" in cluster.run_ok("alpha", "hacore cluster recover --yes")
     wait_for_services(site, "alpha")
     own_starts = site.list_starts("alpha")
 
     # Nothing can prevent this double run, but it ends with the cut.
     cluster.net.isolate(0)
-    boot(cluster, *OLD)
+    cluster.boot(*OLD)
     wait_for("the second copy", (cluster.shared / "twice").exists, MAX_WAIT_S)
     cluster.net.heal()
     wait_for("the resets", lambda: not any(map(site.is_on, OLD)), MAX_WAIT_S)
     (cluster.shared / "twice").unlink()
 
     cluster.net.isolate(0)
-    boot(cluster, *OLD)
+    cluster.boot(*OLD)
     for name in OLD:
         wait_for_status(cluster, name, OUTDATED.lower())
         assert cluster.run(name, "systemctl start etcd; systemctl is-active etcd").stdout == "inactive\n"
     cluster.net.heal()
     for name in OLD:
-        assert "hacore node join root@NODE --replace" in cluster.run(name, "hacore status").stdout
+        assert "hacore node join root@NODE --replace" in cluster.ask(name)
         cluster.run_ok(name, "hacore node join root@alpha --replace --yes")
     cluster.settle()
     assert not (cluster.shared / "twice").exists()
@@ -110,7 +100,7 @@ def test_old_majority_starts_nothing_next_to_a_restored_cluster(cluster: Deploye
     starts = [*map(site.list_starts, PEERS)]
 
     cluster.net.heal()
-    boot(cluster, *OLD)
-    wait_for("an outdated machine", lambda: any(OUTDATED in cluster.run(it, "hacore status").stdout for it in OLD), 120)
+    cluster.boot(*OLD)
+    wait_for("an outdated machine", lambda: any(OUTDATED in cluster.ask(it) for it in OLD), 120)
     assert [*map(site.list_starts, PEERS)] == starts
     assert not any(cluster.machines[name].has_process("daemon lrm") for name in OLD)

@@ -1,7 +1,6 @@
 """Types docs/howto/move-from-pacemaker.md on three machines with the real Pacemaker, corosync, sbd and PostgreSQL."""
 
 import json
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,6 +10,7 @@ import pytest
 from tests.support.doc_commands import accept_import_differences
 from tests.support.needs import needs
 from tests.support.pmxcfs.corosync_config import format_corosync_config
+from tests.support.processes import attach_loop, compile_library, run_command
 from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
@@ -29,7 +29,7 @@ from tests.system.deploy.machines import (
 SWITCH_ROOT = ROOTS[13].with_name("switch")
 pytestmark = [*DEPLOY_MARKS, needs("cc", "losetup", "/dev/loop-control", str(SWITCH_ROOT))]
 
-DISK_BYTES = 256 * 2**20
+DISK_SIZE = "256M"
 MANAGER_PROCESSES = {"pacemaker": "/pacemaker(d|-execd) ", "hacore": "hacore -C /etc/hacore daemon node"}
 
 PREPARE_FOR_SBD = """
@@ -60,16 +60,14 @@ class SwitchingCluster(DeployedCluster):
     """The number of rows that the database has confirmed."""
 
     def start_pacemaker(self) -> None:
-        library, source = self.shared / "emulated_hardware.so", ROOT / "benchmarks/pacemaker/emulated_hardware.c"
-        subprocess.run(["cc", "-shared", "-fPIC", "-DTIMEOUT_S=0", "-o", library, source], check=True)
-        with (self.shared / "disk").open("wb") as image:
-            image.truncate(DISK_BYTES)
+        source, image = ROOT / "benchmarks/pacemaker/emulated_hardware.c", self.shared / "disk"
+        compile_library("-DTIMEOUT_S=0", "-o", self.shared / "emulated_hardware.so", source)
+        run_command("truncate", "--size", DISK_SIZE, image)
         corosync = format_corosync_config([self.net.address(number) for number in range(len(self.machines))])
         for number, name in enumerate(self.machines, 1):
             corosync = corosync.replace(f"pve{number}", name)
         for name in self.machines:
-            disk = Path(subprocess.check_output(["losetup", "--find", "--show", image.name], text=True).strip())
-            self._cleanup.callback(subprocess.run, ["losetup", "--detach", str(disk)], check=True)
+            disk = Path(self._cleanup.enter_context(attach_loop(image)))
             numbers = Path("/sys/block", disk.name, "dev").read_text().replace(":", " ")
             self.run_ok(name, START_PACEMAKER.format(disk=disk, numbers=numbers, corosync=corosync))
 
@@ -109,7 +107,7 @@ class SwitchingCluster(DeployedCluster):
         return {name for name, pattern in MANAGER_PROCESSES.items() if any(it.has_process(pattern) for it in machines)}
 
     def is_pacemaker_reported(self, name: str) -> bool:
-        findings = json.loads(self.run(name, "hacore doctor --json").stdout)
+        findings = json.loads(self.ask(name, "doctor --json"))
         return any(it["code"] == "autostart_found" and "pacemaker.service" in it["problem"] for it in findings)
 
     def list_watchdog_states(self) -> set[str]:
@@ -126,7 +124,7 @@ class SwitchingCluster(DeployedCluster):
 @pytest.fixture
 def cluster(tmp_path: Path, package: Path) -> Iterator[SwitchingCluster]:
     with ExitStack() as cleanup:
-        cluster = SwitchingCluster(tmp_path, cleanup, package, 13, 3)
+        cluster = SwitchingCluster(tmp_path, cleanup, package)
         yield cluster
         print(cluster.describe())
 

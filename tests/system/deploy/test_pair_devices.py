@@ -64,7 +64,7 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     with ExitStack() as cleanup:
         if request.param == "virsh" and not ENGINE_ROOT.exists():
             report_missing("the root file system with the engines")
-        cluster = StallingCluster(tmp_path_factory.mktemp("pair"), cleanup, package, 13, len(PEERS))
+        cluster = StallingCluster(tmp_path_factory.mktemp("pair"), cleanup, package, size=len(PEERS))
         site = GuestSite(cluster) if request.param == "virsh" else Site(cluster)
         parameters = iter(DEVICES[request.param](site, cleanup).values())
         for title, (block,) in read_steps(GUIDE):

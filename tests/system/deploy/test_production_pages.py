@@ -12,7 +12,8 @@ from tests.system.deploy.machines import (
     INSTALL,
     PAGE,
     DeployedCluster,
-    read_blocks,
+    each_release,
+    read_block,
     read_steps,
 )
 
@@ -21,14 +22,14 @@ pytestmark = DEPLOY_MARKS
 PRODUCTION = PAGE.with_name("production.md")
 
 
-@pytest.mark.parametrize("release", [12, 13])
+@each_release
 def test_production_guides(cluster: DeployedCluster) -> None:
     cluster.deploy("A service")
     for step in read_steps(PRODUCTION):
         cluster.run_section(*step)
     cluster.settle()
-    cluster.run_ok("alpha", read_blocks(PAGE.with_name("status-page.md"), "Run it on a node")[0])
-    cluster.run_ok("alpha", read_blocks(PAGE, "Metrics, on each machine")[0])
+    cluster.run_ok("alpha", read_block(PAGE.with_name("status-page.md"), "Run it on a node"))
+    cluster.run_ok("alpha", read_block(PAGE, "Metrics, on each machine"))
     fetch = 'curl -s -u "me:$(cat /etc/hacore/web-password)" http://127.0.0.1:9652/api'
     for route in ("status", "history"):
         cluster.wait_for_output("alpha", f"{fetch}/{route}", "proc:web")

@@ -42,13 +42,12 @@ class ProxmoxCluster(SystemdCluster[HostMachine]):
             host = self.add_machine(name, path, partial(HostMachine, prepare=f"{view}\n{hide_watchdog}"))
             host.run_ok(f"echo '{corosync}' > /etc/corosync/corosync.conf\n. tests/system/deploy/proxmox_host.sh")
             host.run_ok(f"mkdir -p /etc/pve/nodes/{name}/{{qemu-server,lxc}}")
+        pve1, pve2, _ = self.machines.values()
         count = "corosync-cpgtool | grep -cP '^\\t'"
-        wait_for(
-            "the group of pmxcfs", lambda: self.machines["pve1"].run(count).stdout == f"{len(NODES)}\n", MAX_WAIT_S
-        )
-        self.machines["pve1"].run_ok("pvesh set /nodes/pve1/qemu/100/config --onboot 1; qm start 100")
-        self.machines["pve2"].run_ok("pvesh set /nodes/pve2/lxc/101/config --onboot 1; pct start 101")
-        self.machines["pve1"].run_ok("for guest in vm:100 ct:101; do ha-manager set $guest --state started; done")
+        wait_for("the group of pmxcfs", lambda: pve1.run(count).stdout == f"{len(NODES)}\n", MAX_WAIT_S)
+        pve1.run_ok("pvesh set /nodes/pve1/qemu/100/config --onboot 1; qm start 100")
+        pve2.run_ok("pvesh set /nodes/pve2/lxc/101/config --onboot 1; pct start 101")
+        pve1.run_ok("for guest in vm:100 ct:101; do ha-manager set $guest --state started; done")
 
     def follow(self, steps: Iterator[tuple[str, str]], last: str) -> None:
         """Run steps on the nodes that their headings name, up to the one whose heading contains ``last``."""
@@ -105,7 +104,7 @@ def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     assert cluster.guest_pids() == pids
 
     cluster.follow(set_up, "A reboot")
-    wait_for("pve1 to go down", lambda: not pve1.is_on(), MAX_WAIT_S)
+    cluster.wait_until_off(pve1)
     pve1.boot()
     wait_for("the guest of pve1", lambda: cluster.guest_pids()[0], MAX_WAIT_S)
     cluster.settle()

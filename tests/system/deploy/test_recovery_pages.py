@@ -2,14 +2,15 @@
 
 import re
 
-import pytest
-
 from tests.system.deploy.machines import (
     ADD_SERVICE,
     DEPLOY_MARKS,
     HOWTO,
     INSTALL,
+    THREE,
     DeployedCluster,
+    each_release,
+    read_block,
     read_blocks,
     read_steps,
 )
@@ -17,7 +18,6 @@ from tests.system.deploy.machines import (
 pytestmark = DEPLOY_MARKS
 
 BACKUP = "/var/backups/cluster.hacore"
-ALL = ["alpha", "beta", "gamma"]
 FILL_LOG = """/usr/lib/hacore/bin/python - <<'END'
 from pathlib import Path
 from hacore.node.config.machine import open_store
@@ -29,7 +29,7 @@ WRITES_IN_MEMORY = {12: 6000, 13: 1500}
 """By release of Debian. After more writes, a new member of etcd gets a snapshot, as in any cluster that is not new."""
 
 
-@pytest.mark.parametrize("release", [12, 13])
+@each_release
 def test_each_disaster_has_a_way_out(cluster: DeployedCluster, release: int) -> None:
     cluster.deploy("A service")
     cluster.run_ok("alpha", FILL_LOG.format(writes=WRITES_IN_MEMORY[release]))
@@ -49,22 +49,22 @@ def test_witness_continues_and_another_survivor_joins_it(cluster: DeployedCluste
     cluster.run_annotated(lend_keys)
     for step in read_steps(HOWTO / "lost-majority.md"):
         cluster.run_section(*step)
-    assert "has the keys of a node" in cluster.run("gamma", "hacore doctor").stdout
+    assert "has the keys of a node" in cluster.ask("gamma", "doctor")
     cluster.run_annotated(remove_keys)
     cluster.run_ok("gamma", "hacore doctor")
     cluster.settle()
-    assert (cluster.list_voters("beta"), len(cluster.find_web_service())) == (ALL, 1)
+    assert (cluster.list_voters("beta"), len(cluster.find_web_service())) == (THREE, 1)
 
 
 def repair_a_member(cluster: DeployedCluster) -> None:
     web = cluster.find_web_service()
     (damaged,) = web
     cluster.run(damaged, "chmod 0 /var/lib/etcd/hacore/member/wal/*.wal; systemctl restart etcd")
-    assert "join --replace" in cluster.run(damaged, "hacore status").stdout
+    assert "join --replace" in cluster.ask(damaged)
     (command,) = read_blocks(HOWTO / "replace-node.md", "A damaged etcd member")
     cluster.interrupt_at_each_step(damaged, command)
     cluster.run_ok(damaged, f"{command}\nls /var/lib/etcd/hacore.old1/member/wal/*.wal")
-    assert (cluster.list_voters(damaged), cluster.find_web_service()) == (ALL, web)
+    assert (cluster.list_voters(damaged), cluster.find_web_service()) == (THREE, web)
     assert re.search("applying (incoming )?snapshot", cluster.run_ok(damaged, "journalctl -u etcd"))
 
 
@@ -88,7 +88,7 @@ def lose_the_majority(cluster: DeployedCluster) -> None:
     assert [*cluster.find_web_service()] == ["gamma"]
     assert "missed" not in cluster.run_ok("gamma", "hacore export")
     cluster.run_section(*join)
-    assert cluster.list_voters("alpha") == ALL
+    assert cluster.list_voters("alpha") == THREE
 
 
 def restore_a_backup(cluster: DeployedCluster) -> None:
@@ -102,21 +102,21 @@ def restore_a_backup(cluster: DeployedCluster) -> None:
     cluster.expect_error("alpha", restore, "still answers")
     assert cluster.run("alpha", "ls /etc/hacore/*").returncode
     cluster.destroy("beta")
-    cluster.machines["gamma"].power_off()
+    cluster.power_off("gamma")
     cluster.interrupt_at_each_step("alpha", restore)
     cluster.run_ok("alpha", restore)
     cluster.run_ok("beta", f"{INSTALL}\n{join}\ngrep localhost /etc/hacore/notify.urls")
 
-    cluster.machines["gamma"].boot("basic.target")
+    cluster.boot("gamma")
     cluster.expect_error("gamma", join, "belongs to another cluster")
     assert (cluster.list_voters("alpha"), cluster.find_web_service()) == (["alpha", "beta"], {})
-    cluster.run_ok("gamma", read_blocks(HOWTO / "backup.md", "An old machine")[0])
+    cluster.run_ok("gamma", read_block(HOWTO / "backup.md", "An old machine"))
     cluster.run_ok("gamma", join)
     assert cluster.run_ok("gamma", "hacore export") == configuration
 
 
 def replace_the_first_machine_by_another(cluster: DeployedCluster) -> None:
-    cluster.machines["alpha"].power_off()
+    cluster.power_off("alpha")
     cluster.run_ok("beta", "timeout 120 sh -c 'until hacore node remove alpha; do sleep 2; done'")
     assert cluster.list_voters("beta") == ["beta", "gamma"]
     cluster.add_empty_machine("delta")

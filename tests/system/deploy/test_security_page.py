@@ -3,8 +3,6 @@
 import json
 import shlex
 
-import pytest
-
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     FETCH_METRICS,
@@ -12,7 +10,8 @@ from tests.system.deploy.machines import (
     PAGE,
     WITH_WITNESS,
     DeployedCluster,
-    read_blocks,
+    each_release,
+    read_block,
 )
 
 pytestmark = DEPLOY_MARKS
@@ -63,7 +62,7 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
 def check_root(cluster: DeployedCluster) -> None:
     cluster.run_ok("beta", "hacore add proc:id --node alpha --command 'id -un > /run/id; exec sleep 999' --timeout 60")
     assert cluster.run_ok("alpha", "hacore start proc:id --timeout 60 &> /dev/null; cat /run/id") == "root\n"
-    assert "chmod o= /etc/hacore/token" in cluster.run("alpha", "hacore doctor").stdout
+    assert "chmod o= /etc/hacore/token" in cluster.ask("alpha", "doctor")
     assert cluster.run_ok("beta", "cd; hacore node invite delta 10.0.0.4 > file; stat -c %a file") == "600\n"
     cluster.run_ok("beta", "hacore cluster certificates --rotate certificates | grep 'ssh root@gamma' | sh")
     history = cluster.run_ok("alpha", "hacore history -n 99")
@@ -139,7 +138,7 @@ def check_witness(cluster: DeployedCluster) -> None:
 def check_ports(cluster: DeployedCluster) -> None:
     """The ports stay taken while hacore is stopped, and a ping does not start it."""
     cluster.run_ok("beta", "systemctl stop hacore")
-    assert "beta does not answer on UDP port 9651" in cluster.run("alpha", "hacore doctor").stdout
+    assert "beta does not answer on UDP port 9651" in cluster.ask("alpha", "doctor")
     assert cluster.run("beta", "systemctl is-active hacore").stdout == "inactive\n"
     for port in (9651, 9652):
         bind = f"import socketserver as s; s.UDPServer.allow_reuse_address = True; s.UDPServer(('', {port}), None)"
@@ -147,7 +146,7 @@ def check_ports(cluster: DeployedCluster) -> None:
     cluster.run_ok("beta", "systemctl start hacore")
     cluster.settle()
     cluster.run_ok("alpha", "hacore node update alpha -- true")
-    assert "UDP port" not in cluster.run("alpha", "hacore doctor").stdout
+    assert "UDP port" not in cluster.ask("alpha", "doctor")
 
 
 def check_stolen_witness(cluster: DeployedCluster) -> None:
@@ -164,14 +163,14 @@ def check_stolen_peer(cluster: DeployedCluster) -> None:
     assert cluster.run("beta", ask_peer_port("/etc/etcd/member")).returncode
 
 
-@pytest.mark.parametrize("release", [12, 13])
+@each_release
 def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None:
     cluster.deploy()
     cluster.run_ok("alpha", f"{ADD_SERVICE}; hacore add proc:b --node gamma --command 'exec sleep 888' --timeout 90")
     cluster.run_ok("gamma", "cp -r /etc/hacore /etc/etcd /var/lib/hacore/peers.json /srv/shared")
     cluster.run_ok("alpha", "hacore start proc:app --timeout 60")
     pid = cluster.run_ok("alpha", FIND_SERVICE)
-    remove = read_blocks(PAGE.parents[1] / "security.md", "A stolen machine")[0].strip() + " --yes"
+    remove = read_block(PAGE.parents[1] / "security.md", "A stolen machine").strip() + " --yes"
     cluster.expect_error("beta", remove.replace("gamma", "gama"), "none of the machines")
     cluster.expect_error("beta", remove + " --via 'env A={node} ssh root@gamma'", "nothing was changed")
     via = 'echo $1 >> /run/reached; case $2 in *restart*) test -e /run/fixed || exit;; esac; exec ssh root@"$@"'

@@ -2,14 +2,13 @@
 
 import re
 import shutil
-import subprocess
 import sys
 
 import pytest
 
 from hacore import __version__
 from tests.support.etcd.releases import ETCD
-from tests.support.systemd_machine import ROOT
+from tests.support.processes import run_command
 from tests.system.deploy.machines import (
     ADD_SERVICE,
     CREATE,
@@ -18,7 +17,10 @@ from tests.system.deploy.machines import (
     INSTALL,
     PAGE,
     STEPS,
+    THREE,
     DeployedCluster,
+    copy_checkout,
+    each_release,
     format_witness_command,
     read_blocks,
 )
@@ -28,23 +30,23 @@ pytestmark = DEPLOY_MARKS
 JOIN, JOIN_BY_PIPE = STEPS["3. The other nodes"]
 
 
-@pytest.mark.parametrize("release", [12, 13])
+@each_release
 def test_interrupted_commands_can_be_repeated(cluster: DeployedCluster) -> None:
     cluster.run_on_all(INSTALL)
     for name, command in (("alpha", CREATE), ("beta", JOIN)):
         assert cluster.interrupt_at_each_step(name, command) > 10
         assert f"{name} is online" in cluster.run_ok(name, command)
     cluster.run_ok("alpha", JOIN_BY_PIPE.replace("beta 10.0.0.2", "gamma 10.0.0.3").replace("beta", "gamma"))
-    assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
+    assert cluster.list_voters("alpha") == THREE
 
     cluster.run_ok("alpha", ADD_SERVICE)
     cluster.settle()
     processes = "pgrep -f 'bin/etcd|-m hacore|http.server'"
-    before = [cluster.run_ok(name, processes) for name in cluster.machines]
+    before = cluster.run_on_all(processes)
     for name, command in zip(cluster.machines, (CREATE, JOIN, JOIN), strict=True):
         assert "etcd runs on alpha, beta, gamma" in cluster.run_ok(name, command)
     cluster.expect_error("beta", CREATE, "machine that has joined")
-    assert [cluster.run_ok(name, processes) for name in cluster.machines] == before
+    assert cluster.run_on_all(processes) == before
 
     cluster.run_ok("alpha", "systemctl stop etcd; rm -r /var/lib/etcd/hacore")
     cluster.expect_error("alpha", CREATE, "lost its data")
@@ -75,7 +77,7 @@ def test_etcd_in_use_is_left_alone(cluster: DeployedCluster) -> None:
 
 def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedCluster) -> None:
     cluster.deploy_with_witness()
-    assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
+    assert cluster.list_voters("alpha") == THREE
     assert "this machine is a witness" in cluster.run_ok("beta", format_witness_command("gamma", 3))
     cluster.run_ok("gamma", "hacore doctor; systemctl stop etcd")
     cluster.expect_error("gamma", f"{JOIN.strip()} --replace --yes", "to repair it")
@@ -88,7 +90,7 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     address = "10.0.0.3/24 dev eth0"
     cluster.run("gamma", f"ip address del {address}; systemctl restart etcd")
     assert "etcd's member gamma fails its check from this machine" in cluster.run_ok("alpha", "hacore status")
-    assert "etcd needs beta for its quorum" in cluster.run("alpha", "hacore plan node-down beta").stdout
+    assert "etcd needs beta for its quorum" in cluster.ask("alpha", "plan node-down beta")
     metrics = cluster.run_ok("alpha", f"systemctl start hacore-metrics; {FETCH_METRICS}")
     assert 'hacore_etcd_member_up{member="gamma"} 0.0' in metrics
     assert 'hacore_certificate_expiry_timestamp_seconds{certificate="/etc/hacore/client.pem"}' in metrics
@@ -98,7 +100,7 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     cluster.run_ok("beta", f"{ADD_SERVICE}\nhacore start proc:web --timeout 60")
     assert list(cluster.run_json("beta", "status")["nodes"]) == ["alpha", "beta"]
     (lost,) = cluster.find_web_service()
-    cluster.machines[lost].power_off()
+    cluster.power_off(lost)
     cluster.wait_for_web_service()
     assert cluster.reset_machines() <= {lost}
 
@@ -127,7 +129,7 @@ def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> No
     assert "ocf:stuck is FAILED" in cluster.upgrade(where)
     assert re.search("proc:web +running", cluster.run_ok(where, "hacore status"))
     assert cluster.running_versions()[where] == __version__
-    assert "hacore node update --installed" in cluster.run(where, "hacore doctor").stdout
+    assert "hacore node update --installed" in cluster.ask(where, "doctor")
 
     cluster.run_ok(where, "rm /run/stuck; hacore stop ocf:stuck --no-wait; hacore node update --installed")
     assert cluster.running_versions()[where] == "99.2"
@@ -147,11 +149,10 @@ END"""
 def install_wheel(cluster: DeployedCluster) -> None:
     """Build the wheel and install it as the page shows. The machines reach no index, so they get the libraries, too."""
     build, install, *_ = read_blocks(PAGE, "Installation with pip")
-    sources = cluster.shared / "sources"
-    shutil.copytree(ROOT, sources, ignore=shutil.ignore_patterns(".*", "__pycache__", "build", "dist"))
+    sources = copy_checkout(cluster.shared / "sources")
     wheels = [sys.executable, "-m", "pip", "wheel", "-qc", "constraints.txt", "-w", f"{cluster.shared}/wheels"]
-    subprocess.run([*wheels, ".[metrics,notify,tls,web]"], cwd=sources, check=True)
-    subprocess.run(build.replace("python3", sys.executable), shell=True, cwd=sources, check=True)
+    run_command(*wheels, ".[metrics,notify,tls,web]", cwd=sources)
+    run_command("sh", "-c", build.replace("python3", sys.executable), cwd=sources)
     for file in (*sources.glob("*.whl"), sources / "constraints.txt"):
         shutil.copy(file, cluster.checkout)
     cluster.run_on_all(f"apt-get install -y python3-venv\n{install}")
@@ -171,12 +172,12 @@ def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", "systemctl disable etcd")
 
     cluster.run_annotated(set_up)
-    assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
+    assert cluster.list_voters("alpha") == THREE
     assert cluster.run("beta", "dpkg -s etcd-server || dpkg -s hacore").returncode
     cluster.run_ok("alpha", f"{ADD_SERVICE}\nsystemctl start hacore-metrics")
     cluster.settle()
     (lost,) = cluster.find_web_service()
-    cluster.machines[lost].power_off()
+    cluster.power_off(lost)
     cluster.wait_for_web_service()
     cluster.boot_and_settle(lost)
 
@@ -184,7 +185,7 @@ def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
     module = sources / "hacore" / "__init__.py"
     module.write_text(module.read_text().replace(f'"{__version__}"', '"99.1"'))
     next(cluster.checkout.glob("*.whl")).unlink()
-    subprocess.run([sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", sources], cwd=cluster.checkout, check=True)
+    run_command(sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", sources, cwd=cluster.checkout)
     cluster.run_ok("alpha", f"{update}\nsystemctl start hacore-metrics")
     assert (cluster.running_versions()["alpha"], cluster.find_web_service()) == ("99.1", web)
     assert "hacore_store_up 1.0" in cluster.run_ok("alpha", FETCH_METRICS)

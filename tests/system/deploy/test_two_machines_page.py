@@ -13,6 +13,7 @@ from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     NAMES,
     DeployedCluster,
+    read_block,
     read_blocks,
 )
 from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site, deploy_pair
@@ -58,7 +59,7 @@ def test_machine_that_is_lost_with_its_bmc_needs_a_confirmation(pair: Site) -> N
         pair.power_off("alpha")
         pair.wait_for_message("beta", "its devices fail")
         assert pair.list_starts("alpha")[-1] == "alpha"
-        pair.cluster.run_ok("beta", read_blocks(GUIDE, "Take over by hand")[0])
+        pair.cluster.run_ok("beta", read_block(GUIDE, "Take over by hand"))
     assert "confirmed with `hacore cluster recover` that alpha was off" in pair.cluster.run_ok(
         "beta", "hacore history alpha"
     )
@@ -72,7 +73,7 @@ def test_outdated_password_is_reported(pair: Site) -> None:
     with pair.expect_failover("alpha"):
         pair.cluster.run_ok("beta", f"cp {file} {file}.right; echo outdated > {file}")
         wait_for_output("hacore status", "A fence device of alpha fails on beta")
-        assert "alpha has no working fence device" in pair.cluster.run("beta", "hacore plan node-down alpha").stdout
+        assert "alpha has no working fence device" in pair.cluster.ask("beta", "plan node-down alpha")
         pair.power_off("alpha")
         wait_for_output("hacore cluster metrics", "hacore_store_up 0")
         for command in ("status", "doctor", "why"):
@@ -105,12 +106,12 @@ def test_survivor_fails_in_the_middle_and_the_loser_boots_alone(pair: Site) -> N
     cluster.run_ok("beta", "timeout 120 sh -c 'until [ -e /etc/etcd/takeover ]; do sleep 0.05; done'")
     pair.power_off("beta")
     cluster.net.heal()
-    cluster.machines["alpha"].boot("basic.target")
+    cluster.boot("alpha")
     time.sleep(20)  # longer than a current member would wait
     pair.wait_for_message("alpha", "may have newer data")
     assert cluster.list_voters("alpha") == ["alpha", "beta"]
     with pair.expect_restarts():
-        cluster.machines["beta"].boot("basic.target")
+        cluster.boot("beta")
 
 
 def test_machines_reboot_one_after_the_other_and_then_at_once(pair: Site) -> None:

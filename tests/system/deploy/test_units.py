@@ -1,17 +1,18 @@
 """The unit files: systemd accepts them without a warning, and the programs that they start exist."""
 
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
 from tests.support.needs import needs
+from tests.support.processes import run_captured
+from tests.support.repository import ROOT
 from tests.support.systemd_machine import UNITS as UNITS_IN_MACHINE
 from tests.support.systemd_machine import SystemdMachine, needs_systemd
 
-UNITS = Path(__file__).parents[3] / "packaging" / "systemd"
+UNITS = ROOT / "packaging/systemd"
 UNIT = UNITS / "hacore.service"
 
 
@@ -20,9 +21,7 @@ def verify_unit(path: Path, name: str, text: str) -> str:
     unit = path / name
     shutil.copy(UNITS / "hacore-relay.socket", path)
     unit.write_text(text.replace("hacore -C", f"{Path(sys.executable).parent}/hacore -C"))
-    result = subprocess.run(
-        ["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False, timeout=60
-    )
+    result = run_captured(["systemd-analyze", "verify", unit], timeout=60)
     return result.stdout + result.stderr
 
 
@@ -48,23 +47,18 @@ def test_systemd_waits_for_an_orderly_shutdown() -> None:
 
 
 @needs_systemd
-def test_services_stop_before_the_machine_sleeps() -> None:
-    machine = SystemdMachine()
-    try:
-        machine.wait_until_up()
-        machine.write_file(f"{UNITS_IN_MACHINE}/hacore.service", UNIT.read_text())
-        machine.run("mkdir", f"{UNITS_IN_MACHINE}/hacore.service.d")
-        # The real unit with another program, which takes a moment to stop.
-        program = "/bin/sh -c 'trap \"sleep 1; exit\" TERM; while :; do sleep 0.1; done'"
-        settings = f"[Service]\nType=exec\nExecStart=\nExecStart={program}\nExecStop=\n"
-        machine.write_file(f"{UNITS_IN_MACHINE}/hacore.service.d/program.conf", settings)
-        machine.write_file(f"{UNITS_IN_MACHINE}/sleep.target", "[Unit]\nDefaultDependencies=no\n")
-        sleeps = "[Unit]\nRequires=sleep.target\nAfter=sleep.target\nDefaultDependencies=no\n"
-        report = "[Service]\nType=oneshot\nExecStart=/bin/sh -c 'systemctl is-active hacore > /run/state; true'\n"
-        machine.write_file(f"{UNITS_IN_MACHINE}/suspend.service", sleeps + report)
-        machine.run("systemctl", "start", "hacore")
-        assert machine.run("systemctl", "is-active", "hacore").stdout == "active\n"
-        machine.run("systemctl", "start", "suspend")
-        assert machine.run("cat", "/run/state").stdout == "inactive\n"
-    finally:
-        machine.close()
+def test_services_stop_before_the_machine_sleeps(machine: SystemdMachine) -> None:
+    machine.write_file(f"{UNITS_IN_MACHINE}/hacore.service", UNIT.read_text())
+    machine.run("mkdir", f"{UNITS_IN_MACHINE}/hacore.service.d")
+    # The real unit with another program, which takes a moment to stop.
+    program = "/bin/sh -c 'trap \"sleep 1; exit\" TERM; while :; do sleep 0.1; done'"
+    settings = f"[Service]\nType=exec\nExecStart=\nExecStart={program}\nExecStop=\n"
+    machine.write_file(f"{UNITS_IN_MACHINE}/hacore.service.d/program.conf", settings)
+    machine.write_file(f"{UNITS_IN_MACHINE}/sleep.target", "[Unit]\nDefaultDependencies=no\n")
+    sleeps = "[Unit]\nRequires=sleep.target\nAfter=sleep.target\nDefaultDependencies=no\n"
+    report = "[Service]\nType=oneshot\nExecStart=/bin/sh -c 'systemctl is-active hacore > /run/state; true'\n"
+    machine.write_file(f"{UNITS_IN_MACHINE}/suspend.service", sleeps + report)
+    machine.run_shell("systemctl start hacore")
+    assert machine.run_shell("systemctl is-active hacore") == "active\n"
+    machine.run_shell("systemctl start suspend")
+    assert machine.run_shell("cat /run/state") == "inactive\n"

@@ -23,7 +23,7 @@ def deploy(cluster: DeployedCluster) -> None:
 
 
 def find_service_pids(cluster: DeployedCluster) -> list[str]:
-    return [machine.run_ok(f"pgrep -xf '{SERVICE_COMMAND}' || true") for machine in cluster.machines.values()]
+    return cluster.run_on_all(f"pgrep -xf '{SERVICE_COMMAND}' || true")
 
 
 def run_step(cluster: DeployedCluster, name: str, number: int) -> str:

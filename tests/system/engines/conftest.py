@@ -19,4 +19,9 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EngineMachine]
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[EngineCluster]:
     with ExitStack() as cleanup:
-        yield EngineCluster(tmp_path, cleanup)
+        yield EngineCluster(tmp_path, cleanup, EngineMachine)
+
+
+@pytest.fixture(params=["docker", "podman"])
+def engine(request: pytest.FixtureRequest) -> str:
+    return str(request.param)

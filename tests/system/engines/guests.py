@@ -6,7 +6,6 @@ import os
 import re
 import socket
 import struct
-import subprocess
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
@@ -17,7 +16,7 @@ from typing import NamedTuple
 
 from tests.support.doc_commands import read_sections
 from tests.support.needs import needs, require
-from tests.support.processes import attach_loop, run_in_background
+from tests.support.processes import attach_loop, run_command, run_in_background
 from tests.support.systemd_machine import ROOT
 from tests.system.engines.guide import follow
 from tests.system.engines.lab import ENGINE_ROOT, LAB_MARKS, EngineCluster, EngineMachine
@@ -47,9 +46,8 @@ class Disk:
 
     def __init__(self, machines: Sequence[EngineMachine], cleanup: ExitStack) -> None:
         self._image, code = machines[0].shared / "guest.img", machines[0].shared / "guest.o"
-        subprocess.run(["as", "--32", "-o", code, Path(__file__).with_name("guest.s")], check=True)
-        link = ["ld", "-melf_i386", "-Ttext=0x7c00", "--entry=0x7c00", "--oformat=binary", "-o", self._image, code]
-        subprocess.run([*map(str, link)], check=True)
+        run_command("as", "--32", "-o", code, Path(__file__).with_name("guest.s"))
+        run_command("ld", "-melf_i386", "-Ttext=0x7c00", "--entry=0x7c00", "--oformat=binary", "-o", self._image, code)
         os.truncate(self._image, 1 << 20)
         device = cleanup.enter_context(attach_loop(self._image))
         for machine in machines:
@@ -72,20 +70,26 @@ def write_guest(machine: EngineMachine) -> None:
 
 
 @contextmanager
-def follow_guide(path: Path) -> Iterator[tuple[EngineCluster, Client]]:
+def follow_guide(path: Path) -> Iterator[Client]:
     """Make a cluster in which root can use ssh, type the guide, and start a client."""
     with ExitStack() as cleanup:
-        cluster = EngineCluster(path, cleanup)
-        cluster.a.run_ok("ssh-keygen -q -t ed25519 -N '' -f /srv/shared/key")
+        cluster = EngineCluster(path, cleanup, EngineMachine)
+        allow_ssh(*cluster.both)
         hosts = rf"127.0.0.1 localhost\n{cluster.net.address(0)} a\n{cluster.net.address(1)} b\n"
         for machine in cluster.both:
             _add_at_boot(machine, "hosts", f"f+ /etc/hosts - - - - {hosts}")
-            machine.write("/root/.ssh/config", "IdentityFile /srv/shared/key\nStrictHostKeyChecking accept-new")
-            machine.run_ok("cp /srv/shared/key.pub /root/.ssh/authorized_keys; systemctl enable --now ssh")
         client = Client(cluster, Disk(cluster.both, cleanup))
         with client.run():
             follow(cluster, "guest.md", LAB_NAMES)
-            yield cluster, client
+            yield client
+
+
+def allow_ssh(*machines: EngineMachine) -> None:
+    """Let root log in to each machine with the key /srv/shared/key."""
+    machines[0].run_ok("ssh-keygen -q -t ed25519 -N '' -f /srv/shared/key")
+    for machine in machines:
+        machine.write("/root/.ssh/config", "IdentityFile /srv/shared/key\nStrictHostKeyChecking accept-new")
+        machine.run_ok("cp /srv/shared/key.pub /root/.ssh/authorized_keys; systemctl enable --now ssh")
 
 
 def _add_at_boot(machine: EngineMachine, name: str, line: str) -> None:
@@ -110,7 +114,7 @@ class Client:
     """Writes to the guest on both machines at the same time, so a second copy would answer, too."""
 
     def __init__(self, cluster: EngineCluster, disk: Disk) -> None:
-        self._cluster, self.disk, self._stopped = cluster, disk, threading.Event()
+        self.cluster, self.disk, self._stopped = cluster, disk, threading.Event()
         self.answers: list[Answer] = []
 
     def run(self) -> AbstractContextManager[None]:
@@ -125,7 +129,7 @@ class Client:
             answers = [answer for answer in self.answers[first:] if answer.node == machine.name]
             return answers[-1] if len(answers) > 1 else None
 
-        answer = self._cluster.wait_for(f"answers from {machine.name}", find_answer)
+        answer = self.cluster.wait_for(f"answers from {machine.name}", find_answer)
         answers = sorted(self.answers, key=lambda it: it.counter)
         assert self.disk.read_counters()[0] >= answers[-1].counter, "a confirmed write is not on the disk"
         assert len({it.counter for it in answers}) == len(answers), "a confirmed write was lost"
@@ -135,7 +139,7 @@ class Client:
 
     def wait_until_settled(self) -> tuple[EngineMachine, EngineMachine, int]:
         """Wait until the guest is guarded on one machine only; return that one, the other, and the last boot."""
-        cluster = self._cluster
+        cluster = self.cluster
 
         def find_only_node() -> EngineMachine | None:
             machine = cluster.find_node(SID)
@@ -145,7 +149,7 @@ class Client:
         return machine, cluster.b if machine is cluster.a else cluster.a, self.wait_for_answer(machine).boot
 
     def _write(self, number: int) -> None:
-        node, address = self._cluster.both[number].name, (self._cluster.net.address(number), PORT)
+        node, address = self.cluster.both[number].name, (self.cluster.net.address(number), PORT)
         while not self._stopped.wait(WRITE_INTERVAL_S):
             with suppress(OSError), socket.create_connection(address, timeout=3) as connection:
                 received = b""

@@ -25,13 +25,13 @@ Fault: TypeAlias = Callable[[EngineCluster, EngineMachine], AbstractContextManag
 """Lasts as long as its context. Gets the service's machine, and yields the one that must serve during the fault."""
 
 
-def follow(cluster: EngineCluster, page: str, names: Mapping[str, str] | None = None) -> str:
+def follow(cluster: EngineCluster, page: str, names: Mapping[str, str]) -> str:
     """Type the numbered sections of a guide, with ``names`` replaced, and return the output of the last one.
 
     alpha and beta are the machines a and b, and 10.0.0.0/24 is their network.
     """
     places = {"on each machine": cluster.both, "on alpha only": [cluster.a], "on beta only": [cluster.b]}
-    names = {**(names or {}), "10.0.0.": f"{cluster.net.subnet}.", "alpha": "a", "beta": "b"}
+    names = {**names, "10.0.0.": f"{cluster.net.subnet}.", "alpha": "a", "beta": "b"}
     outputs = [
         machine.run_ok(_PREAMBLE + script) for place, script in read_steps(page, names) for machine in places[place]
     ]
@@ -86,20 +86,16 @@ class Workload:
     """The parts that were seen on both machines at once."""
     _stopped: threading.Event = field(default_factory=threading.Event)
 
-    def check_faults(self, faults: Sequence[Fault], rounds: int = ROUNDS) -> None:
+    def check_faults(self, faults: Sequence[Fault]) -> None:
         """Inject each fault on the service's node, and let that node return: no second copy, and no lost write."""
-        with self.run():
+        with run_in_background(self._stopped, self._write, self._observe):
             machine = self._wait_until_settled()
-            for fault in [*faults] * rounds:
+            for fault in [*faults] * ROUNDS:
                 with fault(self.cluster, machine) as server:
                     self.wait_for_writes(server)
                 machine = self._wait_until_settled()
                 assert not self.overlaps, f"two copies of {self.overlaps}\n{self.cluster.describe()}"
                 assert not (lost := {*self.confirmed} - self.read()), f"lost writes: {lost}"
-
-    def run(self) -> AbstractContextManager[None]:
-        """Write and observe in the background."""
-        return run_in_background(self._stopped, self._write, self._observe)
 
     def wait_for_writes(self, machine: EngineMachine) -> None:
         """Wait until the machine has all parts, and further writes have been confirmed."""
@@ -113,7 +109,7 @@ class Workload:
         return machine
 
     def _write(self) -> None:
-        for number in count(max(self.confirmed, default=0) + 1):
+        for number in count(1):
             if self._stopped.wait(WRITE_INTERVAL_S):
                 return
             if self.write(number):

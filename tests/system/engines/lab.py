@@ -7,9 +7,7 @@ checkout that HACORE_TEST_BUILD names, which shows whether a test fails without 
 from __future__ import annotations
 
 import os
-import subprocess
 from collections.abc import Sequence
-from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
@@ -23,6 +21,7 @@ from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import Machine, needs_machines
 from tests.support.needs import require
 from tests.support.plugins import write_metadata
+from tests.support.processes import run_command
 from tests.support.service_handle import ServiceHandle
 from tests.support.systemd_machine import ROOT
 
@@ -75,7 +74,7 @@ class LabMachine(Machine):
 
     def boot(self, target: str = "multi-user.target") -> None:
         if self._command_prefix:
-            subprocess.run([*self._command_prefix, "sh", "-ec", _RESET_NETWORK], check=True)
+            run_command(*self._command_prefix, "sh", "-ec", _RESET_NETWORK)
         super().boot(target)
 
 
@@ -121,15 +120,16 @@ class EngineMachine(LabMachine):
 class EngineCluster(TwoNodeCluster[EngineMachine]):
     """A cluster of machines with the engines."""
 
-    def __init__(self, path: Path, cleanup: ExitStack) -> None:
-        super().__init__(path, cleanup, EngineMachine)
-
     def write_project(self, name: str, restart: str = "no") -> None:
         for machine in self.both:
             machine.write_project(name, restart)
 
     def wait_for_state(self, sid: str, state: str) -> None:
         self.wait_for(f"{sid} to be {state}", lambda: state in self.read_state(sid))
+
+    def list_copies(self, name: str) -> list[str]:
+        """Return the machines on which this container or guest runs."""
+        return [machine.name for machine in self.both if machine.is_running(name)]
 
     def wait_until_on_b(self, name: str) -> None:
         self.wait_for(f"{name} on b", lambda: self.b.is_running(name))

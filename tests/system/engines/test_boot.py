@@ -30,7 +30,7 @@ def test_service_that_its_engine_would_start_at_boot_is_refused(
         machine.run_ok("virsh autostart app; cd /srv/app; docker compose create")
     cluster.a.run(f"hacore start {sid} --no-wait")
     cluster.wait_for("an attempt", lambda: cluster.a.is_running("app") or advice in cluster.a.run_ok("hacore status"))
-    assert not any(machine.is_running("app") for machine in cluster.both), "it would run twice after a power loss"
+    assert not cluster.list_copies("app"), "it would run twice after a power loss"
     assert advice in cluster.b.run_ok("hacore doctor | sed -n '/^FAIL .service/,/^$/p'")
 
 
@@ -56,7 +56,7 @@ def test_guest_that_libvirt_starts_on_another_node_gets_no_time_to_write(cluster
     cluster.add("libvirt:app", "--set file=/srv/app.xml --stop-timeout 3600")
     cluster.b.run_ok("virsh start app")
     cluster.wait_for_success(cluster.a, "hacore status | grep 'second copy .* was stopped on b'")
-    assert [machine.is_running("app") for machine in cluster.both] == [True, False]
+    assert cluster.list_copies("app") == ["a"]
 
 
 def test_container_and_guest_of_inactive_units_are_stopped_after_the_boot(cluster: EngineCluster) -> None:

@@ -1,17 +1,14 @@
 """Services of type ``container`` on real nodes: health, doctor, and the shutdown of a machine."""
 
 import json
-import subprocess
-
-import pytest
 
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S
+from tests.support.processes import read_output
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster
 
 pytestmark = LAB_MARKS
 
 
-@pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engine: str) -> None:
     a, ready = cluster.a, cluster.a.shared / "ready"
     health = "--health-cmd 'test -e /srv/ready' --health-interval 2s --health-retries 2 --health-start-period 40s"
@@ -50,7 +47,7 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
     cluster.wait_for_success(a, "hacore status --json | tr -d ' \\n' | grep 'proc:next[^}]*running'")
 
     a.run(": > /srv/shared/order; systemctl poweroff")
-    cluster.wait_for("the shutdown", lambda: not a.is_on())
+    cluster.wait_until_off(a)
     assert (a.shared / "order").read_text().split() == ["next", "app"]
 
 
@@ -59,7 +56,7 @@ def test_copy_that_was_started_by_hand_on_another_node_is_stopped(cluster: Engin
     cluster.add("container:shop", "--set compose=/srv/app/docker-compose.yml")
     cluster.b.run_ok("cd /srv/app; docker compose up -d")
     cluster.wait_for_success(cluster.a, "hacore status | grep 'second copy .* was stopped on b'")
-    assert [machine.is_running("app") for machine in cluster.both] == [True, False]
+    assert cluster.list_copies("app") == ["a"]
 
 
 def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
@@ -81,13 +78,12 @@ def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
 def test_switch_learns_where_a_macvlan_container_has_moved(cluster: EngineCluster) -> None:
     """The container sends nothing by itself."""
     address, mac = f"{cluster.net.subnet}.60", "02:42:00:00:00:60"
-    for machine in cluster.both:
-        machine.run_ok(f"docker network create -d macvlan -o parent=eth0 --subnet {cluster.net.subnet}.0/24 lan")
+    cluster.run_on_both(f"docker network create -d macvlan -o parent=eth0 --subnet {cluster.net.subnet}.0/24 lan")
     options = f"--network lan --ip {address} --mac-address {mac}"
     cluster.add("container:app", f"--set image={IMAGE} --set command='work app' --set options='{options}'")
 
     def find_port() -> str:
-        entries = json.loads(subprocess.check_output(["bridge", "-json", "fdb"]))
+        entries = json.loads(read_output("bridge", "-json", "fdb"))
         return next((entry["ifname"] for entry in entries if entry["mac"] == mac), "")
 
     before = cluster.wait_for("the first port", find_port)

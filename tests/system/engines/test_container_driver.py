@@ -3,9 +3,8 @@
 import json
 import os
 import shlex
-import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +13,7 @@ import pytest
 from hacore.core.operations.driver import Config
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.needs import check_needs, needs
-from tests.support.processes import attach_loop
+from tests.support.processes import attach_loop, run_command
 from tests.support.service_handle import ServiceHandle, fails
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineMachine
 
@@ -25,11 +24,6 @@ FIND = "pgrep -f '^/bin/sh /bin/work (app|db)'"
 WORK = {"image": IMAGE, "command": "work app", "network_mode": "none"}
 Start = Callable[..., ServiceHandle]
 only_docker = pytest.mark.parametrize("engine", ["docker"])
-
-
-@pytest.fixture(params=["docker", "podman"])
-def engine(request: pytest.FixtureRequest) -> str:
-    return str(request.param)
 
 
 @pytest.fixture
@@ -49,7 +43,7 @@ def start(machine: EngineMachine, engine: str) -> Iterator[Start]:
 @pytest.fixture
 def disk(machine: EngineMachine) -> Iterator[str]:
     check_needs(needs("/dev/loop-control", "mkfs.ext4").mark)
-    subprocess.run(["mkfs.ext4", "-q", machine.shared / "disk", "8M"], check=True)
+    run_command("mkfs.ext4", "-q", machine.shared / "disk", "8M")
     with attach_loop(machine.shared / "disk") as device:
         machine.run_ok(f"mknod {device} b 7 {os.minor(Path(device).stat().st_rdev)}")
         yield device
@@ -65,17 +59,11 @@ def crash(machine: EngineMachine, name: str = "(app|db)") -> None:
     machine.run_ok(f"while pkill -KILL -f '^/bin/sh /bin/work {name}'; do :; done")
 
 
-@contextmanager
-def without_engine(machine: EngineMachine, engine: str) -> Iterator[None]:
+def without_engine(machine: EngineMachine, engine: str) -> AbstractContextManager[None]:
     """Podman has no daemon that could be stopped, so its program is taken away."""
-    down, up = "systemctl stop docker.socket docker", "systemctl reset-failed; systemctl start docker"
     if engine == "podman":
-        down, up = "mv /usr/bin/podman /usr/bin/away", "mv /usr/bin/away /usr/bin/podman"
-    machine.run_ok(down)
-    try:
-        yield
-    finally:
-        machine.run_ok(up)
+        return machine.change("mv /usr/bin/podman /usr/bin/away", "mv /usr/bin/away /usr/bin/podman")
+    return machine.change("systemctl stop docker.socket docker", "systemctl reset-failed; systemctl start docker")
 
 
 class TestContract(DriverContract):
@@ -371,9 +359,6 @@ def test_disk_of_a_volume_must_be_unmounted(machine: EngineMachine, start: Start
 @only_docker
 def test_docker_without_systemds_groups_is_refused(machine: EngineMachine, start: Start) -> None:
     restart = "/etc/docker/daemon.json; systemctl reset-failed; systemctl restart docker"
-    machine.run_ok(f"""sed -i.old 's/{{/{{"exec-opts": ["native.cgroupdriver=cgroupfs"], /' {restart}""")
-    try:
-        with fails("cgroupdriver=systemd"):
-            start()
-    finally:
-        machine.run_ok(f"mv /etc/docker/daemon.json.old {restart}")
+    edit = f"""sed -i.old 's/{{/{{"exec-opts": ["native.cgroupdriver=cgroupfs"], /' {restart}"""
+    with machine.change(edit, f"mv /etc/docker/daemon.json.old {restart}"), fails("cgroupdriver=systemd"):
+        start()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 
@@ -12,13 +11,12 @@ from hacore.linux.clock import now_s
 from hacore.node.fence_agents import PowerError, power_off
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S, SystemdCluster
 from tests.support.needs import needs
-from tests.system.engines.guests import GUEST_MARKS, QEMU
+from tests.system.engines.guests import GUEST_MARKS, QEMU, allow_ssh
 from tests.system.engines.lab import EngineMachine
 
 pytestmark = [*GUEST_MARKS, needs("fence_virsh", "ssh")]
 
 GUEST = "<domain type='qemu'><name>web</name><memory unit='MiB'>16</memory><os><type>hvm</type></os></domain>"
-SSH_CONFIG = "IdentityFile /srv/shared/key\nStrictHostKeyChecking accept-new"
 SSH = '#!/bin/sh\nexec ssh -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null "$@"\n'
 
 
@@ -28,12 +26,9 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SystemdCluster[E
     with ExitStack() as cleanup:
         hosts = SystemdCluster[EngineMachine](cleanup, ("a", "b"))
         first, second = (hosts.add_machine(name, path, EngineMachine) for name in ("a", "b"))
-        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", first.shared / "key"], check=True)
+        allow_ssh(first, second)
         (first.shared / "ssh").write_text(SSH)
         (first.shared / "ssh").chmod(0o755)
-        for host in (first, second):
-            host.write("/root/.ssh/config", SSH_CONFIG)
-            host.run_ok("cp /srv/shared/key.pub /root/.ssh/authorized_keys; systemctl enable --now ssh")
         first.write("/root/web.xml", GUEST)
         first.run_ok(f"echo {hosts.net.address(1)} b >> /etc/hosts; virsh define /root/web.xml")
         yield hosts

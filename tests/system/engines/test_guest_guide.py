@@ -19,7 +19,8 @@ stop_libvirtd = stop_units("libvirtd.service libvirtd.socket libvirtd-ro.socket 
 
 @pytest.mark.timeout(600 + 600 * ROUNDS)
 def test_guest_survives_faults_and_migrations(tmp_path: Path) -> None:
-    with follow_guide(tmp_path) as (cluster, client):
+    with follow_guide(tmp_path) as client:
+        cluster = client.cluster
         machine, other, boot = client.wait_until_settled()
         assert (machine, boot) == (cluster.b, 0), "the guide's three migrations must not reboot the guest"
         for fault in [cut_power, isolate, stop_libvirtd] * ROUNDS:

@@ -1,7 +1,7 @@
 """The type ``libvirt`` on one machine with the real libvirt and QEMU."""
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
 import pytest
 
@@ -29,15 +29,6 @@ def guest(machine: EngineMachine, disk: Disk) -> Iterator[ServiceHandle]:  # noq
     write_guest(machine)
     yield (service := machine.open(SID, CONFIG))
     service("kill")
-
-
-@contextmanager
-def hang_libvirtd(machine: EngineMachine) -> Iterator[None]:
-    machine.run_ok("pkill -STOP -x libvirtd")
-    try:
-        yield
-    finally:
-        machine.run_ok("pkill -CONT -x libvirtd")
 
 
 def wait_for_status(machine: EngineMachine, text: str) -> None:
@@ -69,7 +60,7 @@ def test_guest_that_is_still_booting_is_shut_down_cleanly(guest: ServiceHandle, 
 def test_guest_is_monitored_and_stopped_without_libvirtd_and_file(machine: EngineMachine, guest: ServiceHandle) -> None:
     guest("start")
     machine.run_ok(f"rm {FILE}")
-    with hang_libvirtd(machine):
+    with machine.change("pkill -STOP -x libvirtd", undo="pkill -CONT -x libvirtd"):
         assert guest("probe")
         assert guest("read_details").size == [1, 32 << 20]
         assert guest("check_containment").is_contained

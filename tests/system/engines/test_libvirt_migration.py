@@ -55,15 +55,14 @@ class Move:
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[EngineCluster, Client]]:
+def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     with follow_guide(tmp_path_factory.mktemp("lab")) as found:
         yield found
 
 
 @pytest.fixture
-def move(lab: tuple[EngineCluster, Client]) -> Move:
-    cluster, client = lab
-    return Move(cluster, client, *client.wait_until_settled())
+def move(client: Client) -> Move:
+    return Move(client.cluster, client, *client.wait_until_settled())
 
 
 @pytest.mark.parametrize(
@@ -194,7 +193,7 @@ def test_guest_outlives_the_beginning_of_a_shutdown(move: Move, policy: str) -> 
     """systemd must leave the guest, libvirtd and ssh to hacore, also without libvirt-guests."""
     _, shutdowns = move.client.disk.read_counters()
     move.source.run_ok(f"hacore cluster set shutdown_policy={policy}; {FULL_SPEED}; systemctl poweroff --no-block")
-    move.cluster.wait_for("the end of the shutdown", lambda: not move.source.is_on())
+    move.cluster.wait_until_off(move.source)
     was_rebooted = move.client.wait_for_answer(move.target).boot != move.boot
     move.source.power_off()
     move.source.boot()

@@ -56,7 +56,6 @@ def test_compose_project_is_one_side_effect_also_while_its_engine_is_down(machin
     assert service("list_side_effects") == []
 
 
-@pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_late_container_of_a_wrapper_script_fails_the_stop(machine: EngineMachine, engine: str) -> None:
     """The container ignores SIGTERM, because Podman's conmon stays in the unit and passes that signal on."""
     machine.write("/run/wrapper", f"sleep 4\n{engine} {RUN.replace('--rm', '--rm -d')} slow\nexec sleep 1000")
@@ -70,7 +69,6 @@ def test_late_container_of_a_wrapper_script_fails_the_stop(machine: EngineMachin
     service.stop(30)
 
 
-@pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_unrelated_container_does_not_fail_the_stop(machine: EngineMachine, engine: str) -> None:
     config = {"command": f"exec {engine} {RUN}", **HOLDS}
     service = machine.open("proc:it", config).start()
@@ -120,7 +118,6 @@ def test_stop_succeeds_once_the_guest_has_ended(machine: EngineMachine) -> None:
     declared.stop(10)
 
 
-@pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_container_of_an_agent_is_monitored_and_stopped(machine: EngineMachine, engine: str) -> None:
     config = {"agent": f"heartbeat:{engine}", "parameters": {"image": IMAGE, "run_cmd": "work box"}}
     service = machine.open("ocf:box", config).start()

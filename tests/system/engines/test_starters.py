@@ -12,7 +12,6 @@ pytestmark = LAB_MARKS
 
 APP = f"--name app {IMAGE} work app"
 HOLDS: Config = {"holds": ["container:app", "guest:app"]}
-EACH_ENGINE = pytest.mark.parametrize("engine", ["docker", "podman"])
 
 
 @pytest.fixture(autouse=True)
@@ -43,7 +42,6 @@ def check_start(machine: EngineMachine) -> ServiceHandle:
     return service
 
 
-@EACH_ENGINE
 def test_restart_option_of_an_agent_stops_its_container(machine: EngineMachine, engine: str) -> None:
     """tests/unit/cli/test_holds.py has the option on a command line."""
     parameters = {"image": IMAGE, "run_cmd": "work app", "run_opts": "--restart=on-failure:3"}
@@ -51,7 +49,6 @@ def test_restart_option_of_an_agent_stops_its_container(machine: EngineMachine, 
     check_start_is_undone(machine, "restart policy on-failure", "ocf:app", config)
 
 
-@EACH_ENGINE
 def test_existing_container_is_refused_until_the_advice_is_followed(machine: EngineMachine, engine: str) -> None:
     machine.run_ok(f"{engine} create --restart unless-stopped {APP}")
     machine.write_unit("app", ONESHOT, f"ExecStart={engine} start app", f"ExecStop={engine} stop app")
@@ -122,7 +119,6 @@ def test_quadlet_unit_is_refused_until_its_install_section_is_removed(machine: E
     check_start(machine)
 
 
-@EACH_ENGINE
 def test_policy_that_shows_only_after_the_start_stops_the_service(machine: EngineMachine, engine: str) -> None:
     machine.write("/srv/app/up.py", f"import os; os.system('{engine} run -d --restart always {APP}')")
     machine.write_unit("app", ONESHOT, "ExecStart=python3 /srv/app/up.py", f"ExecStop={engine} rm -f app")

@@ -24,7 +24,7 @@ def check_move(cluster: EngineCluster, sid: str) -> None:
         "the end of the move",
         lambda: cluster.b.is_running("app") or any(machine.has(failure) for machine in cluster.both),
     )
-    assert not all(machine.is_running("app") for machine in cluster.both), f"it runs twice\n{cluster.describe()}"
+    assert len(cluster.list_copies("app")) < 2, f"it runs twice\n{cluster.describe()}"
 
 
 @pytest.mark.parametrize("agent", AGENT_OPTIONS)
@@ -90,5 +90,5 @@ def test_killed_podman_container_starts_again_on_its_node(cluster: EngineCluster
     cluster.wait_for_state("proc:app", "stopped")
     assert not cluster.a.is_running("app")
     cluster.a.run("hacore start proc:app")
-    cluster.wait_for("the second start", lambda: any(machine.is_running("app") for machine in cluster.both))
+    cluster.wait_for("the second start", lambda: cluster.list_copies("app"))
     assert cluster.a.is_running("app"), cluster.describe()

@@ -1,6 +1,5 @@
 """The runs of timers during moves and faults, between this computer's systemd and that of Debian 13."""
 
-import json
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
@@ -61,9 +60,6 @@ class TimerCluster(TwoNodeCluster[Machine]):
     def command(self, words: str) -> None:
         for sid in JOBS:
             self.b.run_ok(f"hacore {words.format(sid)} --timeout {MAX_WAIT_S}")
-
-    def read_status(self) -> Any:
-        return json.loads(self.b.run_ok("hacore status --json || true"))
 
     def read_runs(self) -> set[str]:
         return {"".join((self.a.shared / name).read_text().split()) for name in JOBS.values()}

@@ -21,10 +21,11 @@ from hacore.linux import procfs
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import MAX_WAIT_S
 from tests.support.doc_commands import read_steps
+from tests.support.etcd.member import wait_for_answer
 from tests.support.needs import SEARCH_PATH
-from tests.support.waiting import wait_for
+from tests.support.processes import attach_loop, run_captured, run_command
 
-DISK_BYTES = 512 * 2**20
+DISK_SIZE = "512M"
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 
 BOOT_SCRIPT = """
@@ -57,17 +58,10 @@ class GuideCluster(NamespaceCluster):
         subnet = self.net.subnet if interface == "eth0" else "192.0.2"
         self.address = f"{subnet}.50"
         self._names = {"10.0.0.": f"{subnet}.", "eth0": interface, "alpha": "node1", "beta": "node2"}
-        with (path / "disk").open("wb") as image:
-            image.truncate(DISK_BYTES)
-        attach = ["losetup", "--find", "--show", image.name]
-        self.disks = {node: Path(subprocess.check_output(attach, text=True).strip()) for node in self.nodes}
-
-    def close(self) -> None:
-        try:
-            super().close()
-        finally:
-            subprocess.run(["losetup", "--detach", *self.disks.values()], check=True)
-            (self.path / "disk").unlink()
+        image = path / "disk"
+        run_command("truncate", "--size", DISK_SIZE, image)
+        self._cleanup.callback(image.unlink)
+        self.disks = {node: Path(self._cleanup.enter_context(attach_loop(image))) for node in self.nodes}
 
     def _boot_command(self, node: str) -> list[str]:
         values = {"files": self.path / node, "disk": self.disks[node], "address": self.address}
@@ -109,15 +103,12 @@ class GuideCluster(NamespaceCluster):
 
     def _run_script(self, prefix: list[str], script: str) -> subprocess.CompletedProcess[str]:
         command = [*prefix, "env", "-i", f"PATH={SEARCH_PATH}", "bash", "-ec", script]
-        return subprocess.run(
-            command, cwd=self.path, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
-        )
+        return run_captured(command, cwd=self.path, stdin=subprocess.DEVNULL)
 
     def power_off(self, node: str) -> None:
         """Cut the power: the node loses its virtual address, and all data that it has not yet written to the disk."""
         self.suspend(node)
-        flush = ["ip", "address", "flush", "to", self.address]
-        subprocess.run([*self.net.command_prefix(self.nodes.index(node)), *flush], check=True)
+        run_command(*self.net.command_prefix(self.nodes.index(node)), "ip", "address", "flush", "to", self.address)
         self.fail_disk(node)
         super().power_off(node)
 
@@ -135,12 +126,7 @@ class GuideCluster(NamespaceCluster):
 
     def read(self) -> Snapshot:
         """Read all documents; an isolated member of etcd, or one without a leader, does not answer."""
-
-        def try_read() -> Snapshot | None:
-            answer = self.store.read(("",))
-            return answer if isinstance(answer, Snapshot) else None
-
-        return wait_for("etcd to answer", try_read, MAX_WAIT_S, interval_s=0.1)
+        return wait_for_answer(self.store, MAX_WAIT_S)
 
     def is_settled(self) -> bool:
         """Whether every service runs, and all nodes are online if there is one."""

@@ -9,9 +9,9 @@ from __future__ import annotations
 import select
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from itertools import count, pairwise
+from itertools import count
 
 from hacore.linux.clock import now_s
 from tests.support.processes import run_in_background
@@ -19,8 +19,6 @@ from tests.system.guides.guide_cluster import GuideCluster
 
 GROUP = "group:shop"
 PSQL = "/usr/lib/postgresql/15/bin/psql"
-FAULTS = ("maintain", "update", "kill", "isolate")
-"""Maintenance is first, because services return late to a node that has failed recently."""
 WRITE_INTERVAL_S, SAMPLE_INTERVAL_S = 0.1, 0.05
 
 
@@ -28,8 +26,8 @@ class Client:
     """Writes rows to the guide's table. After ``timeout_s`` without a confirmation, it connects again."""
 
     def __init__(self, address: str, timeout_s: float = 1.0) -> None:
-        self.confirmed_s: dict[int, float] = {}
-        """By row: when its commit was confirmed."""
+        self.confirmed: set[int] = set()
+        """The rows whose commit was confirmed."""
         self.stopped, self._timeout_s = threading.Event(), timeout_s
         self._psql = [PSQL, "-XAt", "-vON_ERROR_STOP=1", f"host={address} user=shop password=change-me"]
 
@@ -47,11 +45,11 @@ class Client:
         assert client.stdout
         client.stdin.write(b"INSERT INTO orders VALUES (%d);\n" % row)
         if select.select([client.stdout], [], [], self._timeout_s)[0] and client.stdout.readline() == b"INSERT 0 1\n":
-            self.confirmed_s[row] = now_s()
-        return row in self.confirmed_s
+            self.confirmed.add(row)
+        return row in self.confirmed
 
     def find_lost_rows(self) -> set[int]:
-        confirmed = set(self.confirmed_s)
+        confirmed = set(self.confirmed)
         return confirmed - set(map(int, subprocess.check_output([*self._psql, "-c", "SELECT id FROM orders"]).split()))
 
 
@@ -82,16 +80,14 @@ class Workload(Client):
             self.overlaps |= {what for what, nodes in holders.items() if len(nodes) > 1}
 
     def wait_for_rows(self) -> None:
-        enough = len(self.confirmed_s) + 10
-        self.cluster.wait_for("confirmed rows", lambda: len(self.confirmed_s) >= enough)
+        enough = len(self.confirmed) + 10
+        self.cluster.wait_for("confirmed rows", lambda: len(self.confirmed) >= enough)
 
-    def measure_gap_s(self, fault: str) -> float:
-        """Inject a fault on the active node and end it; return the longest time between two confirmed rows."""
-        last = len(self.confirmed_s) - 1
-        getattr(self, fault)(self.cluster.find_node(GROUP))
+    def survive(self, fault: Callable[[str], None]) -> None:
+        """Inject a fault on the active node and end it; wait until rows are confirmed again."""
+        fault(self.cluster.find_node(GROUP))
         self.cluster.settle()
         self.wait_for_rows()
-        return max(later - earlier for earlier, later in pairwise(list(self.confirmed_s.values())[last:]))
 
     def kill(self, node: str) -> None:
         self.cluster.power_off(node)

@@ -13,7 +13,7 @@ from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_control_groups
 from tests.system.guides.guide_cluster import GuideCluster
-from tests.system.guides.postgresql_workload import FAULTS, GROUP, PSQL, Workload
+from tests.system.guides.postgresql_workload import GROUP, PSQL, Workload
 
 pytestmark = [
     *(needs_etcd, needs_namespaces, needs_control_groups, pytest.mark.slow, pytest.mark.timeout(600)),
@@ -29,14 +29,12 @@ def count_crashes(cluster: GuideCluster) -> Counter[str]:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[GuideCluster]:
-    with closing(GuideCluster(tmp_path)) as cluster:
-        cluster.start()
+    with GuideCluster(tmp_path).run() as cluster:
         yield cluster
 
 
 def test_virtual_ip(tmp_path: Path) -> None:
-    with closing(GuideCluster(tmp_path, "eth1")) as cluster:
-        cluster.start()
+    with GuideCluster(tmp_path, "eth1").run() as cluster:
         cluster.follow("virtual-ip.md")
         assert cluster.find_address() == {"node2"}
         cluster.net.unplug_second(1)
@@ -50,7 +48,7 @@ def test_virtual_ip(tmp_path: Path) -> None:
 @needs("nginx", "curl")
 def test_web_server(cluster: GuideCluster) -> None:
     assert cluster.follow("web-server.md") == "served by node2\n"
-    assert "group:web is running on node2. It moved from" in cluster.run_hacore("why", "group:web").stdout
+    assert "group:web is running on node2. It moved from" in cluster.ask("why", "group:web")
     cluster.run_on(
         "node2",
         "hacore stop group:web --timeout 60\n"
@@ -105,8 +103,9 @@ def test_postgresql(cluster: GuideCluster) -> None:
         cluster.fail_disk("node2")
         cluster.wait_for("a new mount", lambda: find_starts()[4:] == ["ocf:shop-disk", "ocf:shop-db"])
         cluster.wait_for("the count", lambda: count_crashes(cluster)["ocf:shop-disk"] == 1)
-        for fault in FAULTS:
-            workload.measure_gap_s(fault)
+        # Maintenance is first, because services return late to a node that has failed recently.
+        for fault in (workload.maintain, workload.update, workload.kill, workload.isolate):
+            workload.survive(fault)
     assert not workload.find_lost_rows()
     assert not workload.overlaps
 
@@ -131,10 +130,10 @@ def test_isolated_node_kills_its_group_without_a_reset(tmp_path: Path) -> None:
         cluster.run_on("node1", f"hacore set {GROUP} --if-isolated kill")  # the shared disk is a local directory here
         workload = Workload(cluster)
         with workload.run():
-            workload.measure_gap_s("isolate")
+            workload.survive(workload.isolate)
         assert not workload.find_lost_rows()
         assert not workload.overlaps
-        assert not cluster.hardware_events("watchdog_reset")
+        assert not cluster.list_resets()
 
 
 @needs_postgresql
@@ -147,7 +146,7 @@ def test_benchmark_notices_lost_rows_and_overlaps(cluster: GuideCluster) -> None
     )
     workload = Workload(cluster)
     with workload.run():
-        workload.measure_gap_s("kill")
+        workload.survive(workload.kill)
         assert workload.find_lost_rows()
         assert not workload.overlaps
         assert cluster.find_node(GROUP) != "node2"

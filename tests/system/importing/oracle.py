@@ -7,7 +7,6 @@ interpret constraints: if hacore chooses other nodes, Pacemaker is asked whether
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -29,6 +28,7 @@ from hacore_lab.sim import cluster_state, simulated_host
 from hacore_lab.sim.simulator import Simulator
 from tests.support.cibs import location, number_ids, translate
 from tests.support.needs import SEARCH_PATH
+from tests.support.processes import run_captured
 
 SETTLE_S, FAILOVER_S, RETRIES_S = 3, 13, 12
 """Simulated time: without a start, after which the cluster is idle; for a failover; for starts on all nodes."""
@@ -74,7 +74,7 @@ def run_pacemaker(cib: str, *arguments: str) -> Outcome:
         source, result, graph = (Path(directory, name) for name in ("in.xml", "out.xml", "graph.xml"))
         source.write_text(cib)
         command = ["crm_simulate", "-S", "-x", str(source), "-O", str(result), "-G", str(graph), *arguments]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, env={"PATH": SEARCH_PATH})
+        done = run_captured(command, env={"PATH": SEARCH_PATH})
         assert done.returncode == 0, done.stdout + done.stderr
         earlier, changed = read_start_order(ElementTree.parse(graph).getroot()), result.read_text()
     _, status = done.stdout.split("Revised Cluster Status")

@@ -57,18 +57,20 @@ SPLIT = location("A", "n2", 50) + location("B", "n1", 100)
 A_WITH_B = colocation("A", "B")
 LOOSE = meta(ordered="false", collocated="false")
 NONE, LOSS, RETURN = Fault("none"), Fault("node", "n1"), Fault("return", "n1")
+CRASH_A, CRASH_B, BROKEN_B = Fault("crash", "A"), Fault("crash", "B"), Fault("broken", "B")
+GROUP = group("G", A, B)
 
 TRAPS = {
     "colocation stops the dependent": Trap(A + DISABLED_B, A_WITH_B, NONE, ""),
     "colocation does not stop the primary": Trap(A + B, A_WITH_B + ban("A"), NONE, "B"),
-    "colocation with a broken primary": Trap(A + B, A_WITH_B, Fault("broken", "B"), "", "A runs: runs-without"),
-    "colocation restarts nothing": Trap(A + B, A_WITH_B, Fault("crash", "B"), "A B"),
-    "order is mandatory": Trap(A + B, order("B", "A"), Fault("broken", "B"), ""),
-    "order restarts across nodes": Trap(A + B, order("B", "A") + SPLIT, Fault("crash", "B"), "A@n2 B@n1"),
+    "colocation with a broken primary": Trap(A + B, A_WITH_B, BROKEN_B, "", "A runs: runs-without"),
+    "colocation restarts nothing": Trap(A + B, A_WITH_B, CRASH_B, "A B"),
+    "order is mandatory": Trap(A + B, order("B", "A"), BROKEN_B, ""),
+    "order restarts across nodes": Trap(A + B, order("B", "A") + SPLIT, CRASH_B, "A@n2 B@n1"),
     "an optional order overrides a mandatory one": Trap(
         A + B,
         order("A", "B", kind="Optional") + order("A", "B"),
-        Fault("crash", "A"),
+        CRASH_A,
         "A B",
         "B restarted: restarts-with",
     ),
@@ -84,8 +86,8 @@ TRAPS = {
     "stickiness outweighs a score": Trap(STICKY[0], location("A", "n1", 50), RETURN, "A@n2"),
     "a score outweighs stickiness": Trap(STICKY[0], location("A", "n1", 250), RETURN, "A@n1"),
     "stickiness adds up": Trap(group("G", *STICKY), location("G", "n1", 250), RETURN, "A@n2 B C"),
-    "a member places its group": Trap(group("G", A, B), location("B", "n1", 50), RETURN, "A@n1 B@n1"),
-    "a member's ban": Trap(group("G", A, B), location("B", "n2"), LOSS, "A@n2", "A down: fails-with shared-ban"),
+    "a member places its group": Trap(GROUP, location("B", "n1", 50), RETURN, "A@n1 B@n1"),
+    "a member's ban": Trap(GROUP, location("B", "n2"), LOSS, "A@n2", "A down: fails-with shared-ban"),
     "scores hold with colocation": Trap(A + B, A_WITH_B + SPLIT, RETURN, "A@n1 B@n1"),
     "a negative score forbids": Trap(A, location("A", "n2", -50), LOSS, ""),
     "negative scores spare the primary": Trap(A + B, A_WITH_B + ban("A").replace("INFINITY", "50"), NONE, "B"),
@@ -101,23 +103,23 @@ TRAPS = {
     "apart if possible": Trap(A + B, colocation("A", "B", -5000), LOSS, "A@n2 B@n2"),
     "more apart than nodes": Trap(A + B + C, colocate_sets(resource_set(*"ABC"), score="-INFINITY"), NONE, "A B"),
     "disabled middle member": Trap(group("G", A, DISABLED_B, C), "", LOSS, "A@n2", A_IGNORED),
-    "banned last member": Trap(group("G", A, B), ban("B"), LOSS, "A@n2", A_IGNORED),
-    "broken last member": Trap(group("G", A, B), "", Fault("broken", "B"), "A", "A down: fails-with"),
+    "banned last member": Trap(GROUP, ban("B"), LOSS, "A@n2", A_IGNORED),
+    "broken last member": Trap(GROUP, "", BROKEN_B, "A", "A down: fails-with"),
     "broken minor member": Trap(
-        group("G", A, dummy("B", critical="false")), "", Fault("broken", "B"), "A@n1", "A down: fails-with"
+        group("G", A, dummy("B", critical="false")), "", BROKEN_B, "A@n1", "A down: fails-with"
     ),
-    "migration-threshold counts crashes": Trap(dummy("A", migration_threshold=1), "", Fault("crash", "A"), "A@n2"),
+    "migration-threshold counts crashes": Trap(dummy("A", migration_threshold=1), "", CRASH_A, "A@n2"),
     "a companion follows later": Trap(
         dummy("A", migration_threshold=1) + B,
         colocation("B", "A"),
-        Fault("crash", "A"),
+        CRASH_A,
         "A@n2 B@n2",
         "B forbidden node: follows-later; B worse node: follows-later",
     ),
     "threshold on the last node": Trap(
-        dummy("A", migration_threshold=1), location("A", "n2"), Fault("crash", "A"), "", "A runs: retries"
+        dummy("A", migration_threshold=1), location("A", "n2"), CRASH_A, "", "A runs: retries"
     ),
-    "order before an unordered group": Trap(group("G", LOOSE, A, C) + B, order("B", "G"), Fault("broken", "B"), ""),
+    "order before an unordered group": Trap(group("G", LOOSE, A, C) + B, order("B", "G"), BROKEN_B, ""),
     "order after an unordered group": Trap(group("G", LOOSE, A, B) + C, order("G", "C"), Fault("broken", "A"), "B"),
     "score of a loose group": Trap(group("G", LOOSE, A, B), location("G", "n1", 50), RETURN, "A@n1 B@n1"),
     "colocation with a loose group binds nothing": Trap(
@@ -175,7 +177,7 @@ def test_ping_that_fails_everywhere_is_a_stated_difference() -> None:
 @pytest.mark.parametrize(
     ("constraints", "fault", "kind"),
     [
-        (order("B", "A") + SPLIT, Fault("crash", "B"), "not restarted"),
+        (order("B", "A") + SPLIT, CRASH_B, "not restarted"),
         (order("B", "A") + order("C", "B"), NONE, "early"),
         (location("A", "n2"), LOSS, "runs"),
         (location("A", "n1", 50), RETURN, "worse node"),

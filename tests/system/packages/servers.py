@@ -6,7 +6,6 @@ import sys
 import threading
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -18,6 +17,7 @@ from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import needs_machines
 from tests.support.needs import require
+from tests.support.plugins import locate_libraries
 from tests.support.processes import run_in_background
 from tests.system.engines.lab import LabMachine
 
@@ -28,21 +28,14 @@ SERVER_MARKS = [
     require("the root file system with the servers", is_met=SERVER_ROOT.exists()),
     require("Python 3.11, whose libraries Debian 12 can load", is_met=sys.version_info[:2] == (3, 11)),
 ]
-LIBRARIES = ("click", "msgspec", "six", "tomli_w", "transitions")
 SAMPLE_INTERVAL_S = 0.05
-
-
-def _locate_library(name: str) -> str:
-    spec = find_spec(name)
-    assert spec
-    return str(next(iter(spec.submodule_search_locations or ()), spec.origin))
 
 
 class ServerMachine(LabMachine):
     """A machine on which all servers are enabled, and run."""
 
     def __init__(self, name: str, path: Path, command_prefix: Sequence[str]) -> None:
-        libraries = " ".join(map(_locate_library, LIBRARIES))
+        libraries = " ".join(map(str, locate_libraries()))
         prepare = f"libraries='{libraries}'\n" + Path(__file__).with_name("prepare.sh").read_text()
         super().__init__(name, path, command_prefix, SERVER_ROOT, prepare)
 

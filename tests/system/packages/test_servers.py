@@ -1,12 +1,10 @@
 """Debian's server packages as ``unit`` services, prepared only with the advice that ``hacore add`` prints."""
 
-import json
 import re
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -76,15 +74,11 @@ def add_as_advised(cluster: Cluster, sid: str, options: str = "") -> str:
     return sid
 
 
-def read_services(cluster: Cluster) -> dict[str, Any]:
-    return dict(json.loads(cluster.b.run_ok("hacore status --json || true")).get("services", {}))
-
-
-def wait_until_running(cluster: Cluster, programs: Programs, machine: ServerMachine, exits: int) -> None:
+def wait_until_running(cluster: Cluster, programs: Programs, machine: ServerMachine, exits: int = 0) -> None:
     """Wait until hacore and the kernel show all services on the machine, each with this number of noticed crashes."""
 
     def has_all() -> bool:
-        shown = read_services(cluster)
+        shown = cluster.read_status().get("services", {})
         states = {sid: (it["node"], it["running"], it["exits"], it["unmonitored"]) for sid, it in shown.items()}
         is_reported = all(states.get(sid) == (machine.name, True, exits, None) for sid in programs)
         return is_reported and {names[0] for names in programs.values()} <= machine.list_programs()
@@ -103,7 +97,7 @@ def test_crash_is_noticed_and_no_server_runs_twice(cluster: Cluster, servers: Pr
     a, b = cluster.both
     programs = {add_as_advised(cluster, sid): names for sid, names in servers.items()}
     with forbid_double_runs(cluster.both, programs):
-        wait_until_running(cluster, programs, b, exits=0)
+        wait_until_running(cluster, programs, b)
 
         for daemon, *_ in programs.values():
             b.run_ok(f"pkill --signal KILL --oldest --exact {daemon}")
@@ -123,7 +117,7 @@ def test_crash_is_noticed_and_no_server_runs_twice(cluster: Cluster, servers: Pr
 def test_units_around_a_service(cluster: Cluster) -> None:
     a, b = cluster.both
     add_as_advised(cluster, "unit:postgresql")
-    wait_until_running(cluster, {"unit:postgresql": ("postgres",)}, b, exits=0)
+    wait_until_running(cluster, {"unit:postgresql": ("postgres",)}, b)
 
     assert "unit:postgresql manages" in b.run("hacore add unit:postgresql@15-main").stderr
     assert "systemctl list-unit-files" in b.run("hacore add unit:nosuch").stderr
@@ -154,12 +148,12 @@ def test_backup_timer_of_postgresql_moves_with_the_server(cluster: Cluster, is_e
             machine.run_ok(f"systemctl enable --now {timer}")
     add_as_advised(cluster, "unit:postgresql")
     with forbid_double_runs(cluster.both, programs):
-        wait_until_running(cluster, programs, b, exits=0)
+        wait_until_running(cluster, programs, b)
         if not is_enabled_first:
             b.run_ok(f"systemctl enable --now {timer}")
         cluster.wait_for("a running backup", lambda: "slow-dump" in b.list_programs())
         b.run_ok("hacore move unit:postgresql a --no-wait")
-        wait_until_running(cluster, programs, a, exits=0)
+        wait_until_running(cluster, programs, a)
         assert not b.has(f"systemctl is-active {timer}")
         assert a.has(f"systemctl is-active {timer}") == is_enabled_first
 
@@ -189,8 +183,8 @@ def test_job_of_a_timer_never_runs_twice(cluster: Cluster) -> None:
     sid = add_as_advised(cluster, "unit:dpkg-db-backup.timer", "--stop-timeout 5")
     programs = {sid: ("slow-job",)}
     with forbid_double_runs(cluster.both, programs):
-        wait_until_running(cluster, programs, b, exits=0)
+        wait_until_running(cluster, programs, b)
         b.run_ok(f"hacore move {sid} a --no-wait")
-        wait_until_running(cluster, programs, a, exits=0)
+        wait_until_running(cluster, programs, a)
         cluster.net.unplug(0)
-        wait_until_running(cluster, programs, b, exits=0)
+        wait_until_running(cluster, programs, b)

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.system.packages.servers import SERVER_MARKS, ServerMachine, forbid_double_runs
-from tests.system.packages.test_servers import Cluster, cluster, read_services, wait_until_running
+from tests.system.packages.test_servers import Cluster, cluster, wait_until_running
 
 __all__ = ["cluster"]
 
@@ -29,8 +29,7 @@ GROUP = "--members proc:first,unit:mariadb --set 'first.command=echo >> /run/sta
 
 
 def add_mariadb(cluster: Cluster, sid: str, options: str = "") -> dict[str, tuple[str, ...]]:
-    for machine in cluster.both:
-        machine.run_ok("systemctl disable --now mariadb mariadb.socket")
+    cluster.run_on_both("systemctl disable --now mariadb mariadb.socket")
     cluster.a.run_ok(REPACK)
     cluster.add(sid, options)
     return {sid: ("mariadbd",)}
@@ -43,7 +42,7 @@ def hold_upgrade(cluster: Cluster, machine: ServerMachine, sid: str, command: st
     machine.run_ok(f"systemd-run --setenv DEBIAN_FRONTEND=noninteractive sh -c '{command} && touch /run/upgraded'")
     cluster.wait_for_success(machine, "test -e /run/paused")
     cluster.wait_for_success(cluster.b, "hacore status | grep 'until its package upgrade has ended'")
-    assert not read_services(cluster)[sid]["running"]
+    assert not cluster.read_status()["services"][sid]["running"]
     yield
     machine.run_ok("sleep 8")  # for a wrong start
     assert not any("mariadbd" in each.list_programs() for each in cluster.both)
@@ -58,15 +57,15 @@ def test_upgrade_is_no_failure(cluster: Cluster, sid: str, options: str) -> None
     programs = add_mariadb(cluster, sid, f"{options} --health-command 'mariadb-admin ping'")
     with hold_upgrade(cluster, a, sid, APT):
         pass
-    wait_until_running(cluster, programs, a, exits=0)
+    wait_until_running(cluster, programs, a)
     assert not a.has("journalctl -u hacore | grep -E 'service_exited|_failed'"), cluster.describe()
 
     with hold_upgrade(cluster, a, sid, DPKG):
         a.run_ok("hacore node update --installed")  # as hacore's own postinst does
-    wait_until_running(cluster, programs, a, exits=0)
+    wait_until_running(cluster, programs, a)
 
     a.run_ok(f"DEBIAN_FRONTEND=noninteractive hacore node update a -- {APT} < /dev/null && mariadb-admin ping")
-    wait_until_running(cluster, programs, a, exits=0)
+    wait_until_running(cluster, programs, a)
     assert not options or a.run_ok("cat /run/starts") == "\n"
 
 
@@ -77,7 +76,7 @@ def test_service_leaves_only_after_the_postinst_that_starts_it(cluster: Cluster,
     with forbid_double_runs(cluster.both, programs):
         with hold_upgrade(cluster, cluster.a, "unit:mariadb", DPKG):
             cluster.a.run_ok(command)
-        wait_until_running(cluster, programs, cluster.b, exits=0)
+        wait_until_running(cluster, programs, cluster.b)
 
 
 def test_all_nodes_warn_of_a_fallback_to_softdog(cluster: Cluster) -> None:

@@ -15,7 +15,6 @@ import signal
 import socket
 import subprocess
 import sys
-import sysconfig
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -31,12 +30,14 @@ from hacore.node.stores import StoreError
 from tests.support import waiting
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
 from tests.support.doc_commands import read_sections
-from tests.support.etcd.member import EtcdMember, needs_etcd
+from tests.support.etcd.cluster import make_members
+from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.needs import needs, require
-from tests.support.plugins import write_metadata
-from tests.system.vm.image import PACKAGES, ROOT
+from tests.support.plugins import locate_libraries, write_metadata
+from tests.support.processes import run_command
+from tests.support.repository import ROOT
 
 DEBIAN = BUILD_DIR.with_name("drbd")
 KERNEL = DEBIAN / "usr/bin/linux.uml"
@@ -89,8 +90,12 @@ class Server:
         self._lab, self._kernel, self._has_halted = lab, ExitStack(), False
         for link in (0, 1):
             lab.net.add_tap(namespaces[0], link)
-        subprocess.run(["mkfs.ext4", "-q", self.system_disk, "1G"], check=True, capture_output=True)
+        run_command("mkfs.ext4", "-q", self.system_disk, "1G")
         self.replace_data_disk()
+
+    @property
+    def peer(self) -> Server:
+        return self._lab.beta if self is self._lab.alpha else self._lab.alpha
 
     def replace_data_disk(self) -> None:
         with self.data_disk.open("wb") as disk:
@@ -118,6 +123,10 @@ class Server:
         self.is_on = True
         if self.member:
             self.member.start()
+
+    def boot(self) -> None:
+        self.power_on()
+        self.wait_until_up()
 
     def power_off(self) -> None:
         if self.member:
@@ -186,23 +195,13 @@ class Lab(ExitStack):
         self.net = self.enter_context(closing(Network(len(NAMESPACES))))
         self.net.add_second_network()
         self.address = f"{self.net.subnet}.50"
-        hosts = {number: f"http://{self.net.address(number)}" for number in self.outer_members}
-        cluster = ",".join(f"m{number}={host}:2380" for number, host in hosts.items())
-        self.members = {
-            number: EtcdMember(
-                *(path, f"m{number}", f"{host}:2379", f"{host}:2380"),
-                cluster=cluster,
-                command_prefix=self.net.command_prefix(number),
-            )
-            for number, host in hosts.items()
-        }
+        self.members = make_members(path, self.net, self.outer_members)
         self.alpha, self.beta = Server(self, "alpha", (ALPHA, ALPHA_MEMBER)), Server(self, "beta", (BETA, BETA_MEMBER))
         self.servers = self.alpha, self.beta
 
     def start(self) -> None:
         """Boot the servers, and make them the nodes of a cluster without services."""
-        self.members[WITNESS].start()
-        self.callback(self.members[WITNESS].kill)
+        self.enter_context(self.members[WITNESS])
         self._boot_servers()
         for server in self.servers:
             endpoints = list(
@@ -238,7 +237,7 @@ class Lab(ExitStack):
             query = "ss -Htn state fin-wait-1 state last-ack state closing dst 192.0.2.0/24"
             closed = [(server, line.split()) for server in self.servers for line in server.run(query).splitlines()]
             for server, (*_, own, other) in closed:
-                self.get_peer(server).try_run(f"timeout 10 python3 - {other} {own} <<'END'\n{RESET_SCRIPT}END")
+                server.peer.try_run(f"timeout 10 python3 - {other} {own} <<'END'\n{RESET_SCRIPT}END")
             return len(closed)
 
         wait_for("the end of closed connections", lambda: reset_all() == 0)
@@ -253,9 +252,6 @@ class Lab(ExitStack):
     def localize(self, script: str) -> str:
         """Replace the addresses of the guide by those of the lab."""
         return script.replace("10.0.0.", f"{self.net.subnet}.").replace("10.0.1.", "192.0.2.")
-
-    def get_peer(self, server: Server) -> Server:
-        return self.beta if server is self.alpha else self.alpha
 
     def isolate(self, server: Server) -> None:
         """Cut a server off from its peer and the witness. Clients still reach it."""
@@ -312,7 +308,6 @@ def _copy_software(directory: Path) -> None:
         shutil.copytree(ROOT / package, directory / package)
     shutil.copytree(ROOT / "packaging/systemd", directory / "units")
     write_metadata(directory, "hacore", (ROOT / "pyproject.toml").read_text())
-    for name in (*PACKAGES, "cryptography"):
-        for source in Path(sysconfig.get_path("purelib")).glob(name if name != "six" else "six.py"):
-            (shutil.copytree if source.is_dir() else shutil.copy)(source, directory / source.name)
+    for source in locate_libraries("cryptography"):
+        (shutil.copytree if source.is_dir() else shutil.copy)(source, directory / source.name)
     assert compileall.compile_dir(directory, quiet=1)

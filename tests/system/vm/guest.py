@@ -182,18 +182,23 @@ def log_passed_test(*identity: str) -> None:
     log.write_text(f"{json.dumps(begin | {'driver_timeout_s': 6})}\n{json.dumps({'waited_s': 6})}\n")
 
 
+def spawn_node() -> None:
+    subprocess.Popen([sys.executable, "-m", "hacore", "-C", str(CLUSTER), "daemon", "node", "alpha"])
+
+
 def start_node() -> None:
     run_hacore("add", "proc:web", "--node", "alpha", "--command", "echo >> /tmp/web; exec sleep 100000", "--no-wait")
-    subprocess.Popen([sys.executable, "-m", "hacore", "-C", str(CLUSTER), "daemon", "node", "alpha"])
+    spawn_node()
     wait_until(Path("/tmp/web").exists)
     report("serving", watchdog_state())
     time.sleep(2 * TIMING["hardware_s"])  # longer than it would run without being fed
     report("ready", watchdog_state())
 
 
-def wait_for_reset(event: str) -> None:
-    """Keep running until the reset."""
-    report(event)
+def send_signal(name: str, *words: str) -> None:
+    """Signal the process with these words in its command line, and keep running until the reset."""
+    os.kill(pid_of(*words), signal.Signals[name])
+    report("signalled")
     while True:
         time.sleep(0.2)
         report("alive", watchdog_state())
@@ -204,23 +209,6 @@ def kill_multiplexer() -> None:
     os.kill(pid_of("daemon", "watchdog"), signal.SIGKILL)
     time.sleep(3 * TIMING["hardware_s"])
     report("replaced", f"{watchdog_state()}, started {len(Path('/tmp/web').read_text())} times")
-
-
-def kill_node() -> None:
-    """Kill the node's main process, with which the kernel kills all daemons."""
-    os.kill(pid_of("node", "alpha"), signal.SIGKILL)
-    wait_for_reset("killed")
-
-
-def stop_multiplexer() -> None:
-    os.kill(pid_of("daemon", "watchdog"), signal.SIGSTOP)
-    wait_for_reset("stopped")
-
-
-def stop_lrm() -> None:
-    """Stop the LRM: its deadline passes, and the multiplexer stops feeding the watchdog."""
-    os.kill(pid_of("daemon", "lrm"), signal.SIGSTOP)
-    wait_for_reset("stopped")
 
 
 def set_clock() -> None:
@@ -298,9 +286,7 @@ def run_multiplexer(fault: str) -> None:
         os.kill(multiplexer.pid, {"kill": signal.SIGKILL, "stop": signal.SIGSTOP}[fault])
         begin_s = now_s()
         report("test", run_hacore("node", "watchdog", "--test", "/dev/watchdog"))
-    while True:
-        report("waited", f"{now_s() - begin_s:.2f}")
-        time.sleep(0.1)
+    report_until_reset(begin_s)
 
 
 def outlast_pause() -> None:
@@ -313,8 +299,12 @@ def outlast_pause() -> None:
     os.kill(multiplexer.pid, signal.SIGCONT)
     deadline_s = now_s() + timing.feed_s
     report("continued", client.keepalive(deadline_s))
+    report_until_reset(deadline_s)
+
+
+def report_until_reset(since_s: float) -> None:
     while True:
-        report("waited", f"{now_s() - deadline_s:.2f}")
+        report("waited", f"{now_s() - since_s:.2f}")
         time.sleep(0.1)
 
 
@@ -374,7 +364,7 @@ def join_cluster(etcd_url: str) -> None:
     mount("cgroup2", "/sys/fs/cgroup")
     store = f'[store]\nengine = "etcd"\nendpoints = ["{etcd_url}"]\n'
     (CLUSTER / "hacore.toml").write_text(f'state = "/var/hacore"\n{store}[watchdog]\ndevice = "auto"\n')
-    subprocess.Popen([sys.executable, "-m", "hacore", "-C", str(CLUSTER), "daemon", "node", "alpha"])
+    spawn_node()
     report("joining")
 
 
@@ -437,9 +427,7 @@ ACTIONS: dict[str, Callable[..., None]] = {
     "start-node": start_node,
     "set-clock": set_clock,
     "kill-multiplexer": kill_multiplexer,
-    "kill-node": kill_node,
-    "stop-multiplexer": stop_multiplexer,
-    "stop-lrm": stop_lrm,
+    "send-signal": send_signal,
     "panic": panic,
     "end-in-order": end_in_order,
     "survive": survive,

@@ -11,23 +11,20 @@ import os
 import re
 import shutil
 import stat
-import subprocess
 import sys
 import sysconfig
 import tempfile
 from collections.abc import Iterable, Sequence
-from importlib.util import find_spec
 from pathlib import Path
 
 from tests.support.needs import needs
-from tests.support.plugins import write_metadata
+from tests.support.plugins import LIBRARIES, locate_libraries, write_metadata
+from tests.support.processes import read_output, run_captured, run_command
+from tests.support.repository import ROOT
 from tests.system.vm.guest import DISK_MODULES, MODULES, NETWORK_MODULES, STORAGE_MODULES
 
-ROOT = Path(__file__).parents[3]
 CACHE = Path(os.environ.get("HACORE_VM_CACHE") or Path.home() / ".cache" / "hacore-vm")
-PACKAGES = ("click", "msgspec", "six", "tomli_w", "transitions")
-"""The programs that hacore needs on a node."""
-EXCLUDED_NAMES = {
+_excluded_names = shutil.ignore_patterns(
     "site-packages",
     "pydoc_data",
     "test",
@@ -38,7 +35,10 @@ EXCLUDED_NAMES = {
     "ensurepip",
     "lib2to3",
     "__pycache__",
-}
+    "config-*",
+    "_tkinter*",
+    "*_test*",
+)
 PROGRAMS = ("/bin/sh", "/bin/sleep", "/bin/ip", "/bin/sync", "/bin/stat", "/bin/nice", "/bin/choom")
 
 needs_qemu = needs("qemu-system-x86_64", "dpkg", "apt-get", "depmod", "strip", "qemu-img", "mkfs.ext4", *PROGRAMS)
@@ -47,14 +47,14 @@ needs_qemu = needs("qemu-system-x86_64", "dpkg", "apt-get", "depmod", "strip", "
 def fetch_kernel() -> tuple[Path, Path]:
     """Return Debian's newest kernel for real hardware, and the directory that contains its lib/modules/RELEASE."""
     if not list(CACHE.glob("kernel/boot/vmlinuz-*")):
-        names = _run("apt-cache", "search", "--names-only", r"^linux-image-6\.1\.0-[0-9]+-amd64$").split("\n")
+        names = read_output("apt-cache", "search", "--names-only", r"^linux-image-6\.1\.0-[0-9]+-amd64$").split("\n")
         name = max(
             (line.split()[0] for line in names if line), key=lambda package: int(re.findall(r"-(\d+)-", package)[0])
         )
         with tempfile.TemporaryDirectory() as scratch:
-            _run("apt-get", "download", name, cwd=scratch)
+            run_command("apt-get", "download", name, cwd=scratch)
             (package,) = Path(scratch).glob("*.deb")
-            _run("dpkg", "-x", str(package), f"{scratch}/tree")
+            run_command("dpkg", "-x", package, f"{scratch}/tree")
             CACHE.mkdir(parents=True, exist_ok=True)
             shutil.move(f"{scratch}/tree", CACHE / "kernel")
     (image,) = CACHE.glob("kernel/boot/vmlinuz-*")
@@ -63,7 +63,7 @@ def fetch_kernel() -> tuple[Path, Path]:
 
 def write_initramfs(path: Path, programs: Sequence[str] = ()) -> None:
     """Write the archive, with further programs of this machine. Only its base is cached."""
-    content = "-".join(Path(name).name for name in (*PACKAGES, *PROGRAMS))
+    content = "-".join(Path(name).name for name in (*LIBRARIES, *PROGRAMS))
     base = CACHE / f"base-{sys.implementation.cache_tag}-{content}.cpio"
     with tempfile.TemporaryDirectory() as scratch:
         if not base.exists():
@@ -74,9 +74,7 @@ def write_initramfs(path: Path, programs: Sequence[str] = ()) -> None:
         fresh = Path(scratch) / "fresh"
         _add_hacore(fresh)
         _add_programs(fresh, map(Path, programs))
-        with path.open("wb") as file:
-            file.write(base.read_bytes())
-            file.write(make_archive(fresh))
+        path.write_bytes(base.read_bytes() + make_archive(fresh))
 
 
 def _make_base(tree: Path) -> None:
@@ -86,18 +84,15 @@ def _make_base(tree: Path) -> None:
     python = Path(sys.executable).resolve()
     library = Path(sysconfig.get_path("stdlib"))
     shutil.copytree(library, _path_in(tree, library), ignore=_excluded_names)
-    for name in PACKAGES:
-        spec = find_spec(name)
-        assert spec
-        assert spec.origin
-        if spec.submodule_search_locations:
-            shutil.copytree(spec.submodule_search_locations[0], tree / "app" / name, ignore=_excluded_names)
+    for source in locate_libraries():
+        if source.is_dir():
+            shutil.copytree(source, tree / "app" / source.name, ignore=_excluded_names)
         else:
-            shutil.copy(spec.origin, tree / "app")
+            shutil.copy(source, tree / "app")
     compile_tree(tree)
     _add_programs(tree, (python, *map(Path, PROGRAMS), _thread_exit_library(), *tree.rglob("*.so")))
-    programs = [str(file) for file in tree.rglob("*") if file.is_file() and file.read_bytes()[:4] == b"\x7fELF"]
-    _run("strip", "--strip-unneeded", *programs)
+    programs = [file for file in tree.rglob("*") if file.is_file() and file.read_bytes()[:4] == b"\x7fELF"]
+    run_command("strip", "--strip-unneeded", *programs)
 
 
 def _add_programs(tree: Path, files: Iterable[Path]) -> None:
@@ -120,7 +115,7 @@ def _add_hacore(tree: Path) -> None:
     init.chmod(0o755)
     kernel, system = fetch_kernel()
     release = kernel.name.removeprefix("vmlinuz-")
-    _run("depmod", "-b", str(system), release)
+    run_command("depmod", "-b", system, release)
     modules = system / "lib" / "modules" / release
     needed = dict(line.split(":") for line in (modules / "modules.dep").read_text().splitlines())
     wanted = {name for names in (*MODULES.values(), DISK_MODULES, NETWORK_MODULES, STORAGE_MODULES) for name in names}
@@ -129,7 +124,7 @@ def _add_hacore(tree: Path) -> None:
             copy = tree / "lib" / "modules" / release / name
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(modules / name, copy)
-    _run("depmod", "-b", str(tree), release)
+    run_command("depmod", "-b", tree, release)
 
 
 def compile_tree(tree: Path) -> None:
@@ -141,11 +136,10 @@ def compile_tree(tree: Path) -> None:
 
 def make_archive(tree: Path) -> bytes:
     """Return the directory as a cpio archive ("newc", which the kernel unpacks), with root as the owner."""
-    entries = [(str(path.relative_to(tree)), path.lstat().st_mode, path) for path in sorted(tree.rglob("*"))]
     pieces = [_entry("dev", stat.S_IFDIR | 0o755), _entry("dev/console", stat.S_IFCHR | 0o600, device=(5, 1))]
-    for name, mode, path in entries:
-        content = path.read_bytes() if stat.S_ISREG(mode) else b""
-        pieces.append(_entry(name, mode, content))
+    for path in sorted(tree.rglob("*")):
+        mode = path.lstat().st_mode
+        pieces.append(_entry(str(path.relative_to(tree)), mode, path.read_bytes() if stat.S_ISREG(mode) else b""))
     return b"".join([*pieces, _entry("TRAILER!!!", 0)])
 
 
@@ -162,25 +156,14 @@ def _pad(piece: bytes) -> bytes:
 
 def _libraries(file: Path) -> list[Path]:
     """Return the shared libraries that a program needs."""
-    output = subprocess.run(["ldd", str(file)], capture_output=True, text=True, check=False).stdout
+    output = run_captured(["ldd", file]).stdout
     return [Path(path) for path in re.findall(r"(/\S+) \(0x", output)]
 
 
 def _thread_exit_library() -> Path:
     """Return the library that glibc loads only when a thread ends early; without it, the process is aborted."""
-    output = subprocess.run(["gcc", "-print-file-name=libgcc_s.so.1"], capture_output=True, text=True, check=True)
-    return Path(output.stdout.strip()).resolve()
-
-
-def _excluded_names(_: str, names: list[str]) -> set[str]:
-    return {
-        name for name in names if name in EXCLUDED_NAMES or name.startswith(("config-", "_tkinter")) or "_test" in name
-    }
+    return Path(read_output("gcc", "-print-file-name=libgcc_s.so.1")).resolve()
 
 
 def _path_in(tree: Path, path: Path) -> Path:
     return tree / path.relative_to("/")
-
-
-def _run(*command: str, cwd: str | None = None) -> str:
-    return subprocess.run(command, cwd=cwd, check=True, capture_output=True, text=True).stdout

@@ -15,6 +15,9 @@ from hacore.admin.machine.shared_volumes import find_autoactivation
 from hacore.core.operations.driver import Part
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.needs import needs
+from tests.support.own_namespaces import run_shell
+from tests.support.processes import run_captured
+from tests.support.repository import ROOT
 
 DEBIAN = BUILD_DIR.with_name("drbd")
 KERNEL = DEBIAN / "usr/bin/linux.uml"
@@ -91,10 +94,6 @@ RAID_CASES = {
 """By a change of Debian's defaults: whether the volume or the array is activated when its disks appear."""
 
 
-def run_shell(script: str) -> None:
-    subprocess.run(["sh", "-ec", script], check=True)
-
-
 def list_warnings(*configs: dict[str, Any]) -> list[str]:
     """Return the volumes of which the doctor warns, for one service per configuration."""
     services = {f"ocf:{number}": [Part(f"ocf:{number}", config)] for number, config in enumerate(configs)}
@@ -126,17 +125,15 @@ def run_guest() -> None:
 
 
 def test_doctor_warns_exactly_if_udev_activates_a_shared_volume(tmp_path: Path) -> None:
-    init, project = tmp_path / "init", Path(__file__).parents[3]
-    init.write_text(INIT.format(debian=DEBIAN, path=PACKAGES, project=project, python=sys.executable))
+    init = tmp_path / "init"
+    init.write_text(INIT.format(debian=DEBIAN, path=PACKAGES, project=ROOT, python=sys.executable))
     init.chmod(0o755)
     command = [str(KERNEL), "mem=512M", "con=null", "ssl=null", "con0=null,fd:1", f"uml_dir={tmp_path}"]
     command += ["rootfstype=hostfs", "ro", "quiet", f"init={init}"]
     for disk in ("ubda", "ubdb", "ubdc"):
         (tmp_path / disk).write_bytes(bytes(16 * 2**20))
         command.append(f"{disk}={tmp_path / disk}")
-    console = subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, start_new_session=True
-    ).stdout
+    console = run_captured(command, stdin=subprocess.DEVNULL, start_new_session=True).stdout
     results = [json.loads(line[2:]) for line in console.splitlines() if line.startswith("@ ")]
     assert results == [
         ["/dev/shared/data", ["/dev/shared/data"]],

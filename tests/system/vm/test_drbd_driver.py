@@ -10,6 +10,7 @@ import pytest
 
 from hacore.core.operations.driver import ServiceError, StartRefusedError
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from tests.support.service_handle import fails
 from tests.system.vm.drbd_lab import LAB_MARKS, MAX_WAIT_S, SHELL_PORT, Lab, Server, wait_for
 
 pytestmark = LAB_MARKS
@@ -95,7 +96,7 @@ def test_unsafe_option_in_the_kernel_is_refused(lab: Lab, alpha: RemoteDriver) -
 def test_open_device_is_not_stopped_and_broken_files_prevent_no_stop(lab: Lab, alpha: RemoteDriver) -> None:
     alpha("start")
     lab.alpha.run("systemd-run --unit holder -p Type=exec -p StandardInput=file:/dev/drbd0 sleep infinity")
-    with pytest.raises(ServiceError, match="held open"):
+    with fails("held open"):
         alpha("stop", 1)
     lab.alpha.run("systemctl stop holder; echo nonsense > /etc/drbd.d/broken.res")
     assert alpha("probe")
@@ -105,7 +106,7 @@ def test_open_device_is_not_stopped_and_broken_files_prevent_no_stop(lab: Lab, a
 
 def test_second_primary_is_refused(lab: Lab, alpha: RemoteDriver) -> None:
     lab.beta.run("drbdadm primary shop")
-    with pytest.raises(ServiceError, match="Multiple primaries not allowed"):
+    with fails("Multiple primaries not allowed"):
         alpha("start", start_timeout_s=0)
     lab.beta.run("drbdadm secondary shop")
 
@@ -113,7 +114,7 @@ def test_second_primary_is_refused(lab: Lab, alpha: RemoteDriver) -> None:
 def test_promotion_that_waits_for_the_store_counts_as_running(lab: Lab, alpha: RemoteDriver) -> None:
     lab.isolate(lab.alpha)
     wait_for("the loss of the peer", lambda: alpha("read_replica").link == "disconnected")
-    with pytest.raises(ServiceError, match="timed out"):
+    with fails("timed out"):
         alpha("start", start_timeout_s=0)
     assert alpha("probe")
     assert not alpha("read_replica").is_primary
@@ -124,7 +125,7 @@ def test_promotion_that_waits_for_the_store_counts_as_running(lab: Lab, alpha: R
 
 def test_outdated_disk_is_not_promoted(lab: Lab, alpha: RemoteDriver) -> None:
     lab.alpha.run("drbdadm disconnect shop; drbdadm outdate shop")
-    with pytest.raises(ServiceError, match="its disk on alpha is Outdated"):
+    with fails("its disk on alpha is Outdated"):
         alpha("start", start_timeout_s=0)
     report = alpha("read_replica")
     assert (report.nodes, report.link, report.is_current) == (("alpha", "beta"), "standalone", False)

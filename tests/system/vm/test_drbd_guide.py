@@ -1,18 +1,16 @@
 """Type docs/howto/postgresql-drbd.md, and inject its faults while a client writes. ``make test-vm``."""
 
-import os
 import time
 from collections.abc import Iterator
 
 import pytest
 
 from tests.support.processes import run_in_background
+from tests.system.engines.guide import ROUNDS
 from tests.system.guides.postgresql_workload import GROUP, Client
 from tests.system.vm.drbd_lab import LAB_MARKS, Lab, Server, wait_for
 
 pytestmark = LAB_MARKS
-
-ROUNDS = int(os.environ.get("HACORE_TEST_ROUNDS", "5"))
 
 
 class Shop(Client):
@@ -27,8 +25,8 @@ class Shop(Client):
 
     def wait_for_rows(self, server: Server) -> None:
         wait_for(f"the group on {server.name}", lambda: server.holds == {"primary", "address"})
-        enough = len(self.confirmed_s) + 10
-        wait_for("confirmed rows", lambda: len(self.confirmed_s) >= enough)
+        enough = len(self.confirmed) + 10
+        wait_for("confirmed rows", lambda: len(self.confirmed) >= enough)
 
     def settle(self) -> Server:
         """Wait until the group runs with two current replicas, and return its server."""
@@ -51,16 +49,28 @@ class Shop(Client):
         assert self.find_lost_rows() == set()
         return primary
 
+    def reconnect(self, primary: Server) -> None:
+        """Let the primary confirm rows alone, and repair the network. The group must stay where it is."""
+        self.wait_for_rows(primary)
+        self.lab.net.heal()
+        assert self.check() is primary
+
+    def survive_power_loss(self) -> None:
+        primary = self.check()
+        primary.power_off()
+        self.wait_for_rows(primary.peer)
+        primary.boot()
+        self.check()
+
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    yield from open_shop(Lab(tmp_path_factory.mktemp("drbd")))
+    yield from open_shop(Shop(Lab(tmp_path_factory.mktemp("drbd"))))
 
 
-def open_shop(lab: Lab) -> Iterator[Shop]:
+def open_shop(shop: Shop) -> Iterator[Shop]:
     """Type the guide, and yield while its client writes."""
-    with lab:
-        shop = Shop(lab)
+    with shop.lab as lab:
         lab.start()
         for step in range(1, 7):
             lab.type_step(step)
@@ -71,19 +81,10 @@ def open_shop(lab: Lab) -> Iterator[Shop]:
             yield shop
 
 
-def boot(server: Server) -> None:
-    server.power_on()
-    server.wait_until_up()
-
-
 @pytest.mark.parametrize("round_number", range(ROUNDS))
 class TestFaults:
     def test_power_loss(self, shop: Shop, round_number: int) -> None:
-        primary = shop.check()
-        primary.power_off()
-        shop.wait_for_rows(shop.lab.get_peer(primary))
-        boot(primary)
-        shop.check()
+        shop.survive_power_loss()
 
     def test_isolation(self, shop: Shop, round_number: int) -> None:
         primary = shop.check()
@@ -91,7 +92,7 @@ class TestFaults:
         wait_for("the reset", lambda: primary.was_reset)
         primary.power_off()
         primary.power_on()
-        shop.wait_for_rows(shop.lab.get_peer(primary))
+        shop.wait_for_rows(primary.peer)
         shop.lab.net.heal()
         primary.wait_until_up()
         shop.check()
@@ -100,9 +101,7 @@ class TestFaults:
         primary = shop.check()
         shop.lab.break_replication()
         shop.wait_for_warning("replica_outdated")
-        shop.wait_for_rows(primary)
-        shop.lab.net.heal()
-        assert shop.check() is primary
+        shop.reconnect(primary)
 
 
 def lose_the_only_current_server(shop: Shop, primary: Server) -> None:
@@ -117,21 +116,19 @@ def lose_the_only_current_server(shop: Shop, primary: Server) -> None:
 def test_stale_secondary_is_refused_until_the_primary_returns(shop: Shop) -> None:
     primary = shop.check()
     lose_the_only_current_server(shop, primary)
-    stale = shop.lab.get_peer(primary)
+    stale = primary.peer
     assert stale.run("drbdadm dstate shop").startswith("UpToDate/")
     assert stale.try_run("drbdadm primary shop")[0] != 0
     assert not stale.holds
-    boot(primary)
-    shop.wait_for_rows(primary)
-    shop.lab.net.heal()
-    assert shop.check() is primary
+    primary.boot()
+    shop.reconnect(primary)
 
 
 def test_stale_secondary_is_refused_while_the_current_disk_is_missing(shop: Shop) -> None:
     primary = shop.check()
     lose_the_only_current_server(shop, primary)
-    stale = shop.lab.get_peer(primary)
-    boot(primary)
+    stale = primary.peer
+    primary.boot()
     shop.wait_for_rows(primary)
     primary.run(f"hacore stop {GROUP} --timeout 300; drbdadm detach shop")
     shop.lab.net.heal()
@@ -148,10 +145,10 @@ def test_stale_secondary_is_refused_while_the_current_disk_is_missing(shop: Shop
 
 
 def test_orderly_shutdown_of_each_server(shop: Shop) -> None:
-    for server in (primary := shop.check(), shop.lab.get_peer(primary)):
+    for server in (primary := shop.check(), primary.peer):
         server.shut_down()
-        shop.wait_for_rows(shop.lab.get_peer(server))
-        boot(server)
+        shop.wait_for_rows(server.peer)
+        server.boot()
         shop.check()
 
 
@@ -174,9 +171,7 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     time.sleep(45)  # longer than three timeouts of the check
     shop.wait_for_warning("service_locked")
     primary.run("mv /usr/bin/hacore.real /usr/bin/hacore")
-    shop.wait_for_rows(primary)
-    shop.lab.net.heal()
-    assert shop.check() is primary
+    shop.reconnect(primary)
     assert primary.run("pgrep --oldest postgres") == database
     primary.run(f"hacore set {GROUP} --health-member shop-db --no-healthcheck")
 
@@ -186,12 +181,12 @@ def test_doctor_warns_that_this_kernel_aborts_no_connections(shop: Shop) -> None
 
 
 def test_new_disk(shop: Shop) -> None:
-    secondary = shop.lab.get_peer(shop.check())
+    secondary = shop.check().peer
     secondary.run("systemctl stop drbd@shop")
     secondary.replace_data_disk()
     secondary.run("blockdev --flushbufs /dev/ubdb")
     shop.lab.type_step(2, [secondary])
-    shop.wait_for_rows(shop.lab.get_peer(secondary))
+    shop.wait_for_rows(secondary.peer)
     # The status may still have the report about the former disk.
     wait_for("the resync", lambda: secondary.run("drbdadm dstate shop").startswith("UpToDate/"))
     shop.settle()
@@ -216,13 +211,12 @@ def test_accepted_loss_and_split_brain(shop: Shop, disk: str) -> None:
     lost = shop.find_lost_rows()
     assert lost
     lab.net.heal()
-    boot(lab.alpha)
+    lab.alpha.boot()
     shop.wait_for_warning("replica_split_brain")
     assert lab.violations
     assert all(violation.endswith(" []") for violation in lab.violations), "only beta is primary"
     lab.type_section("Split brain")
     shop.settle()
     lab.violations.clear()
-    for row in lost:
-        del shop.confirmed_s[row]
+    shop.confirmed -= lost
     assert shop.check() is lab.beta

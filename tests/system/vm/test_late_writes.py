@@ -20,7 +20,6 @@ import pytest
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import RESOURCES, STATUS, Status, lrm_key, lrm_of, status_of
 from hacore.core.protocol.durations import PRESETS
-from hacore.core.protocol.requests import Committed
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
@@ -29,7 +28,10 @@ from tests.support.etcd.member import EtcdMember
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
-from tests.system.vm.image import ROOT, fetch_kernel, needs_qemu
+from tests.support.processes import run_captured
+from tests.support.repository import ROOT
+from tests.support.store_locations import commit
+from tests.system.vm.image import needs_qemu
 from tests.system.vm.shared_disks import (
     CREATE_MAP,
     FAIL_PATH,
@@ -42,7 +44,7 @@ from tests.system.vm.shared_disks import (
     format_write,
     needs_storage_programs,
 )
-from tests.system.vm.virtual_machine import MAX_WAIT_S, new_disk, run_machine
+from tests.system.vm.virtual_machine import MAX_WAIT_S, run_machine
 
 pytestmark = [
     *(pytest.mark.vm, pytest.mark.timeout(3600)),
@@ -94,12 +96,9 @@ class GuestCluster:
         self._etcd_url = f"http://{self.network.address(BETA)}:2379"
         self._start_servers()
         self._start_beta()
-        new_disk(directory / "disk")
         prefix, disks = self.network.command_prefix(ALPHA), [self.disk.path] if has_shared_disk else []
         self.alpha = stack.enter_context(
-            run_machine(
-                fetch_kernel()[0], initramfs, directory / "disk", reboots=True, network=prefix, shared_disks=disks
-            )
+            run_machine(initramfs, directory / "disk", reboots=True, network=prefix, shared_disks=disks)
         )
         self.alpha.wait_for("booted")
 
@@ -122,30 +121,29 @@ class GuestCluster:
         config = f'node = "beta"\n[store]\nengine = "etcd"\nendpoints = ["{self._etcd_url}"]\n'
         (self.directory / "hacore.toml").write_text(config)
         create(self.directory, ["alpha", "beta"], TIMING, MAX_WAIT_S)
-        commands = {"beta": [sys.executable, "-m", "hacore", "-C", str(self.directory), "daemon", "node", "beta"]}
+        commands = {"beta": hacore_command(self.directory, "daemon", "node", "beta")}
         plan = self.directory / "plan.json"
         plan.write_text(json.dumps({"directory": str(self.directory), "boot_s": 1, "commands": commands}))
         self._run_outside(sys.executable, "-m", "tests.support.clusters.local_cluster", str(plan))
 
-    def start_alpha(self, *, nfs: bool) -> None:
+    def start_alpha(self, *, nfs: bool = False) -> None:
         address = self.network.address(ALPHA)
         mounts = [f"mount-nfs {self.network.address(BETA)} {address} {self.export}"] if nfs else []
         boot = "switch-root", "load-driver i6300esb", f"connect {address}", "load-storage-modules"
-        for action in (*boot, *mounts, f"join-cluster {self._etcd_url}"):
-            self.alpha.send_line(action)
+        self.alpha.send(*boot, *mounts, f"join-cluster {self._etcd_url}")
         self.alpha.wait_for("joining")
 
     def add_service(self, command: str, **options: bool | str) -> None:
         self.wait_until(lambda: lrm_of(read_documents(self.directory, lrm_key("alpha")), "alpha").mode == "idle")
         service = {"node": "alpha", "config": {"command": command}, **options}
         with closing(open_store(self.directory, MAX_WAIT_S)) as store:
-            assert isinstance(store.transact({}, {RESOURCES: {SID: service}}), Committed)
+            commit(store, {RESOURCES: {SID: service}})
         self.wait_until(lambda: self.is_running_on("alpha"))
 
     def isolate_alpha(self) -> bool:
         """Unplug alpha, wait for the failover, and return whether alpha was reset."""
         self.network.unplug(ALPHA)
-        self.alpha.send_line("await-disarming")
+        self.alpha.send("await-disarming")
         self.alpha.wait_for("disarmed", "booted")
         self.wait_until(lambda: self.is_running_on("beta"))
         return self.alpha.has_event("WATCHDOG")
@@ -155,14 +153,19 @@ class GuestCluster:
         on_alpha = f"while sleep 1; do echo {format_write('a')}; done | /usr/bin/qemu-io -f raw -t none {disk}"
         on_beta = f"qemu-io -t unsafe --image-opts {self.disk.options} -c '{format_write('b')}'; exec sleep 100000"
         self.add_service(f'if [ "$HACORE_NODE_NAME" = alpha ]; then {on_alpha}; else {on_beta}; fi', **options)
-        self.wait_until(lambda: self.disk.read_letter() == "a")
+        self.await_letter("a")
 
     def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
         command = hacore_command(self.directory, *words, "--timeout", str(MAX_WAIT_S))
-        return subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
+        return run_captured(command, cwd=ROOT)
 
-    def await_successor(self) -> None:
-        self.wait_until(lambda: self.disk.read_letter() == "b")
+    def await_letter(self, letter: str) -> None:
+        self.wait_until(lambda: self.disk.read_letter() == letter)
+
+    def move_to_beta(self) -> None:
+        """Move the writer, and wait until it has written there."""
+        assert self.run_hacore("move", SID, "beta").returncode == 0
+        self.await_letter("b")
 
     def await_return(self) -> None:
         self.wait_until(lambda: self._read_status().nodes["alpha"] == "online")
@@ -208,7 +211,7 @@ def fail_over_on_nfs(cluster: GuestCluster, **options: bool | str) -> str:
     cluster.network.heal()
     if was_reset:
         cluster.start_alpha(nfs=True)
-    cluster.alpha.send_line("await-writes")
+    cluster.alpha.send("await-writes")
     cluster.alpha.wait_for("delivered")
     cluster.await_return()
     return data.read_text().strip()
@@ -229,7 +232,7 @@ def test_false_declaration_loses_synced_data(cluster: GuestCluster) -> None:
 
 
 def test_isolated_node_with_local_disks_is_not_reset(cluster: GuestCluster) -> None:
-    cluster.start_alpha(nfs=False)
+    cluster.start_alpha()
     cluster.add_service(
         'while sleep 1; do [ "$HACORE_NODE_NAME" = beta ] || echo >> /var/data; done', if_isolated="kill"
     )
@@ -242,7 +245,7 @@ def test_isolated_node_with_local_disks_is_not_reset(cluster: GuestCluster) -> N
 
 @pytest.fixture
 def multipath(cluster: GuestCluster) -> GuestCluster:
-    cluster.start_alpha(nfs=False)
+    cluster.start_alpha()
     cluster.alpha.run_shell(CREATE_MAP)
     return cluster
 
@@ -266,8 +269,7 @@ def test_move_waits_for_a_write_in_a_multipath_map(multipath: GuestCluster) -> N
     assert multipath.disk.read_letter() == "a"
     repair_multipath(multipath, REINSTATE_PATH)
     multipath.wait_until(lambda: multipath.is_running_on("alpha"))
-    assert multipath.run_hacore("move", SID, "beta").returncode == 0
-    multipath.await_successor()
+    multipath.move_to_beta()
     repair_multipath(multipath, REINSTATE_PATH)
     assert multipath.disk.read_letter() == "b"
 
@@ -275,8 +277,7 @@ def test_move_waits_for_a_write_in_a_multipath_map(multipath: GuestCluster) -> N
 def test_move_without_the_barrier_loses_data_on_multipath(multipath: GuestCluster) -> None:
     multipath.add_disk_writer(f"-i io_uring {MAP}", shared_storage=False)
     cut_multipath(multipath, FAIL_PATH)
-    assert multipath.run_hacore("move", SID, "beta").returncode == 0
-    multipath.await_successor()
+    multipath.move_to_beta()
     repair_multipath(multipath, REINSTATE_PATH)
     assert multipath.disk.read_letter() == "a"
 
@@ -286,7 +287,7 @@ def fence_without_paths(cluster: GuestCluster) -> None:
     cluster.add_disk_writer(f"-i io_uring {MAP}", if_isolated="kill")
     cut_multipath(cluster, f"{format_reload(NO_PATH)}; echo virtio2 > {VIRTIO_DISKS}/unbind; [ ! -e /dev/vdb ]")
     assert cluster.run_hacore("node", "fence", "alpha", "--yes").returncode == 0
-    cluster.await_successor()
+    cluster.await_letter("b")
 
 
 def test_fenced_node_discards_the_queue_of_a_map_without_paths(multipath: GuestCluster) -> None:
@@ -309,12 +310,11 @@ def test_move_discards_the_unsent_write_of_an_iscsi_client(
     cluster: GuestCluster, *, shared_storage: bool, stored: str
 ) -> None:
     """QEMU's own initiator, as for a network disk of libvirt. Without the barrier, beta's data is lost."""
-    cluster.start_alpha(nfs=False)
+    cluster.start_alpha()
     cluster.add_disk_writer(f"iscsi://{cluster.network.address(BETA)}/{ISCSI_TARGET}/1", shared_storage=shared_storage)
     cluster.network.drop_port(BETA, ISCSI_PORT)
     cluster.alpha.await_connections(ISCSI_PORT, "sending")
-    assert cluster.run_hacore("move", SID, "beta").returncode == 0
-    cluster.await_successor()
+    cluster.move_to_beta()
     cluster.network.heal()
     cluster.alpha.await_connections(ISCSI_PORT, "closed")
     assert cluster.disk.read_letter() == stored

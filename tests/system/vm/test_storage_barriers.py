@@ -16,7 +16,7 @@ import pytest
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.needs import needs
 from tests.support.processes import run_process
-from tests.system.vm.image import fetch_kernel, needs_qemu
+from tests.system.vm.image import needs_qemu
 from tests.system.vm.shared_disks import (
     CREATE_MAP,
     FAIL_PATH,
@@ -30,7 +30,7 @@ from tests.system.vm.shared_disks import (
     format_write,
     needs_storage_programs,
 )
-from tests.system.vm.virtual_machine import MAX_WAIT_S, new_disk, run_machine
+from tests.system.vm.virtual_machine import MAX_WAIT_S, run_machine
 
 pytestmark = [
     *(pytest.mark.vm, pytest.mark.timeout(3600)),
@@ -52,13 +52,11 @@ class Lab:
         network.add_tap(GUEST)
         export = ["qemu-nbd", "--persistent", "--image-opts", self.disk.options]
         stack.callback(stack.enter_context(subprocess.Popen([*network.command_prefix(SERVER), *export])).kill)
-        new_disk(system := directory / "system")
         prefix = network.command_prefix(GUEST)
-        machine = run_machine(fetch_kernel()[0], initramfs, system, network=prefix, shared_disks=[self.disk.path])
+        machine = run_machine(initramfs, directory / "system", network=prefix, shared_disks=[self.disk.path])
         self.machine = stack.enter_context(machine)
         self.machine.wait_for("booted")
-        for action in ("switch-root", "load-storage-modules", f"connect {network.address(GUEST)}"):
-            self.machine.send_line(action)
+        self.machine.send("switch-root", "load-storage-modules", f"connect {network.address(GUEST)}")
         self.run = self.machine.run_shell
 
     def connect_nbd(self, options: str = "") -> None:
@@ -80,8 +78,8 @@ class Lab:
         self.run(f"read pid </tmp/pid; kill -9 $pid; until {has_ended}; do sleep 0.1; done")
 
     def observe(self, timeout_s: float = MAX_WAIT_S / 2) -> str:
-        self.machine.send_line(f"observe-storage {timeout_s}")
-        return self.machine.wait_for("output").detail
+        self.machine.send(f"observe-storage {timeout_s}")
+        return self.machine.read()
 
 
 @pytest.fixture

@@ -17,8 +17,8 @@ import pytest
 from hacore.core.protocol.durations import Timing, guarded_round_s
 from hacore.node.watchdogs.watchdog_info import DRIVERS, MAX_LATENESS, IdentitySource
 from tests.system.vm.guest import MODULES, TIMING
-from tests.system.vm.image import fetch_kernel, needs_qemu, write_initramfs
-from tests.system.vm.virtual_machine import VirtualMachine, new_disk, run_machine
+from tests.system.vm.image import needs_qemu, write_initramfs
+from tests.system.vm.virtual_machine import VirtualMachine, run_machine
 
 T = Timing(**TIMING)
 SLACK_S = 1.0
@@ -41,8 +41,7 @@ class SavedMachines:
         """Boot a machine without a watchdog driver and save it, unless that was done, and return its events."""
         if "booted" not in self.saved_runs:
             write_initramfs(self._image)
-            new_disk(self._directory / "booted")
-            with run_machine(fetch_kernel()[0], self._image, self._directory / "booted") as vm:
+            with run_machine(self._image, self._directory / "booted") as vm:
                 print(f"\nbooted after {vm.wait_for('booted').at_s} s")
                 vm.save()
             self.saved_runs["booted"] = vm
@@ -52,7 +51,7 @@ class SavedMachines:
         """Save a machine whose service runs and whose watchdog is fed, unless that was done, and return its events."""
         if driver not in self.saved_runs:
             with self.resume("booted", f"load-driver {driver}", "hacore node watchdog", "start-node") as vm:
-                assert vm.wait_for("ready").detail == "active", vm.format_events()
+                vm.expect("ready", "active")
                 vm.save()
                 shutil.copy(self._directory / "running", self._directory / driver)
             self.saved_runs[driver] = vm
@@ -64,9 +63,8 @@ class SavedMachines:
         _ = self.ensure_booted() if name == "booted" else self.ensure_serving(name)
         disk = self._directory / "running"
         shutil.copy(self._directory / name, disk)
-        with run_machine(fetch_kernel()[0], self._image, disk, from_snapshot=True, reboots=reboots, tco=tco) as vm:
-            for action in actions:
-                vm.send_line(action)
+        with run_machine(self._image, disk, from_snapshot=True, reboots=reboots, tco=tco) as vm:
+            vm.send(*actions)
             yield vm
 
 
@@ -77,14 +75,14 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> SavedMachines:
 
 def await_shutdown(vm: VirtualMachine) -> object:
     """Return QEMU's reason for the end of the machine."""
-    return json.loads(vm.wait_for("SHUTDOWN").detail)["reason"]
+    return json.loads(vm.read("SHUTDOWN"))["reason"]
 
 
-def reset_after_s(vm: VirtualMachine, event: str) -> float:
+def reset_after_s(vm: VirtualMachine) -> float:
     """Return how long after the fault the machine was reset."""
-    fault, reset = vm.wait_for(event), vm.wait_for("SHUTDOWN")
+    fault, reset = vm.wait_for("signalled"), vm.wait_for("SHUTDOWN")
     assert json.loads(reset.detail)["reason"] == "guest-reset", vm.format_events()
-    print(f"{event}: reset after {reset.at_s - fault.at_s:.1f} s")
+    print(f"reset after {reset.at_s - fault.at_s:.1f} s")
     return reset.at_s - fault.at_s
 
 
@@ -120,9 +118,9 @@ def test_every_driver_resets_within_the_bound(machines: SavedMachines, driver: s
     """After a pause between reading the clock and feeding, the bound is ``reset_s`` after the deadline."""
     trust = f"log-passed-test {IDENTITIES[driver]}"
     with machines.resume("booted", trust, f"load-driver {driver}", f"run-multiplexer {fault}") as vm:
-        assert vm.wait_for("opened").detail == "Accepted(deadline_s=0.0)", vm.format_events()
+        vm.expect("opened", "Accepted(deadline_s=0.0)")
         if refusal := {"kill": "left it armed", "stop": "another hacore process has it open"}.get(fault):
-            assert refusal in vm.wait_for("test").detail, "it must not be disarmed under another name"
+            assert refusal in vm.read("test"), "it must not be disarmed under another name"
         after_s = waited_s(vm)
         if fault.startswith("pause"):  # the shortest timeout follows a late feeding
             least_s, bound_s = 0.0, T.reset_s
@@ -137,7 +135,7 @@ def test_every_driver_changes_its_timeout_while_it_runs(machines: SavedMachines,
     """The long timeout outlasts a pause, and the ordinary one resets the machine after a deadline."""
     trust = f"log-passed-test {IDENTITIES[driver]}"
     with machines.resume("booted", trust, f"load-driver {driver}", "outlast-pause") as vm:
-        assert vm.wait_for("continued").detail == "Accepted(deadline_s=0.0)", vm.format_events()
+        vm.expect("continued", "Accepted(deadline_s=0.0)")
         after_s = waited_s(vm)
         print(f"{driver}: reset {after_s} s after the deadline")
         assert 0 < after_s < T.hardware_s * MAX_LATENESS
@@ -157,7 +155,7 @@ def test_unreliable_watchdog_is_refused(machines: SavedMachines, driver: str, op
     """Neither the multiplexer nor a test, under any name, arms a watchdog that could then not be disarmed."""
     status, test = "hacore node watchdog", "hacore node watchdog /dev/watchdog --test"
     with machines.resume("booted", f"load-driver {driver} {options}", status, test, "survive") as vm:
-        assert says in vm.wait_for("output").detail
+        assert says in vm.read()
         vm.wait_for("survived")
 
 
@@ -166,8 +164,8 @@ def test_watchdog_that_never_resets_is_found_by_its_test(machines: SavedMachines
     drivers, test = ("load-driver iTCO_wdt", "load-driver softdog"), "hacore node watchdog /dev/watchdog0 --reset --yes"
     actions = (*drivers, test, "hacore node watchdog", "run-multiplexer kill")
     with machines.resume("booted", *actions, tco=False) as vm:
-        assert "it has not reset this machine" in vm.wait_for("output").detail
-        status = vm.wait_for("output").detail
+        assert "it has not reset this machine" in vm.read()
+        status = vm.read()
         assert re.search(r"iTCO_wdt[ |]+last test +no reset within \d+ s on \d{4}-", status)
         assert "softdog, because there is no other that can be trusted" in status
         assert waited_s(vm) < T.hardware_s * MAX_LATENESS
@@ -177,9 +175,8 @@ def test_reset_is_on_record_after_the_next_boot(machines: SavedMachines) -> None
     drivers, test = ("load-driver softdog", "load-driver iTCO_wdt"), "hacore node watchdog /dev/watchdog1 --reset --yes"
     with machines.resume("booted", *drivers, test, reboots=True) as vm:
         vm.wait_for("booted")
-        for action in (*drivers, "hacore node watchdog"):
-            vm.send_line(action)
-        status = vm.wait_for("output").detail
+        vm.send(*drivers, "hacore node watchdog")
+        status = vm.read()
         print(status)
         assert re.search(r"iTCO_wdt[ |]+last test +reset after [56]\.\d s on \d{4}-", status)
         assert "hacore uses /dev/watchdog1: the first that was seen to reset this machine" in status
@@ -189,10 +186,11 @@ def test_reset_is_on_record_after_the_next_boot(machines: SavedMachines) -> None
 
 
 @each_node_driver
-@pytest.mark.parametrize(("fault", "event"), [("kill-node", "killed"), ("stop-multiplexer", "stopped")])
-def test_reset_without_a_running_multiplexer(machines: SavedMachines, driver: str, fault: str, event: str) -> None:
+@pytest.mark.parametrize("fault", ["send-signal SIGKILL node alpha", "send-signal SIGSTOP daemon watchdog"])
+def test_reset_without_a_running_multiplexer(machines: SavedMachines, driver: str, fault: str) -> None:
+    """With the node's main process, the kernel kills all daemons."""
     with machines.resume(driver, fault) as vm:
-        after_s = reset_after_s(vm, event)
+        after_s = reset_after_s(vm)
         assert T.hardware_s - T.feed_s - SLACK_S < after_s < T.hardware_s + SLACK_S
         assert vm.has_event("WATCHDOG") == (driver == "i6300esb")
 
@@ -201,16 +199,17 @@ def test_reset_without_a_running_multiplexer(machines: SavedMachines, driver: st
 def test_killed_multiplexer_is_replaced_on_a_real_driver(machines: SavedMachines, driver: str) -> None:
     """The service keeps running, and the new multiplexer can disarm the watchdog."""
     with machines.resume(driver, "kill-multiplexer", "end-in-order") as vm:
-        assert vm.wait_for("replaced").detail == "active, started 1 times"
-        assert vm.wait_for("ended").detail == "0", vm.format_events()
-        assert vm.wait_for("after").detail == "inactive"
-        assert vm.wait_for("survived").detail == "inactive"
+        vm.expect("replaced", "active, started 1 times")
+        vm.expect("ended", "0")
+        vm.expect("after", "inactive")
+        vm.expect("survived", "inactive")
 
 
 @each_node_driver
 def test_reset_after_an_expired_deadline(machines: SavedMachines, driver: str) -> None:
-    with machines.resume(driver, "stop-lrm") as vm:
-        after_s = reset_after_s(vm, "stopped")
+    """The deadline of the stopped LRM passes, and the multiplexer stops feeding the watchdog."""
+    with machines.resume(driver, "send-signal SIGSTOP daemon lrm") as vm:
+        after_s = reset_after_s(vm)
         least_s = T.watchdog_s - guarded_round_s(T) + T.hardware_s - T.feed_s
         assert least_s - SLACK_S < after_s < T.watchdog_s + T.reset_s + SLACK_S
 
@@ -218,18 +217,18 @@ def test_reset_after_an_expired_deadline(machines: SavedMachines, driver: str) -
 @each_node_driver
 def test_orderly_shutdown_does_not_reset(machines: SavedMachines, driver: str) -> None:
     with machines.resume(driver, "end-in-order") as vm:
-        assert vm.wait_for("ended").detail == "0"
-        assert vm.wait_for("after").detail == "inactive"
-        tested = json.loads(vm.wait_for("test").detail.replace(" | ", ""))
+        vm.expect("ended", "0")
+        vm.expect("after", "inactive")
+        tested = json.loads(vm.read("test").replace(" | ", ""))
         print(tested)
         assert (tested["timeout_s"], tested["disarmed"]) == (T.hardware_s, True)
-        assert vm.wait_for("survived").detail == "inactive"
+        vm.expect("survived", "inactive")
         assert await_shutdown(vm) == "guest-shutdown"
 
 
 def test_setting_the_clock_changes_nothing(machines: SavedMachines) -> None:
     with machines.resume("softdog", "set-clock") as vm:
-        assert [vm.wait_for("set").detail for _ in range(2)] == ["active, started 1 times"] * 2
+        assert [vm.read("set") for _ in range(2)] == ["active, started 1 times"] * 2
         assert await_shutdown(vm) == "guest-shutdown"
 
 

@@ -13,13 +13,16 @@ import re
 import socket
 import subprocess
 import threading
-import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Literal
+
+from tests.support.processes import run_command
+from tests.support.waiting import wait_for
+from tests.system.vm.image import fetch_kernel
 
 MAX_WAIT_S = 900.0
 """Longer than any step takes on a busy host. A machine boots in seconds of its own time."""
@@ -48,19 +51,27 @@ class VirtualMachine:
         self._lines: queue.Queue[str] = queue.Queue()
         self._now_s = 0.0
 
-    def send_line(self, line: str) -> None:
-        """Send a line to the guest."""
-        self._console.write(f"{line}\n")
+    def send(self, *lines: str) -> None:
+        """Send actions to the guest."""
+        self._console.writelines(f"{line}\n" for line in lines)
         self._console.flush()
+
+    def read(self, name: str = "output") -> str:
+        """Wait for an event, and return its detail."""
+        return self.wait_for(name).detail
+
+    def expect(self, name: str, detail: str) -> None:
+        """Wait for an event, which must have this detail."""
+        assert self.read(name) == detail, self.format_events()
 
     def run_shell(self, script: str) -> str:
         """Run a line of shell commands in the guest, which must succeed, and return its output."""
-        self.send_line(f"shell {script}")
-        return self.wait_for("output").detail
+        self.send(f"shell {script}")
+        return self.read()
 
     def await_connections(self, port: int, state: Literal["sending", "closed"]) -> None:
         """Wait until a connection of the guest to the port has a block to send, or until the server has closed all."""
-        self.send_line(f"await-connections {port} {state}")
+        self.send(f"await-connections {port} {state}")
         self.wait_for("output")
 
     def save(self) -> None:
@@ -71,7 +82,7 @@ class VirtualMachine:
         """Run a QEMU command, which must succeed."""
         self._monitor.write(json.dumps({"execute": command, "arguments": arguments or {}}) + "\n")
         self._monitor.flush()
-        answer = self.wait_for("return").detail
+        answer = self.read("return")
         assert answer in {"{}", '""'}, answer
 
     def listen(self, output: IO[str]) -> None:
@@ -119,17 +130,16 @@ class VirtualMachine:
         return "\n".join(f"{event.at_s:10.2f} {event.name} {event.detail}" for event in self.events)
 
 
-def new_disk(path: Path) -> None:
+def _create_disk(path: Path) -> None:
     """Create a disk with an empty file system, which also holds the states that :meth:`VirtualMachine.save` saves."""
     raw = path.with_suffix(".raw")
-    subprocess.run(["mkfs.ext4", "-q", str(raw), "32M"], check=True)
-    subprocess.run(["qemu-img", "convert", "-O", "qcow2", str(raw), str(path)], check=True)
+    run_command("mkfs.ext4", "-q", raw, "32M")
+    run_command("qemu-img", "convert", "-O", "qcow2", raw, path)
     raw.unlink()
 
 
 @contextmanager
 def run_machine(
-    kernel: Path,
     initramfs: Path,
     disk: Path,
     *,
@@ -139,12 +149,14 @@ def run_machine(
     network: Sequence[str] = (),
     shared_disks: Sequence[Path] = (),
 ) -> Iterator[VirtualMachine]:
-    """Boot a machine, or resume a saved one. A power-off ends it and, unless it ``reboots``, a reset, too.
+    """Boot a machine on a new disk, or resume a saved one. A power-off ends it and, unless it ``reboots``, a reset.
 
     It has the hardware of all drivers in guest.py. Without ``tco``, that of iTCO_wdt never resets the machine,
     which is QEMU's default up to version 7.2. ``network`` is a command prefix that enters a network namespace;
     the machine is plugged into the device tap0 there. ``shared_disks`` are raw files, and become /dev/vdb and so on.
     """
+    if not from_snapshot:
+        _create_disk(disk)
     monitor = disk.with_suffix(".qmp")
     command = [*network, "qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "384", "-cpu", "qemu64,+rdrand"]
     command += ["-nodefaults", "-nographic", *([] if reboots else ["-no-reboot"])]
@@ -156,7 +168,7 @@ def run_machine(
     command += ["-device", "i6300esb", "-device", "ib700", "-global", f"ICH9-LPC.noreboot={'off' if tco else 'on'}"]
     command += ["-device", "ipmi-bmc-sim,id=bmc", "-device", "isa-ipmi-kcs,bmc=bmc"]
     command += ["-action", "watchdog=reset", "-serial", "stdio", "-qmp", f"unix:{monitor},server=on,wait=off"]
-    command += ["-kernel", str(kernel), "-initrd", str(initramfs)]
+    command += ["-kernel", str(fetch_kernel()[0]), "-initrd", str(initramfs)]
     command += ["-append", "console=ttyS0 quiet panic=0 no_timer_check"]
     # The guest's time also jumps while it waits for the host's disk, so its flushes must not reach that disk.
     command += ["-drive", f"file={disk},format=qcow2,if=virtio,cache=unsafe"]
@@ -184,13 +196,6 @@ def run_machine(
 def _connect(monitor: Path) -> Iterator[IO[str]]:
     """Yield a connection to QEMU's monitor (docs/interop/qmp-spec.txt in its source)."""
     with socket.socket(socket.AF_UNIX) as link:
-        until_s = time.monotonic() + MAX_WAIT_S
-        while True:
-            try:
-                link.connect(str(monitor))
-                break
-            except OSError:
-                assert time.monotonic() < until_s, "QEMU does not come up"
-                time.sleep(0.05)
+        wait_for("QEMU", lambda: link.connect_ex(str(monitor)) == 0, MAX_WAIT_S)
         with link.makefile("rw", encoding="utf-8") as lines:
             yield lines
