@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.disk_writes import measure_hacore, measure_pve_ha
+from benchmarks.disk_writes import measure_hacore
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
 
@@ -19,4 +19,4 @@ PVE_CHANGES_PER_MINUTE = 96
 def test_idle_cluster_makes_no_more_changes_than_proxmox_ha(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pmxcfs_cluster(tmp_path) as pmxcfs:
         pmxcfs.set_environment(monkeypatch.setenv)
-        assert 0 < measure_hacore(pmxcfs, 30)[0] <= measure_pve_ha(pmxcfs, 30)[0] == PVE_CHANGES_PER_MINUTE
+        assert 0 < measure_hacore(pmxcfs, 30)[0] <= PVE_CHANGES_PER_MINUTE

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, reject
 from hypothesis import strategies as st
 
 from hacore.admin.machine.first_documents import check_timing_names
@@ -68,14 +68,19 @@ def test_defaults_are_safe() -> None:
     assert timing.failover_s < 30
 
 
-@given(basics, derived_factors)
-def test_accepted_settings_are_safe(settings: dict[str, Any], factors: dict[str, float]) -> None:
+def lengthen(settings: dict[str, Any], factors: dict[str, float]) -> Timing:
+    """Return the timing with longer derived durations. Hypothesis draws again if that timing is refused."""
     derived = Timing(**settings)
     longer = {name: getattr(derived, name) * factor for name, factor in factors.items()}
     try:
-        timing = Timing(**{**settings, **longer})
+        return Timing(**{**settings, **longer})
     except TimingError:
-        return  # one duration was set longer, but not those that depend on it
+        reject()  # one duration was set longer, but not those that depend on it
+
+
+@given(basics, derived_factors)
+def test_accepted_settings_are_safe(settings: dict[str, Any], factors: dict[str, float]) -> None:
+    timing = lengthen(settings, factors)
     assert slack(timing) >= -rounding_error_s(timing)
 
 
@@ -224,12 +229,7 @@ def test_settings_that_harm_healthy_nodes_are_refused(settings: dict[str, float]
 
 @given(basics, derived_factors)
 def test_timeline_runs_from_the_failure_to_the_failover(settings: dict[str, Any], factors: dict[str, float]) -> None:
-    derived = Timing(**settings)
-    longer = {name: getattr(derived, name) * factor for name, factor in factors.items()}
-    try:
-        timing = Timing(**{**settings, **longer})
-    except TimingError:
-        return
+    timing = lengthen(settings, factors)
     moments = [moment for moment, _ in timing.timeline()]
     assert moments == sorted(moments)
     assert moments[0] == 0.0
