@@ -17,6 +17,7 @@ from model_check.report.outcome import Verdict
 from tests.model_check.truth_tables import MAX_FACTS, analyse_table, fact_columns, satisfying_cases
 from tests.pve.pve_variant import PVE_TABLES
 from tests.support.protocol_command import run_protocol
+from tests.support.random_guards import make_guards
 
 FACTS = A, B, C, D = tuple(Fact(name, FactSource.LOCAL, f"{name} is the case.") for name in "ABCD")
 ALL_ROWS = (1 << 16) - 1
@@ -169,15 +170,7 @@ def test_command_names_the_missing_solver(monkeypatch: pytest.MonkeyPatch) -> No
 
 # --------------------------------------------------------------------------------------------------------- truth tables
 
-guards = st.recursive(
-    st.sampled_from([*FACTS, ALWAYS]),
-    lambda inner: st.one_of(
-        inner.map(lambda guard: ~guard),
-        st.tuples(inner, inner).map(lambda pair: pair[0] & pair[1]),
-        st.tuples(inner, inner).map(lambda pair: pair[0] | pair[1]),
-    ),
-    max_leaves=6,
-)
+guards = make_guards(FACTS, max_leaves=6)
 names = st.sampled_from(["off", "on", "up", "gone"])
 
 

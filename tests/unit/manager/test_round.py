@@ -153,6 +153,7 @@ def test_records_follow_the_configured_services() -> None:
         "proc:a": ("new", "n1"),
         "proc:b": ("new", "n2"),
     }
+    assert event_fields(decision, "service_added") == [{"sid": "proc:a", "node": "n1"}, {"sid": "proc:b", "node": "n2"}]
     removed = event_fields(decision, "service_removed")
     assert removed == [{"sid": "proc:c", "reason": "ignored"}, {"sid": "proc:d", "reason": "unconfigured"}]
 
@@ -233,6 +234,11 @@ def test_unchanged_documents_are_not_written() -> None:
     decision = cluster.decide()
     assert (decision.writes, decision.events, decision.node_to_fence) == ({}, (), "")
     assert decision.basis == {STATUS: cluster.snapshot()[STATUS].revision}
+
+
+def test_first_status_has_the_records() -> None:
+    cluster = ClusterState(resources={WEB: Resource("n1")})
+    assert WEB in cluster.decide_status(with_documents(cluster.snapshot(), {STATUS: None})).services
 
 
 def test_absent_documents_are_not_created() -> None:

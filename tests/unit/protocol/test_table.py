@@ -5,9 +5,9 @@ from operator import not_
 
 import pytest
 from hypothesis import given
-from hypothesis import strategies as st
 
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table, TableError
+from tests.support.random_guards import make_guards
 
 A, B, C = (Fact(name, FactSource.LOCAL, f"{name} is the case.") for name in "ABC")
 READ = Fact("READ", FactSource.READ, "A document contains it.")
@@ -20,15 +20,7 @@ OFF, ON, GONE = State("off", "Off."), State("on", "On."), State("gone", "Gone.",
 STAY = Row("t.off.stay", "off", ALWAYS, "off", ends_round=True)
 LEAVE = Row("t.on.leave", "on", ALWAYS, "gone")
 
-guards = st.recursive(
-    st.sampled_from([A, B, C, ALWAYS]),
-    lambda inner: st.one_of(
-        inner.map(lambda guard: ~guard),
-        st.tuples(inner, inner).map(lambda pair: pair[0] & pair[1]),
-        st.tuples(inner, inner).map(lambda pair: pair[0] | pair[1]),
-    ),
-    max_leaves=12,
-)
+guards = make_guards([A, B, C], max_leaves=12)
 VALUATIONS: list[dict[Fact, bool]] = [
     dict(zip((A, B, C), values, strict=True)) for values in product((False, True), repeat=3)
 ]
