@@ -270,9 +270,8 @@ def describe_services(sids: Iterable[str], view: ClusterView) -> str:
     if len(states) == 1:
         ((sid, state),) = states.items()
         required_by = view.resources.keys() & view.dependents.get(sid, ())
-        if state == "stopped" and (
-            dependents := sorted(it for it in required_by if view.resources[it].state == "started")
-        ):
+        dependents = sorted(it for it in required_by if view.resources[it].state == "started")
+        if state == "stopped" and dependents:
             return f"{sid} is stopped. That also stops {join_names(dependents)}, until `hacore start {sid}`."
         return f"{sid} is running on {view.services[sid].node}." if state == "running" else f"{sid} is {state}."
     counts = sorted(Counter(states.values()).items())
