@@ -418,6 +418,8 @@ class Status(Struct, omit_defaults=True):
     """The last few commands that were refused."""
     failures: dict[str, dict[str, int]] = {}
     """By node and service (see :class:`NodeFailure`): how often the node has failed recently."""
+    overcome_failures: list[NodeFailure] = []
+    """Those of them that no longer keep services away. Only the master's clock shows that, but previews need it."""
     held_back: dict[str, str] = {}
     """By service: why the master has not admitted the service, or its change."""
     shutdown: bool = False

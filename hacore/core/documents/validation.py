@@ -137,6 +137,7 @@ DOCUMENT_TYPES = {
             "master",
             "imbalanced_rounds",
             "failures",
+            "overcome_failures",
             "held_back",
             "required_runs",
             "dependent_stops",

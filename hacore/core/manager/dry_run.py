@@ -290,7 +290,7 @@ def _observe_nodes(view: RoundState, failed_nodes: frozenset[str]) -> NodeObserv
     offline = {node for node, state in view.status.nodes.items() if state not in HEALTHY_NODE_STATES}
     online = view.members - offline - failed_nodes
     lost = view.members.union(view.status.nodes) - online
-    return NodeObservations(online, lost=lost, overdue=failed_nodes, expired=lost)
+    return replace(view.observations, online=online, lost=lost, overdue=failed_nodes, expired=lost)
 
 
 def _answer_requests(view: RoundState, online: Collection[str], waiting: Collection[str]) -> Snapshot:

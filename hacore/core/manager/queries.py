@@ -39,9 +39,11 @@ def read_state(
 ) -> RoundState:
     """Return the documents as a master would begin a round with them. Raises DocumentError.
 
-    ``overcome``: the failures that no longer keep services away.
+    ``overcome``: failures that no longer keep services away, in addition to those that the master has published.
     """
-    return RoundState.from_snapshot("", snapshot, NodeObservations(overcome_failures=overcome), cache)
+    state = RoundState.from_snapshot("", snapshot, NodeObservations(), cache)
+    state.observations = NodeObservations(overcome_failures=overcome.union(state.status.overcome_failures))
+    return state
 
 
 def read_memory(view: RoundState) -> dict[str, tuple[int | None, int]]:

@@ -346,7 +346,7 @@ class RoundState(Struct, dict=True):
             self.add_failure(failure.node, failure.sid)
 
     def forget_failures(self) -> None:
-        """Remove the failures that no longer count, and those of nodes that were removed."""
+        """Remove the failures that no longer count, and those of removed nodes; publish which others are overcome."""
         forgotten = self.observations.forgotten_failures
         failures = {
             node: {sid: count for sid, count in counts.items() if NodeFailure(node, sid) not in forgotten}
@@ -354,6 +354,7 @@ class RoundState(Struct, dict=True):
             if node in self.status.nodes
         }
         self.status.failures = {node: counts for node, counts in failures.items() if counts}
+        self.status.overcome_failures = sorted(self.status.node_failures() & self.observations.overcome_failures)
 
     def configure(self, sid: str, **changes: str) -> None:
         """Change the service's configuration."""

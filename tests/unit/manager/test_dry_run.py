@@ -13,6 +13,7 @@ from hacore.core.documents.schema import (
     COMMANDS,
     RULES,
     Disarm,
+    NodeFailure,
     Resource,
     ServiceRecord,
     Settings,
@@ -74,12 +75,14 @@ def test_failed_node_is_fenced_and_its_services_are_recovered() -> None:
     assert not found.unplaced
 
 
-def test_node_that_has_failed_recently_is_avoided() -> None:
+@pytest.mark.parametrize(("overcome", "target"), [(frozenset(), "n3"), (frozenset({NodeFailure("n1")}), "n1")])
+def test_failed_node_is_avoided_until_its_delay_has_ended(overcome: frozenset[NodeFailure], target: str) -> None:
     cluster = running_cluster()
     cluster.add_running(WEB, "n2", "1")
     cluster.status.failures["n1"] = {"": 1}
-    found = plan(cluster.snapshot(), with_rules(apart=APART))
-    assert set(found.nodes.values()) == {"n2", "n3"}
+    cluster.observe(overcome_failures=overcome)
+    found = plan(cluster.settle(), with_rules(apart=APART))
+    assert set(found.nodes.values()) == {"n2", target}
 
 
 def test_plan_includes_delayed_returns_only_if_the_change_causes_them() -> None:
