@@ -61,6 +61,8 @@ class PveSimulator(Simulator):
         if not request.sid.startswith("group:"):
             has_moved = self._get_operations(worker).migrate(request)
         elif has_moved := self.services.move(worker.node.name, request.sid):
+            # Proxmox VE HA has no groups, so their late writes must not count against its tables.
+            self.services.cached_writes[worker.node.name].discard(request.sid)
             self._get_host(worker.node).started.remove(request.sid)
             records = worker.node.started_parts
             records -= {record for record in records if request.sid in record}

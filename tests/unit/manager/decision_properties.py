@@ -163,6 +163,7 @@ def check_frozen_untouched(run: DecisionRun) -> None:
         assert new.node == old.node
         if new.state == "freeze":
             assert new.generation in {old.generation, published.generation}
+            assert old.running or not new.running
             assert _without_request_id(new) == _without_request_id(old)
         else:
             off = run.is_lost(old.node) and old.node in run.cluster.observations.powered_off
@@ -174,7 +175,7 @@ def check_frozen_untouched(run: DecisionRun) -> None:
 
 def _without_request_id(record: ServiceRecord) -> ServiceRecord:
     """The record but for what an acknowledgement or a handover changes."""
-    return replace(record, request_id="", generation=0, handed_over=False)
+    return replace(record, request_id="", running=False, generation=0, handed_over=False)
 
 
 def check_fence_needs_evidence(run: DecisionRun) -> None:
