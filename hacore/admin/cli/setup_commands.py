@@ -535,9 +535,9 @@ def watchdog(
     --test does not affect the machine, unless the command is killed (SIGKILL) during the few seconds that it takes: the
     watchdog then resets the machine.
 
-    With --reset the watchdog is not fed, so that it resets the machine, without stopping anything. Ctrl-C before that
-    closes it. Only this proves that a watchdog works. The result is shown after the next boot, and hacore does not use
-    a watchdog that has failed.
+    With --reset the watchdog is not fed, so that it resets the machine, without stopping anything. So first run
+    `systemctl stop hacore`. Ctrl-C before the reset closes the watchdog. Only a reset proves that a watchdog works. The
+    result is shown after the next boot, and hacore does not use a watchdog that has failed.
 
     Exit codes: 0 the watchdog can be used; 1 it cannot, for the reason printed; 2 usage error.
     """

@@ -139,10 +139,10 @@ def check_upgrades(cluster: DeployedCluster, steps: Iterator[tuple[str, list[str
     web = cluster.find_web_service()
     (where,) = web
     cluster.set_version("99.1")
-    cluster.follow(steps, "Updates")
+    cluster.follow(steps, "Update one")
     assert cluster.running_versions() == dict.fromkeys(NAMES, __version__) | {"alpha": "99.1"}
     cluster.set_version("99.2")
-    cluster.follow(steps, "All nodes")
+    cluster.follow(steps, "Update all")
     assert cluster.running_versions() == dict.fromkeys(NAMES, "99.2")
 
     cluster.set_version("99.3")

@@ -65,7 +65,7 @@ def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) 
     check_documents(cluster)
 
     cluster.set_version("99.1")
-    cluster.run_section(*next(step for step in read_steps(PAGE) if step[0].startswith("All nodes")))
+    cluster.run_section(*next(step for step in read_steps(PAGE) if step[0].startswith("Update all")))
     assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, "99.1"), processes)
 
     cluster.run_ok("alpha", "hacore move proc:web alpha")

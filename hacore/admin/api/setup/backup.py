@@ -91,7 +91,7 @@ class Backup(Struct, frozen=True):
         snapshot = DocumentFilter().apply(self._to_snapshot())
         found: dict[str, object] = {}
         for sid, resource in resources_of(snapshot).items():
-            found[sid] = resource.config or "its defaults"
+            found[sid] = resource.config or "what its name refers to, without settings"
             found |= {f"{sid} health": resource.health, f"{sid} health of members": resource.member_health}
         found |= {f"rule {name}": rule.get("check") for name, rule in (snapshot[RULES].value or {}).items()}
         found |= {f"fence devices of {node}": dump(levels) for node, levels in settings_of(snapshot).fencing.items()}

@@ -226,6 +226,6 @@ def _add_node(directory: Path, replaces: bool, report: Report) -> None:
         if node not in cluster.members():
             cluster.add_member(node)
         elif replaces:
-            report(f"checking that the old {node} no longer runs")
+            report(f"checking that no other machine runs as {node}")
             cluster.replace_member(node)
         refuse_failures(check_registration(directory, node, read(cluster.store)))

@@ -170,7 +170,7 @@ class _RoomFilter(NodeFilter):
 class _LackFilter(NodeFilter):
     """Rejects the nodes that report to lack something for the start of the service or a companion."""
 
-    advice = "fix that; `hacore doctor` on another node shows when the report has ended"
+    advice = "fix that there, and repeat the command once that node has checked again, usually after 15 s"
 
     def __init__(self, *, needs_certainty: bool) -> None:
         self._needs_certainty = needs_certainty
