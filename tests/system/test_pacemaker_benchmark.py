@@ -15,6 +15,7 @@ from tests.support.clusters.process_cluster import ROOT
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs
+from tests.support.processes import run_command
 
 pytestmark = [needs_etcd, needs_namespaces, pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(600)]
 
@@ -37,7 +38,7 @@ def test_each_system_is_measured(module: str, row: str, systems: set[str]) -> No
 
 def test_start_and_failover_of_many_services_reset_no_healthy_node() -> None:
     command = [sys.executable, "-m", "benchmarks.pacemaker", "--rows", "crowd", "--runs", "1"]
-    subprocess.run(command, cwd=ROOT, check=True)
+    run_command(*command, cwd=ROOT)
 
 
 def test_double_run_ends_the_benchmark(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:

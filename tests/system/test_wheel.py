@@ -15,6 +15,7 @@ import pytest
 
 from hacore.admin.cli import main
 from tests.support.clusters.process_cluster import ROOT
+from tests.support.processes import run_command
 
 Run = Callable[..., str]
 
@@ -40,12 +41,12 @@ def run_installed() -> Iterator[Run]:
         venv, home = top / "venv", top / "home"
         home.mkdir()
         pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
-        subprocess.run([*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", top, ROOT], check=True)
-        subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
-        subprocess.run([*pip, "--python", venv, "install", "--no-deps", *top.glob("*.whl")], check=True)
+        run_command(*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", top, ROOT)
+        run_command(sys.executable, "-m", "venv", "--without-pip", venv)
+        run_command(*pip, "--python", venv, "install", "--no-deps", *top.glob("*.whl"))
         (packages,) = venv.glob("lib/*/site-packages")
         (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
-        subprocess.run(["chmod", "-R", "a-w", venv], check=True)
+        run_command("chmod", "-R", "a-w", venv)
 
         def run(words: str, exit_code: int = 0) -> str:
             command = [*(WITHOUT_RIGHTS if os.geteuid() == 0 else ()), venv / "bin/hacore", *words.split()]

@@ -20,7 +20,7 @@ from hacore_lab.testing import ServiceBrokenError
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.support.processes import attach_loop, run_process
+from tests.support.processes import attach_loop, run_command, run_process
 from tests.support.service_handle import DriverProcess, ServiceHandle, fails, open_local
 from tests.support.systemd_machine import PYTHON
 from tests.support.waiting import wait_until
@@ -55,7 +55,7 @@ def network() -> Iterator[Network]:
 @contextmanager
 def make_network(name: str) -> Iterator[Network]:
     network = Network(f"hacore-{name}-{os.getpid()}")
-    subprocess.run(["ip", "netns", "add", network.name], check=True)
+    run_command("ip", "netns", "add", network.name)
     try:
         for command in (
             "link set lo up",
@@ -66,7 +66,7 @@ def make_network(name: str) -> Iterator[Network]:
             network.ip(command)
         yield network
     finally:
-        subprocess.run(["ip", "netns", "delete", network.name], check=True)
+        run_command("ip", "netns", "delete", network.name)
 
 
 @pytest.fixture
@@ -174,7 +174,7 @@ needs_mount_agent = needs(str(AGENTS / "Filesystem"), "mkfs.ext4", "losetup", "/
 def check_holder_is_named(machine: MountMachine, service: ServiceHandle, holder: str, *command: str) -> None:
     """Let ``command`` hold the service's mount, and check that it counts as running until the holder has ended."""
     with run_process(*machine.enter, *command) as process:
-        subprocess.run([*machine.enter, "umount", "--lazy", "/run/mnt"], check=True)
+        run_command(*machine.enter, "umount", "--lazy", "/run/mnt")
         expected = holder.format(pid=process.pid)
         with fails(f"reports that it is not running, but {expected}"):
             service.probe()

@@ -3,7 +3,6 @@
 import os
 import shutil
 import socket
-import subprocess
 import sys
 from contextlib import closing, suppress
 from http.client import HTTPConnection
@@ -15,7 +14,7 @@ from hacore.admin.api.store_access import update
 from hacore.core.documents.schema import RESOURCES
 from tests.support.clusters.process_cluster import ROOT, ProcessCluster
 from tests.support.needs import check_needs, needs
-from tests.support.processes import run_captured
+from tests.support.processes import run_captured, run_command
 
 EXAMPLE = ROOT / "docs/examples/hacore-site"
 
@@ -25,7 +24,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     check_needs(needs(python="hatchling").mark)
     target = tmp_path_factory.mktemp("installed")
     offline = ("--no-deps", "--no-index", "--no-build-isolation", "--disable-pip-version-check")
-    subprocess.run([sys.executable, "-m", "pip", "install", "-q", *offline, "--target", target, EXAMPLE], check=True)
+    run_command(sys.executable, "-m", "pip", "install", "-q", *offline, "--target", target, EXAMPLE)
     return target
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from hacore.linux import process_search, procfs
 from tests.support.needs import needs
+from tests.support.processes import run_command
 from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import (
     SID,
@@ -156,4 +157,4 @@ assert (wrapped.poll(), stranger.poll()) == (-15, None)
 @needs(namespaces=True)
 def test_pid_that_is_reused_after_the_scan_is_not_signalled(tmp_path: Path) -> None:
     command = ["unshare", "--pid", "--fork", "--mount-proc", sys.executable, "-c", REUSES_PID, str(tmp_path)]
-    subprocess.run(command, check=True)
+    run_command(*command)

@@ -15,7 +15,7 @@ from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id
 from tests.support.needs import needs_control_groups, needs_fuse
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
-from tests.support.processes import run_process
+from tests.support.processes import run_command, run_process
 from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import (
@@ -126,7 +126,7 @@ def mount(open_path: Path) -> Iterator[tuple[Path, Path, subprocess.Popen[bytes]
     finally:
         server.kill()  # pending requests fail now
         server.wait()
-        subprocess.run(["fusermount3", "-u", "-z", str(point)], check=True)
+        run_command("fusermount3", "-u", "-z", str(point))
 
 
 @needs_fuse

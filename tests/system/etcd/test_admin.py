@@ -1,7 +1,6 @@
 """The users and members that `hacore cluster create` and `hacore node join` set up, on real members of etcd."""
 
 import re
-import subprocess
 from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
@@ -19,6 +18,7 @@ from hacore.node.stores.etcd_admin import EtcdAdmin
 from tests.support.etcd.cluster import commit
 from tests.support.etcd.member import EtcdMember, free_url, needs_etcd, wait_for_answer
 from tests.support.needs import needs
+from tests.support.processes import run_command
 
 pytestmark = [needs_etcd, needs("etcdctl")]
 
@@ -44,7 +44,7 @@ def set_up_by_hand(_: Path, backend: EtcdBackend) -> None:
     script = (
         f"export ETCDCTL_ENDPOINTS={backend.endpoints[0]}\n{typed.replace('add $user', f'add $user:{PASSWORD}', 1)}"
     )
-    subprocess.run(["sh", "-ec", script + enable], check=True, capture_output=True)
+    run_command("sh", "-ec", script + enable, capture_output=True)
 
 
 @pytest.mark.usefixtures("store")

@@ -1,6 +1,5 @@
 """`hacore cluster certificates`: a real member accepts what it makes, also while all of that is replaced."""
 
-import subprocess
 import tarfile
 import time
 from collections.abc import Iterator
@@ -22,6 +21,7 @@ from hacore.node.stores.etcd_admin import EtcdAdmin
 from hacore.node.stores.etcd_connection import TlsFiles
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_tls_member, wait_for_answer
 from tests.support.needs import needs
+from tests.support.processes import run_command
 from tests.unit.cli.fake_cluster import run_hacore
 
 pytestmark = needs("tar", python="cryptography")
@@ -46,7 +46,7 @@ class Node:
         made = self.init(options)
         assert made.exit_code == 0, made.output
         archive = self.operator_directory / "authority" / "alpha.tar"
-        subprocess.run(["tar", "-xC", self.root], stdin=archive.open("rb"), check=True)
+        run_command("tar", "-xC", self.root, stdin=archive.open("rb"))
         return made.stdout
 
 

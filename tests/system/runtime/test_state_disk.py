@@ -12,6 +12,7 @@ import pytest
 from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
+from tests.support.processes import run_command
 from tests.support.read_only_directory import make_read_only
 from tests.system.runtime.running_clusters import (
     run_cluster,
@@ -31,15 +32,15 @@ def disk(tmp_path: Path) -> Iterator[Path]:
     mount.mkdir(parents=True)
     with image.open("wb") as file:
         file.truncate(DISK_BYTES)
-    subprocess.run(["mkfs.ext4", "-q", image], check=True)
-    subprocess.run(["mount", "-o", "loop", image, mount], check=True)
+    run_command("mkfs.ext4", "-q", image)
+    run_command("mount", "-o", "loop", image, mount)
     for node in ("node1", "node2", "node3"):
         (mount / node).mkdir(mode=0o700)
         (mount / node / "console.log").symlink_to(tmp_path / f"{node}.log")
     try:
         yield mount
     finally:
-        subprocess.run(["umount", "--lazy", mount], check=True)
+        run_command("umount", "--lazy", mount)
 
 
 @pytest.fixture
@@ -64,14 +65,14 @@ def restart_daemons(cluster: ProcessCluster) -> None:
 
 
 def test_disk_that_does_not_answer(cluster: ProcessCluster, disk: Path) -> None:
-    subprocess.run(["fsfreeze", "--freeze", disk], check=True)
+    run_command("fsfreeze", "--freeze", disk)
     try:
         restart_daemons(cluster)
         time.sleep(FROZEN_S)
         cluster.wait_for_output("the disk with its state does not answer", "status")
         assert cluster.is_settled()
     finally:
-        subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
+        run_command("fsfreeze", "--unfreeze", disk)
 
 
 def test_full_disk(cluster: ProcessCluster, disk: Path) -> None:

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.support.needs import needs
+from tests.support.processes import run_command
 from tests.system.web.serving import serve
 from tests.unit.cli.fake_cluster import run_hacore
 
@@ -57,7 +58,7 @@ def test_only_the_proxy_is_answered(tmp_path: Path) -> None:
 def test_tls_with_a_password(tmp_path: Path) -> None:
     cert, key, password = (tmp_path / name for name in ("web.crt", "web.key", "password"))
     make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=alpha"
-    subprocess.run([*make.split(), "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert], check=True)
+    run_command(*make.split(), "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert)
     password.write_text(f"{PASSWORD}\n")
     right, wrong = (f"Basic {b64encode(f'me:{text}'.encode()).decode()}" for text in (PASSWORD, PASSWORD[:-1]))
     with serve(tmp_path, "--cert", cert, "--key", key, "--password-file", password) as url:
@@ -90,14 +91,14 @@ def test_unsafe_and_invalid_options_are_refused(tmp_path: Path, options: str, co
 def test_installed_package_needs_no_checkout(tmp_path: Path, recorded: Path) -> None:
     checkout, hacore = tmp_path / "checkout", str(tmp_path / "venv/bin/hacore")
     shutil.copytree(Path(__file__).parents[3], checkout, ignore=shutil.ignore_patterns(".*", "__pycache__"))
-    subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
+    run_command(sys.executable, "-m", "venv", tmp_path / "venv")
     install = [str(tmp_path / "venv/bin/pip"), "install", "-q", "-c", "constraints.txt"]
-    subprocess.run([*install, "."], cwd=checkout, check=True)
+    run_command(*install, ".", cwd=checkout)
     assert (
         "pip install '.[web]' in hacore's sources"
         in subprocess.run([hacore, "web"], capture_output=True, text=True, check=False).stderr
     )
-    subprocess.run([*install, ".[web]"], cwd=checkout, check=True)
+    run_command(*install, ".[web]", cwd=checkout)
     shutil.rmtree(checkout)
     with serve(recorded, program=("env", "-i", "PATH=", hacore)) as url:
         paths = ["", "page.js", "api/status", "api/why/", "api/history"]

@@ -1,11 +1,11 @@
 """``hacore --completion``."""
 
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests.support.processes import read_output
 from tests.unit.cli.fake_cluster import FakeCluster
 
 PRESS_TAB = 'COMP_LINE=$1; COMP_POINT=${#1}; _hacore_completion "$0" "${1##*[ :]}"; echo "${COMPREPLY[@]}"'
@@ -25,7 +25,7 @@ PRESS_TAB = 'COMP_LINE=$1; COMP_POINT=${#1}; _hacore_completion "$0" "${1##*[ :]
 def test_bash_completes(populated_cluster: FakeCluster, typed: str, offered: str) -> None:
     script = populated_cluster.run_ok("--completion", "bash") + PRESS_TAB
     program, line = Path(sys.executable).with_name("hacore"), f"hacore -C {populated_cluster.directory} {typed}"
-    assert subprocess.check_output(["bash", "-c", script, program, line], text=True).strip() == offered
+    assert read_output("bash", "-c", script, program, line) == offered
 
 
 @pytest.mark.parametrize("shell", ["zsh", "fish"])

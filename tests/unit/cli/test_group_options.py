@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.support.needs import needs
+from tests.support.processes import run_command
 from tests.unit.cli.fake_cluster import FakeCluster
 
 IP = "--ip 127.0.0.50/8"
@@ -24,7 +24,7 @@ def add(cluster: FakeCluster, words: str) -> str:
 
 def make_disk(path: Path, program: str) -> Path:
     path.write_bytes(bytes(2**20))
-    subprocess.run([program, path], check=True, capture_output=True)
+    run_command(program, path, capture_output=True)
     return path
 
 

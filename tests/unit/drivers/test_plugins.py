@@ -39,6 +39,7 @@ from hacore.services.local_host import LocalHost
 from hacore.services.registry import BUILT_IN_TYPES, SERVICE_TYPES, describe_service, find_driver
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.plugins import write_metadata
+from tests.support.processes import run_command
 from tests.support.service_handle import fails
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import FakeCluster
@@ -116,7 +117,7 @@ def test_process_imports_only_the_drivers_that_it_uses() -> None:
     ],
 )
 def test_daemon_needs_no_installed_files_after_its_start(tmp_path: Path, words: str, use: str) -> None:
-    subprocess.run([sys.executable, "-c", UNINSTALLED + use, *words.split()], cwd=tmp_path, check=True)
+    run_command(sys.executable, "-c", UNINSTALLED + use, *words.split(), cwd=tmp_path)
 
 
 def test_metadata_that_an_interrupted_pip_has_left_is_no_second_package(install: Install, tmp_path: Path) -> None:

@@ -1,7 +1,6 @@
 """The daemons' log: lines for operators, with a severity for systemd's journal."""
 
 import os
-import subprocess
 import sys
 from pathlib import Path
 
@@ -9,6 +8,7 @@ import pytest
 
 from hacore.node.history.event_types import ERROR, INFO, NOTICE, WARNING, format_event, severity
 from tests.support.clusters.process_cluster import ROOT
+from tests.support.processes import run_command
 
 LOG_EVENT_SOURCE = """
 from hacore.core.protocol.requests import EmitEvent
@@ -26,7 +26,7 @@ def test_severity_is_written_only_for_the_journal(tmp_path: Path, is_journal: bo
         here = os.fstat(stderr.fileno())
         stream = f"{here.st_dev}:{here.st_ino if is_journal else 0}"
         environment = {**os.environ, "JOURNAL_STREAM": stream}
-        subprocess.run([sys.executable, "-c", LOG_EVENT_SOURCE], stderr=stderr, env=environment, cwd=ROOT, check=True)
+        run_command(sys.executable, "-c", LOG_EVENT_SOURCE, stderr=stderr, env=environment, cwd=ROOT)
     text = "crm: node_state node=beta from=unknown to=fence\n"
     assert (tmp_path / "stderr").read_text() == f"<3>{text}" * is_journal + text * (not is_journal)
 

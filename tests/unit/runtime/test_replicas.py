@@ -1,6 +1,5 @@
 """The replica table on a real store: starts, claims and checks, with other nodes and faults between their steps."""
 
-import subprocess
 import sys
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -16,6 +15,7 @@ from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables.replica_table import FOR_CLAIM, FOR_START
 from hacore.node.runtime.replica_claims import claim, run_on_store
+from tests.support.processes import read_output
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -186,6 +186,6 @@ def test_claim_waits_until_the_store_confirms_it(cluster: FakeCluster, monkeypat
 def test_claim_imports_neither_drivers_of_services_nor_the_manager(cluster: FakeCluster) -> None:
     words = ["-C", str(cluster.directory), "node", "claim", NAME, "--node", A]
     script = f"import sys, hacore.admin.cli; hacore.admin.cli.main({words}, standalone_mode=False); print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", script], text=True).split()
+    loaded = read_output(sys.executable, "-c", script).split()
     assert cluster.value(KEY) == ONLY_A
     assert not {"hacore.services", "hacore.core.manager", "hacore.admin.api", "hacore.node.trace"} & {*loaded}
