@@ -232,7 +232,8 @@ def is_any_ring_ending() -> bool:
     completed, in whichever layer that request waits. No other interface shows a request that dm-multipath has queued.
     """
     # A killed process's write waited in dm-multipath, and overwrote the successor's data after an ordinary move.
-    return any(map(_may_end_ring, procfs.children(_KTHREADD)))
+    # One miss passes the barrier, and a list of children can omit one while another exits. So it takes two searches.
+    return any(_may_end_ring(pid) for _ in range(2) for pid in procfs.children(_KTHREADD))
 
 
 def _may_end_ring(pid: int) -> bool:
@@ -243,7 +244,8 @@ def _may_end_ring(pid: int) -> bool:
         return False
     queue, is_runnable = name.partition("+")[2], fields.startswith("R")
     if queue == "events_unbound":  # older kernels have no queue for rings alone
-        return is_runnable or procfs.read_text(f"/proc/{pid}/wchan") == "io_ring_exit_work"
+        # The worker wakes regularly, and wchan is then 0. Just after the state was read, that let a held write pass.
+        return is_runnable or procfs.read_text(f"/proc/{pid}/wchan") in {"io_ring_exit_work", "0"}
     if not queue:  # it may have been woken for a ring
         return is_runnable
     return queue == "iou_exit"

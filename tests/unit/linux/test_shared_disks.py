@@ -4,6 +4,7 @@ import os
 import shutil
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -222,7 +223,8 @@ def test_rings_are_visible_only_to_root_on_the_host(monkeypatch: pytest.MonkeyPa
     [
         ("(kworker/u4:0+iou_exit) D", "0", True),
         ("(kworker/u4:0+events_unbound) D", "io_ring_exit_work", True),
-        ("(kworker/u4:0+events_unbound) R", "0", True),
+        ("(kworker/u4:0+events_unbound) R", "flush_work", True),
+        ("(kworker/u4:0+events_unbound) S", "0", True),
         ("(kworker/u4:0-writeback) R", "0", True),
         ("(kworker/u4:0+events_unbound) D", "flush_work", False),
         ("(kworker/u4:0-iou_exit) I", "worker_thread", False),
@@ -234,6 +236,6 @@ def test_kernel_thread_whose_job_is_unknown_may_end_a_ring(
     monkeypatch: pytest.MonkeyPatch, thread: str, wchan: str, may_end_ring: bool
 ) -> None:
     files = {"/proc/9/stat": f"9 {thread} 2".encode(), "/proc/9/wchan": wchan.encode()}
-    monkeypatch.setattr(procfs, "children", lambda _: [8, 9])
+    monkeypatch.setattr(procfs, "children", Mock(side_effect=[[8], [8, 9]]))  # the first list omits the thread
     monkeypatch.setattr(procfs, "read_file", files.get)
     assert shared_storage.is_any_ring_ending() == may_end_ring
