@@ -308,6 +308,8 @@ class MemberFaultRun(FaultRun):
     def _strike_lone_boot(self) -> None:
         """Let the machine that has taken over fail, too. Then the other one boots, with old data."""
         self._strike_power_loss()
+        if not self._list_off():  # it has returned during a pause, and has no data at all while it rejoins
+            self._await_convergence()
         self._survivor, self._others = self._others[0], [self._survivor]
         self._lose_others()
         self._inject(f"{self._survivor} boots", self.sim.boot, self._survivor)
@@ -434,6 +436,7 @@ class MemberFaultRun(FaultRun):
         for name in self._old_machines:
             if not sim.is_current(name):
                 self._wait_for(partial(sim.is_current, inviter))
+                sim.boot(name)  # a late takeover may have switched it off again
                 self._repeat_command(name, sim.join, name, inviter)
         self._await_convergence()
 
