@@ -105,7 +105,7 @@ _ORDINARY_WORDS = frozenset(
 def format_problem(condition: Condition, *related: Condition, label: str = "") -> list[str]:
     """Format a headline with its cause, what hacore does next, and what to do. ``related`` have the same subject."""
     headline = condition.problem
-    if not label and headline.partition(" ")[0] in _ORDINARY_WORDS:
+    if not label and headline.partition(" ")[0] in _ORDINARY_WORDS - {condition.subject}:
         headline = headline[0].upper() + headline[1:]
     everything = condition, *related
     fields = [
