@@ -308,7 +308,8 @@ class MemberFaultRun(FaultRun):
     def _strike_lone_boot(self) -> None:
         """Let the machine that has taken over fail, too. Then the other one boots, with old data."""
         self._strike_power_loss()
-        if not self._list_off():  # it has returned during a pause, and has no data at all while it rejoins
+        # If the other machine has returned during a pause, it rejoins now, and meanwhile has no data at all.
+        if not (self._list_off() or self.nodes[self._survivor].unreachable_peers):
             self._await_convergence()
         self._survivor, self._others = self._others[0], [self._survivor]
         self._lose_others()
