@@ -410,6 +410,9 @@ class MemberFaultRun(FaultRun):
             command = self._await_end(run_command(*args))
             if command.has_succeeded or command.process.alive:
                 break
+            # A peer that has returned may have newer data. To switch it off during the rejoin is a documented limit.
+            if command.error and self.sim.is_pair:
+                self.sim.run(JOIN_S)
         if not command.has_succeeded:
             self.operation.fail(AVAILABILITY, f"the command on {name} does not succeed: {command.error}")
 

@@ -44,7 +44,7 @@ def set_up_by_hand(_: Path, backend: EtcdBackend) -> None:
     script = (
         f"export ETCDCTL_ENDPOINTS={backend.endpoints[0]}\n{typed.replace('add $user', f'add $user:{PASSWORD}', 1)}"
     )
-    run_command("sh", "-ec", script + enable, capture_output=True)
+    run_command("sh", "-ec", script + enable)
 
 
 @pytest.mark.usefixtures("store")

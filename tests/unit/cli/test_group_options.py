@@ -24,7 +24,7 @@ def add(cluster: FakeCluster, words: str) -> str:
 
 def make_disk(path: Path, program: str) -> Path:
     path.write_bytes(bytes(2**20))
-    run_command(program, path, capture_output=True)
+    run_command(program, path)
     return path
 
 
