@@ -187,9 +187,9 @@ def test_companions_on_nodes_that_are_not_preferred_do_not_count() -> None:
 
 def test_without_failback_companions_outweigh_services_to_be_kept_apart_from() -> None:
     rules = keep_together("vm:2"), keep_apart("vm:3")
-    beside = {"vm:2": ON_N1, "vm:3": ON_N1}
-    assert choose_for_vm("stay", ON_N1, *rules, others=beside, failback=False) == "n1"
-    assert choose_for_vm("stay", ON_N1, *rules, others=beside | {"vm:2": ON_N2}, failback=False) == "n2"
+    neighbors = {"vm:2": ON_N1, "vm:3": ON_N1}
+    assert choose_for_vm("stay", ON_N1, *rules, others=neighbors, failback=False) == "n1"
+    assert choose_for_vm("stay", ON_N1, *rules, others=neighbors | {"vm:2": ON_N2}, failback=False) == "n2"
 
 
 def test_two_groups_that_a_rule_keeps_apart_find_a_node_each() -> None:
