@@ -34,6 +34,7 @@ def test_run_with_idle_time_passes(duration_s: float) -> None:
 
 
 FOUR_SERVICES = assign_round_robin(4, 3)
+COMMON_KINDS = ("crash", "power", "relocate", "failing", "stuck", "kill", "update")
 MIXES: dict[str, tuple[int, Mapping[str, str], tuple[str, ...]]] = {
     "all kinds": (100, SERVICES, (ALL_KINDS,)),
     "locks": (
@@ -101,41 +102,12 @@ MIXES: dict[str, tuple[int, Mapping[str, str], tuple[str, ...]]] = {
     "members": (
         20,
         {"ct:1": "n1"},
-        (
-            "group",
-            "group",
-            "hung",
-            "health",
-            "crash",
-            "power",
-            "relocate",
-            "failing",
-            "stuck",
-            "kill",
-            "update",
-            "outage",
-            "upgrade",
-        ),
+        ("group", "group", "hung", "health", *COMMON_KINDS, "outage", "upgrade"),
     ),
     "hung services": (
         20,
         SERVICES,
-        (
-            "hung",
-            "hung",
-            "hung",
-            "crash",
-            "power",
-            "relocate",
-            "failing",
-            "stuck",
-            "kill",
-            "update",
-            "disarm",
-            "outage",
-            "request",
-            "pause_node",
-        ),
+        ("hung", "hung", "hung", *COMMON_KINDS, "disarm", "outage", "request", "pause_node"),
     ),
     "guests": (50, {"guest:1": "n1", "guest:2": "n2"}, ()),
     "outside moves": (
