@@ -26,6 +26,7 @@ from hacore.core.membership.machine_requests import (
     MachineRequest,
     PingNodes,
     RecordCommand,
+    SyncDirectory,
     poll,
 )
 from hacore.core.membership.takeover_steps import TakeoverSteps, read_note
@@ -68,6 +69,7 @@ def recover_member(takeover: Takeover) -> RequestGenerator[None]:
         yield from _refuse_powered(config.node)
         yield from etcd_member.install_unit_settings()  # without them, etcd would ignore the hold and the decision
         yield from reload_units()
+        yield from SyncDirectory(etcd_member.SETTINGS_DIRECTORY)  # an interrupted change of the address has not synced
         takeover.is_recovery_requested = True
     elif (yield from etcd_member.may_be_old()):  # the others may have returned since the interruption
         yield from _refuse_others([])
