@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
@@ -132,7 +132,7 @@ class TruthChecker(RealState):
         if view.needs_master and not view.has_master:
             return  # all states are shown as the last known ones
         yield from (untruth.text for untruth in self._find_wrong_states(view))
-        for sid in view.services:
+        for sid, _ in self._list_observable(view):
             answer = explain(view, ClusterHistory(), sid)
             if not self._is_true_answer(sid, answer):
                 yield f"`why` answers '{answer.text}', but {sid} runs on {self.find_nodes(sid)}"
@@ -147,7 +147,7 @@ class TruthChecker(RealState):
                 yield Untruth(name, f"{name} is shown as {state}, but is off or cut off")
             if state in OFFLINE_STATES and self.is_healthy(node):
                 yield Untruth(name, f"{name} is shown as {state}, but works")
-        for sid, service in view.services.items():
+        for sid, service in self._list_observable(view):
             nodes = self.find_nodes(sid)
             if service.running:
                 yield from self._check_running(view, sid)
@@ -158,6 +158,13 @@ class TruthChecker(RealState):
             if service.requested == "started" and not self.is_up(sid) and not list_warnings(view, sid):
                 text = f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
                 yield Untruth(sid, text, patience=3)  # a failure needs the timeouts of a start and of its cleanup
+
+    def _list_observable(self, view: ClusterView) -> Iterator[tuple[str, ServiceStatus]]:
+        """Yield all services but stopped guests that have left a node without its lock: see *Outside moves*."""
+        for sid, service in view.services.items():
+            has_left = self.services.owners.get(sid, service.node) != service.node
+            if not (has_left and service.state == "stopped" and view.lrms[service.node].mode == "idle"):
+                yield sid, service
 
     def _check_running(self, view: ClusterView, sid: str) -> Iterator[Untruth]:
         service = view.services[sid]
