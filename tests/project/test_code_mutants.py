@@ -1,11 +1,12 @@
 """`make code-mutants` mutates facts and actions, and fails unless its list has exactly the survivors."""
 
 import os
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support.processes import try_command
 
 FILES = {
     "door.py": """
@@ -45,7 +46,7 @@ def test_survivors_and_stale_entries_are_reported(tmp_path: Path) -> None:
         (tmp_path / name).write_text(text)
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     command = [sys.executable, "-m", "tools.mutation"]
-    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    result = try_command(*command, cwd=tmp_path, env=environment)
     assert result.stdout.splitlines()[:3] == [
         "door.py:5: survived: OPEN: lambda door: door.is_open and «door.is_wide → True»",
         "door.py: stale entry: Door.is_open: return self.angle «> → >=» 0",

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
@@ -16,6 +15,7 @@ from typing import NoReturn
 import pytest
 
 from hacore.admin.api.machine_checks import unavailable_reason
+from tests.support.processes import try_command
 
 SEARCH_PATH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 
@@ -24,7 +24,7 @@ SEARCH_PATH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 def can_make_namespaces() -> bool:
     """Whether this process may create namespaces and mounts. In containers usually not even root may."""
     new = ["unshare", "--mount", "--net", "--pid", "--fork", "true"]
-    return os.geteuid() == 0 and subprocess.run(new, capture_output=True, check=False).returncode == 0
+    return os.geteuid() == 0 and try_command(*new).returncode == 0
 
 
 def report_missing(requirement: str) -> NoReturn:
@@ -61,5 +61,5 @@ needs_fuse = needs("/dev/fuse", "fusermount3", python="mfusepy", namespaces=True
 needs_control_groups = require(f"control groups ({unavailable_reason('self')})", is_met=not unavailable_reason("self"))
 needs_priority = require(
     "the right to raise priorities (CAP_SYS_NICE)",
-    is_met=not subprocess.run(["nice", "-n", "-40", "true"], capture_output=True, check=False).stderr,
+    is_met=not try_command("nice", "-n", "-40", "true").stderr,
 )

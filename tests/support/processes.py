@@ -24,6 +24,11 @@ def read_output(*command: str | Path) -> str:
     return subprocess.check_output(command, text=True).strip()
 
 
+def try_command(*command: str | Path, **options: Any) -> subprocess.CompletedProcess[str]:
+    """Run a command that may fail, and return its exit code and its output."""
+    return subprocess.run(command, capture_output=True, text=True, check=False, **options)
+
+
 def compile_library(*arguments: str | Path, **options: Any) -> None:
     run_command("cc", "-shared", "-fPIC", *arguments, **options)
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.support.processes import run_command
+from tests.support.processes import run_command, try_command
 from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[2]
@@ -62,4 +62,4 @@ def watchdog_machine(root: Path, **settings: Any) -> Iterator[WatchdogMachine]:
             finally:
                 driver.kill()
                 for path in (*places, mount):
-                    subprocess.run(["umount", "--lazy", "--quiet", path], check=False, stderr=subprocess.DEVNULL)
+                    try_command("umount", "--lazy", path)

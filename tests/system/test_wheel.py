@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import sys
 import sysconfig
 from collections.abc import Callable, Iterator
@@ -15,7 +14,7 @@ import pytest
 
 from hacore.admin.cli import main
 from tests.support.clusters.process_cluster import ROOT
-from tests.support.processes import run_command
+from tests.support.processes import run_command, try_command
 
 Run = Callable[..., str]
 
@@ -51,7 +50,7 @@ def run_installed() -> Iterator[Run]:
         def run(words: str, exit_code: int = 0) -> str:
             command = [*(WITHOUT_RIGHTS if os.geteuid() == 0 else ()), venv / "bin/hacore", *words.split()]
             environment = {"PATH": f"{os.environ['PATH']}:{sysconfig.get_path('scripts')}", "HOME": str(home)}
-            done = subprocess.run(command, cwd=home, env=environment, capture_output=True, text=True, check=False)
+            done = try_command(*command, cwd=home, env=environment)
             assert done.returncode == exit_code, done.stdout + done.stderr
             assert str(ROOT / "hacore") not in done.stdout
             return done.stdout + done.stderr

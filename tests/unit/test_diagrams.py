@@ -1,7 +1,6 @@
 """The pictures in diagrams/ are of the tables as they are, and show every row."""
 
 import re
-import subprocess
 import sys
 import sysconfig
 from collections.abc import Iterator
@@ -33,6 +32,7 @@ from hacore_lab.diagrams.dot import (
 )
 from hacore_lab.diagrams.render import expected_files, find_renderer, generate, render_svg, stale_files, table_page
 from hacore_lab.diagrams.rows import find_changes, find_named_guards, format_guard
+from tests.support.processes import read_output
 from tests.support.repository import ROOT
 
 EACH_TABLE = pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
@@ -304,7 +304,7 @@ from hacore_lab.diagrams.render import expected_files
 from hacore.core.protocol.catalog import TABLES
 print(expected_files(TABLES.values()))
 """
-    runs = {subprocess.check_output(["env", f"PYTHONHASHSEED={seed}", sys.executable, "-c", script]) for seed in "12"}
+    runs = {read_output("env", f"PYTHONHASHSEED={seed}", sys.executable, "-c", script) for seed in "12"}
     assert len(runs) == 1
 
 

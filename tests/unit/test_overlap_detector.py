@@ -14,6 +14,7 @@ from hacore.linux.procfs import children
 from hacore_lab.local import overlap_detector
 from hacore_lab.local.overlap_detector import LOG_NAME, find_overlaps, read_events, running_services
 from tests.support.needs import needs
+from tests.support.processes import try_command
 from tests.support.waiting import wait_until
 
 SID = "proc:demo"
@@ -147,6 +148,6 @@ def test_detector_runs_as_a_module(tmp_path: Path) -> None:
 
 
 def test_usage_message() -> None:
-    asked = subprocess.run([sys.executable, overlap_detector.__file__], capture_output=True, text=True, check=False)
+    asked = try_command(sys.executable, overlap_detector.__file__)
     assert asked.returncode == 1
     assert asked.stderr == "usage: overlap_detector.py serve DIRECTORY SID NODE\n"

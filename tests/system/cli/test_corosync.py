@@ -16,6 +16,7 @@ from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, PmxcfsBackend, read_time
 from tests.support.needs import SEARCH_PATH, needs, needs_fuse
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
+from tests.support.processes import try_command
 from tests.support.waiting import wait_until
 from tests.unit.cli.fake_cluster import run_hacore
 
@@ -56,7 +57,7 @@ def run_corosync(directory: Path, nodes: int) -> Iterator[None]:
             enter = f"env -u LD_LIBRARY_PATH nsenter --target {corosync.pid} --net --mount"
             tool.write_text(f'#!/bin/sh\nexec {enter} {real} "$@"\n')
             tool.chmod(0o755)
-            wait_until(lambda: subprocess.run([tool], capture_output=True, check=False).returncode == 0)
+            wait_until(lambda: try_command(tool).returncode == 0)
             yield
         finally:
             corosync.kill()

@@ -1,6 +1,5 @@
 """``hacore add --ip`` with the real agent IPaddr2."""
 
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -10,6 +9,7 @@ from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
+from tests.support.processes import read_output
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
 
 ADDRESS, MEMBER = "2001:db8::5a", "ocf:web-ip"
@@ -24,7 +24,7 @@ ip address add 2001:db8::1/64 dev front nodad
 
 
 def list_interfaces(*flags: str) -> list[str]:
-    output = subprocess.check_output(["ip", "-oneline", "address", "show", "to", ADDRESS, *flags], text=True)
+    output = read_output("ip", "-oneline", "address", "show", "to", ADDRESS, *flags)
     return [line.split()[1] for line in output.splitlines()]
 
 

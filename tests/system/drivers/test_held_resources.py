@@ -20,7 +20,7 @@ from hacore_lab.testing import ServiceBrokenError
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.support.processes import attach_loop, run_command, run_process
+from tests.support.processes import attach_loop, read_output, run_command, run_process
 from tests.support.service_handle import DriverProcess, ServiceHandle, fails, open_local
 from tests.support.systemd_machine import PYTHON
 from tests.support.waiting import wait_until
@@ -40,7 +40,7 @@ class Network:
         self.name = name
 
     def ip(self, command: str) -> str:
-        return subprocess.check_output(["ip", "-n", self.name, *command.split()], text=True)
+        return read_output("ip", "-n", self.name, *command.split())
 
     def interfaces_with_address(self) -> list[str]:
         return [line.split()[1] for line in self.ip("-oneline address show to 192.0.2.7").splitlines()]

@@ -2,7 +2,6 @@
 
 import os
 import signal
-import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,7 +11,7 @@ import pytest
 from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
-from tests.support.processes import run_command
+from tests.support.processes import run_command, try_command
 from tests.support.read_only_directory import make_read_only
 from tests.system.runtime.running_clusters import (
     run_cluster,
@@ -77,7 +76,7 @@ def test_disk_that_does_not_answer(cluster: ProcessCluster, disk: Path) -> None:
 
 def test_full_disk(cluster: ProcessCluster, disk: Path) -> None:
     filler = disk / "filler"
-    fill = subprocess.run(["dd", "if=/dev/zero", f"of={filler}", "bs=4k"], capture_output=True, text=True, check=False)
+    fill = try_command("dd", "if=/dev/zero", f"of={filler}", "bs=4k")
     assert "No space left" in fill.stderr
     restart_daemons(cluster)
     filler.unlink()

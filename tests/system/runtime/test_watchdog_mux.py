@@ -30,7 +30,7 @@ from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import needs_root
-from tests.support.processes import python_words, run_captured
+from tests.support.processes import python_words, run_captured, try_command
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
 
@@ -408,7 +408,7 @@ def test_hanging_disk_does_not_block_the_multiplexer(start: Start, tmp_path: Pat
             wait_until(lambda: not (node.home / "mux.sock").exists())
         finally:
             server.kill()
-            subprocess.run(["umount", "--lazy", "--quiet", str(disk)], check=False)
+            try_command("umount", "--lazy", disk)
 
 
 def test_background_tasks_run_in_order_and_are_limited(

@@ -2,7 +2,6 @@
 
 import shutil
 import ssl
-import subprocess
 import sys
 from base64 import b64encode
 from contextlib import closing
@@ -13,7 +12,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.support.needs import needs
-from tests.support.processes import run_command
+from tests.support.processes import run_command, try_command
 from tests.system.web.serving import serve
 from tests.unit.cli.fake_cluster import run_hacore
 
@@ -94,10 +93,7 @@ def test_installed_package_needs_no_checkout(tmp_path: Path, recorded: Path) -> 
     run_command(sys.executable, "-m", "venv", tmp_path / "venv")
     install = [str(tmp_path / "venv/bin/pip"), "install", "-q", "-c", "constraints.txt"]
     run_command(*install, ".", cwd=checkout)
-    assert (
-        "pip install '.[web]' in hacore's sources"
-        in subprocess.run([hacore, "web"], capture_output=True, text=True, check=False).stderr
-    )
+    assert "pip install '.[web]' in hacore's sources" in try_command(hacore, "web").stderr
     run_command(*install, ".[web]", cwd=checkout)
     shutil.rmtree(checkout)
     with serve(recorded, program=("env", "-i", "PATH=", hacore)) as url:

@@ -2,7 +2,6 @@
 
 import re
 import shutil
-import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -39,7 +38,7 @@ from hacore.services.local_host import LocalHost
 from hacore.services.registry import BUILT_IN_TYPES, SERVICE_TYPES, describe_service, find_driver
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.plugins import write_metadata
-from tests.support.processes import run_command
+from tests.support.processes import read_output, run_command
 from tests.support.service_handle import fails
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import FakeCluster
@@ -102,7 +101,7 @@ def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install
 
 def test_process_imports_only_the_drivers_that_it_uses() -> None:
     script = "import sys, hacore.node.runtime.crm_host as it; it.describe_service('proc:a', {}); print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
+    loaded = read_output(sys.executable, "-c", script)
     types = {location.partition(":")[0] for location in BUILT_IN_TYPES.values()}
     assert types & set(loaded.split()) == {"hacore.services.proc"}
     assert not re.findall(r"stores\.etcd|proxmox|hacore_lab|importlib\.metadata", loaded)
