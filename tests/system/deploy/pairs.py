@@ -116,7 +116,7 @@ class Site:
             if self.list_starts(name)[-1] != name:
                 online = f"until hacore status | grep -E '{name} +online'; do sleep 1; done"
                 cluster.run_ok(name, f'timeout 120 sh -c "{online}"; hacore move proc:{name} {name} --timeout 120')
-            wait_for("the service", partial(cluster.machines[name].has_process, "^sleep infinity"), MAX_WAIT_S)
+            cluster.wait_for("the service", partial(cluster.machines[name].has_process, "^sleep infinity"))
         assert not (cluster.shared / "twice").exists()
 
     def print_times(self) -> None:
