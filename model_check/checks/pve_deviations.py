@@ -82,14 +82,14 @@ def prove_deviation(deviation: Deviation) -> Iterator[Obligation]:
     config = replace(PROOF_CONFIG, events=PROOF_CONFIG.events.replace("untracked", ""))  # that is about hacore's code
     if not deviation.affects("lrm"):  # the shutdown policy matters to LRMs only
         config = replace(config, policy=SHUTDOWN_POLICIES[0])
-    own, changed = (
-        build_pve_model(config, tables, (TABLES, deviation.tables)) for tables in (TABLES, deviation.tables)
-    )
+    versions = TABLES, deviation.tables
+    own, changed = (build_pve_model(config, tables, versions) for tables in versions)
     new = extra_actions(changed.actions, own.actions)
     plans = [row for name in PLANNED_TABLES for row in deviation.tables[name].rows if row.id not in TABLES[name].by_id]
     own.actions = [*new, *(own.actions if plans else ())]
     added = [Property(NEW_PLANS, "", partial(_plans_match, plans))] if plans else []
-    prover = Prover(own, list_formulas(ClusterModel(PROOF_CONFIG), (*SAFETY_PROPERTIES, *INVARIANTS, *added)))
+    claimed = (*SAFETY_PROPERTIES, *INVARIANTS, *added)
+    prover = Prover(own, list_formulas(ClusterModel(PROOF_CONFIG, versions=versions), claimed))
     for number in range(1, len(prover.steps)):
         for name in prover.affected_invariants(number):
             if number <= len(new) or name == NEW_PLANS:
