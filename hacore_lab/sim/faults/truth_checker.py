@@ -163,7 +163,8 @@ class TruthChecker(RealState):
         """Yield all services but stopped guests that have left a node without its lock: see *Outside moves*."""
         for sid, service in view.services.items():
             has_left = self.services.owners.get(sid, service.node) != service.node
-            if not (has_left and service.state == "stopped" and view.lrms[service.node].mode == "idle"):
+            stays_stopped = service.state == "stopped" and service.requested != "started"
+            if not (has_left and stays_stopped and view.lrms[service.node].mode == "idle"):
                 yield sid, service
 
     def _check_running(self, view: ClusterView, sid: str) -> Iterator[Untruth]:
