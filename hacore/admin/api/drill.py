@@ -214,12 +214,21 @@ class _Tour:
 
     def _await_dependents(self, move: DrillMove, before: ClusterView | None, timeout_s: float) -> DrillMove:
         """Return the move when the dependents work again, or else with their problem."""
-        for sid in self._dependents:
-            try:
-                self._await(partial(_check_dependent, before, sid), timeout_s)
-            except HacoreError as problem:
-                return replace(move, problem=f"the dependent {sid} is not ready ({problem})")
+        try:
+            self._await(partial(self._check_dependents, before), timeout_s)
+        except HacoreError as problem:
+            return replace(move, problem=str(problem))
         return move
+
+    def _check_dependents(self, before: ClusterView | None, view: ClusterView) -> Obstacles:
+        """Wait until all dependents work at the same time: one may fail again while the next is starting."""
+        for sid in self._dependents:
+            progress = goals.check_goal(partial(_check_dependent, before, sid), view)
+            text = f"the dependent {sid} is not ready ({progress.text})"
+            if progress.done is False:
+                raise OperationFailedError(text)
+            if not progress.done:
+                yield text
 
     def _move(self, node: str, timeout_s: float) -> None:
         """Return when all services work on the node. Raises RefusedError if the move has not begun."""

@@ -869,11 +869,6 @@ def agent_lock_of(snapshot: Snapshot, node: str) -> Lock:
     return Lock.from_document(snapshot[agent_lock_key(node)])
 
 
-def started_version(snapshot: Snapshot, sid: str, node: str) -> int:
-    """Return the version of its configuration with which the service was started on this node."""
-    return lrm_of(snapshot, node).versions.get(sid, 0)
-
-
 def reason_entry(request_id: str) -> str:
     """The entry of a presence document that has the reason for a failed check."""
     return f"{request_id} reason"

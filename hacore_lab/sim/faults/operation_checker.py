@@ -45,7 +45,6 @@ from hacore.core.documents.schema import (
     parse_memory,
     resources_of,
     settings_of,
-    started_version,
     static_stats_of,
     status_of,
 )
@@ -216,7 +215,7 @@ class DependencyWatch(Struct):
         for pair in filter((records.keys() & resources).issuperset, pairs):
             sid, required = pair
             record = records[required]
-            is_restart_due = started_version(before, required, record.node) < resources[required].restart_version
+            is_restart_due = lrm_of(before, record.node).versions.get(required, 0) < resources[required].restart_version
             if is_restart_due or record.state in {"request_stop", "relocate"} or not self.operator.find_nodes(required):
                 self._interrupted_s[required] = self.sim.now
             if pair in bound_s or (record.running and records[sid].running and self.operator.is_running(*pair)):

@@ -69,18 +69,17 @@ def test_stopped_service_is_refused(cluster: FakeCluster) -> None:
         assert f"needs {WEB} running" in run_failing_drill(cluster)["obstacles"][0]
 
 
-def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
-    """Drill the first service of a chain. Its last running one has this health while the first is on node2."""
+def drill_with_dependents(cluster: FakeCluster, sid: str, health: str) -> Any:
+    """Drill the first service of a chain. While that is on node2, ``sid`` has this health once the last one runs."""
 
     def run_round() -> None:
         cluster.run_round()
-        records, key = status_of(cluster.snapshot()).services, lrm_key("node3")
-        if records[WEB].node == "node2":
-            report = {records["proc:proxy"].request_id: {"": {"state": health}}}
-            cluster.update(key, health=report)
+        records = status_of(cluster.snapshot()).services
+        if records[WEB].node == "node2" and records["proc:proxy"].running:
+            cluster.update(lrm_key(records[sid].node), health={records[sid].request_id: {"": {"state": health}}})
 
-    others = {"proc:app": resource("node2"), "proc:proxy": resource("node3"), "proc:off": resource("node3", "stopped")}
-    cluster.put(RESOURCES, {WEB: resource("node1"), **others})
+    chain = {WEB: resource("node1"), "proc:app": resource("node2"), "proc:proxy": resource("node3")}
+    cluster.put(RESOURCES, chain | {"proc:off": resource("node3", "stopped")})
     for name, required in (("app", WEB), ("proxy", "proc:app"), ("off", WEB)):
         cluster.run_ok("cluster rule", name, f"proc:{name}", "--requires", required)
     with cluster.run_master(), cluster.replace_sleep(run_round):
@@ -89,15 +88,26 @@ def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
 
 
 def test_drill_ends_when_the_dependents_run_again(cluster: FakeCluster) -> None:
-    report = drill_with_dependents(cluster, "healthy")
-    assert (report["passed"], [move["node"] for move in report["moves"]]) == (True, ["node2", "node3", "node1"])
+    report = drill_with_dependents(cluster, "proc:proxy", "healthy")
+    assert report["passed"]
+    assert [move["node"] for move in report["moves"]] == ["node2", "node3", "node1"]
     status = status_of(cluster.snapshot())
-    assert (status.services["proc:proxy"].running, status.dependent_stops) == (True, {})
+    assert status.services["proc:proxy"].running
+    assert not status.dependent_stops
 
 
-@pytest.mark.parametrize(("health", "problem"), [("unhealthy", ""), ("starting", "not done after 5 s: ")])
-def test_dependent_that_does_not_recover_fails_the_drill(cluster: FakeCluster, health: str, problem: str) -> None:
-    report = drill_with_dependents(cluster, health)
-    problem = f"the dependent proc:proxy is not ready ({problem}proc:proxy on node3: {health})"
+@pytest.mark.parametrize(
+    ("sid", "health", "problem"),
+    [
+        ("proc:app", "unhealthy", "the dependent proc:app is not ready (proc:app on node2: unhealthy)"),
+        (
+            "proc:proxy",
+            "starting",
+            "not done after 5 s: the dependent proc:proxy is not ready (proc:proxy on node3: starting)",
+        ),
+    ],
+)
+def test_failing_dependent_fails_the_drill(cluster: FakeCluster, sid: str, health: str, problem: str) -> None:
+    report = drill_with_dependents(cluster, sid, health)
     assert [(move["node"], move["problem"]) for move in report["moves"]] == [("node2", problem), ("node1", "")]
     assert not report["passed"]
