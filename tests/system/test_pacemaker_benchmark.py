@@ -1,6 +1,6 @@
 """The comparison with Pacemaker measures all three systems, and ends at a double run."""
 
-import json
+import re
 import subprocess
 import sys
 
@@ -8,32 +8,28 @@ import pytest
 
 from benchmarks.pacemaker.__main__ import DOUBLE_RUN_EXIT_CODE, MISSED_EXIT_CODE, main
 from benchmarks.pacemaker.clusters import PACEMAKER_ROOT
-from benchmarks.pacemaker.table import OLD, PACEMAKER, THIS
+from benchmarks.pacemaker.table import MISSED
 from benchmarks.pacemaker.trials import TRIALS, Figures, Run, Trial
 from hacore_lab.local import overlap_detector
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs
-from tests.support.processes import run_command
+from tests.support.processes import run_command, try_command
 
 pytestmark = [needs_etcd, needs_namespaces, pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(600)]
 
 
 @needs("cc", str(PACEMAKER_ROOT))
 @pytest.mark.parametrize(
-    ("module", "row", "systems"),
-    [
-        ("benchmarks.pacemaker", "failover", {THIS, PACEMAKER}),
-        ("benchmarks.pacemaker.speed", "move", {THIS, OLD, PACEMAKER}),
-    ],
+    ("module", "row", "system_count"),
+    [("benchmarks.pacemaker", "failover", 2), ("benchmarks.pacemaker.speed", "move", 3)],
 )
-def test_each_system_is_measured(module: str, row: str, systems: set[str]) -> None:
-    command = [sys.executable, "-m", module, "--rows", row, "--runs", "1", "--json"]
-    run = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=False)
-    result = json.loads(run.stdout)
-    assert {system for system, cell in result["cells"].items() if cell["score"]} == systems, result
-    assert run.returncode == (0 if result["is_met"] else MISSED_EXIT_CODE)
+def test_each_system_is_measured(module: str, row: str, system_count: int) -> None:
+    run = try_command(sys.executable, "-m", module, "--rows", row, "--runs", "1", cwd=ROOT)
+    times = re.findall(r"\| [\d.]+ s (?=\|)", run.stdout)  # a cell with a problem does not match
+    assert len(times) == system_count, run.stdout + run.stderr
+    assert run.returncode == (MISSED_EXIT_CODE if MISSED in run.stdout else 0)
 
 
 def test_start_and_failover_of_many_services_reset_no_healthy_node() -> None:
@@ -50,8 +46,9 @@ def test_double_run_ends_the_benchmark(monkeypatch: pytest.MonkeyPatch, capsys: 
         return {"interrupted": 0}
 
     monkeypatch.setitem(TRIALS, "network", Trial(start_second_copy))
-    monkeypatch.setattr(sys, "argv", ["", "--systems", "this", "--rows", "network", "pause", "--jobs", "1", "--json"])
+    monkeypatch.setattr(sys, "argv", ["", "--systems", "this", "--rows", "network", "pause", "--jobs", "1"])
     assert main() == DOUBLE_RUN_EXIT_CODE
-    network, pause = map(json.loads, capsys.readouterr().out.splitlines())
-    assert (network["cells"]["this"]["text"], network["is_met"]) == ("0 of 1; proc:service1 ran twice", False)
-    assert pause["cells"] == {}
+    assert capsys.readouterr().out.splitlines()[2:] == [
+        "| whole network out for 8 s | 0 of 1; proc:service1 ran twice | - |  | 0 | **missed** |",
+        "| one node paused for 3 s | - | - |  | 0 |  |",
+    ]
