@@ -100,6 +100,7 @@ def test_drill_ends_when_the_dependents_run_again(cluster: FakeCluster) -> None:
     ("sid", "health", "problem"),
     [
         ("proc:app", "unhealthy", "the dependent proc:app is not ready (proc:app on node2: unhealthy)"),
+        ("proc:proxy", "unhealthy", "the dependent proc:proxy is not ready (proc:proxy on node3: unhealthy)"),
         (
             "proc:proxy",
             "starting",
