@@ -59,6 +59,7 @@ def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) 
         cluster.run_ok(name, install)
         check_wait(cluster, name, awaited)
     cluster.run_ok("gamma", install)
+    cluster.wait_for_output("alpha", "hacore status | grep -q 'has last run hacore 0.2.0' || echo upgraded", "upgraded")
     cluster.run_ok("alpha", resume)
     cluster.settle()
     assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, __version__), processes)
@@ -95,6 +96,7 @@ def check_wait(cluster: DeployedCluster, name: str, awaited: str) -> None:
     cluster.wait_for_output(name, "journalctl -u hacore", message)
     assert cluster.run(name, "pgrep -f 'hacore .* daemon (crm|lrm) '").stdout == ""
     assert message in " ".join(cluster.run(name, "hacore cluster resume").stderr.split())
+    assert "gamma has last run hacore 0.2.0" in cluster.run(name, "hacore status").stdout
 
 
 def check_documents(cluster: DeployedCluster) -> None:
