@@ -512,12 +512,14 @@ class OperationChecker(TruthChecker):
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         """Follow the decisions of masters, and the operations of workers."""
+        lost = self._lost_at_boot[process.node.name]
+        lost -= process.node.running  # an operator can bring a service back, too
         if type(request) is Read:
             self.sample_if_due()
         elif type(request) is Start:
-            self._lost_at_boot.discard((process.node.name, request.sid))
+            lost.discard(request.sid)
         elif type(request) is Migrate:
-            self._lost_at_boot.discard((request.target, request.sid))
+            self._lost_at_boot[request.target].discard(request.sid)
         elif type(request) is CollectOutcomes and any(outcome.code == HANG_NOTICE for outcome in answer):
             self._hung_nodes.add(process.node.name)
         if isinstance(request, Probe | Start | Stop) and request.sid.startswith("group:"):
@@ -599,7 +601,7 @@ class OperationChecker(TruthChecker):
             self._dependencies.excuse_starts(process.node)
 
     def on_node_off(self, node: Node, reason: str) -> None:
-        self._lost_at_boot |= {(node.name, sid) for sid in node.running}
+        self._lost_at_boot[node.name] |= node.running
         if reason in {"watchdog", "fencing device"}:
             self.disturbances.record_reset(node, is_by_device=reason != "watchdog")
 

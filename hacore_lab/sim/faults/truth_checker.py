@@ -6,6 +6,7 @@ While faults happen, a statement may be wrong for a few monitor intervals. After
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -87,8 +88,8 @@ class TruthChecker(RealState):
     def __init__(self, sim: Simulator) -> None:
         super().__init__(sim)
         self._wrong_since_s: dict[object, float] = {}
-        self._lost_at_boot: set[tuple[str, str]] = set()
-        """Nodes, each with a service that ended with the node's power, and has not been there since."""
+        self._lost_at_boot = defaultdict[str, set[str]](set)
+        """By node: the services that ended with its power, and have not been there since."""
 
     # ----------------------------------------------------------------------------------------- while faults happen
 
@@ -174,7 +175,7 @@ class TruthChecker(RealState):
         running = self.services.running_parts(name, sid)
         if not view.is_online(name):
             yield Untruth(sid, f"{sid} is shown as running on {name}, which is not online", patience=0)
-        elif not running and has_registered and (name, sid) in self._lost_at_boot:
+        elif not running and has_registered and sid in self._lost_at_boot[name]:
             yield Untruth(sid, f"{sid} is shown as running on {name}, which has booted since", patience=0)
         elif missing := self.list_missing_parts(name, sid):
             yield Untruth(sid, f"{sid} is shown as running on {name}, but {missing} does not run there")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, ClassVar
 
 import pytest
@@ -630,6 +631,22 @@ def test_unreported_defect_violates_truth() -> None:
     cut_all_power_and_lose_watchdog(cluster)
     with violates(f"Truth: {APP} is shown as running on n1"):
         cluster.settle()
+
+
+def test_boot_is_blamed_only_until_the_service_has_run_again() -> None:
+    """A report from before a boot is a violation at once, while a crash may go unnoticed for some seconds."""
+    cluster = CheckedCluster()
+    cluster.sim.clones.registering.add("n1")
+    untruths = partial(cluster.checker.find_untruths, cluster.checker.read_view())
+    cluster.power_off("n1")
+    cluster.configure(APP, None)
+    cluster.boot("n1")
+    cluster.settle()
+    assert f"{APP} is shown as running on n1, which has booted since" in untruths()
+    cluster.run_command(f"service {APP} add n1 started 1")
+    cluster.settle()
+    cluster.crash(APP)
+    assert f"{APP} is shown as running on n1, but {[APP]} does not run there" in untruths()
 
 
 def test_endless_reboot_violates_availability() -> None:
