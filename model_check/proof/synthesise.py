@@ -73,7 +73,7 @@ def synthesise(settings: Mapping[str, object]) -> Synthesis:
     system.refuse_contradiction()
     minimum = {name: system.minimise(name) for name in (*MINIMISED_SETTINGS, *FAILOVER_BOUNDS)}
     at_minima = (system.terms[name] == RealVal(value) for name, value in minimum.items())
-    assert system.is_feasible(*at_minima), "the minima cannot be reached together"
+    assert system.solve(*at_minima) == z3.sat, "the minima cannot be reached together"
     needed = _Requirements(given, {"watchdog_s": minimum["watchdog_s"]}).minimise("lock_ttl_s")
     clocks = minimum["watchdog_s"], Fraction(system.settings.reset_s)
     assert find_early_takeover(*clocks, needed, given["drift"]) is None, "the safety inequality is not sufficient"
@@ -119,12 +119,12 @@ class _Requirements:
         optimize.minimize(self.terms[name])
         assert optimize.check() == z3.sat
         found = to_fraction(optimize.model().eval(self.terms[name]))
-        assert not self.is_feasible(self.terms[name] < RealVal(found)), f"there is a smaller {name}"
+        assert self.solve(self.terms[name] < RealVal(found)) == z3.unsat, f"there is a smaller {name}"
         return found
 
-    def is_feasible(self, *conditions: Any) -> bool:
-        """Whether the requirements allow all these conditions together."""
-        return bool(z3.Solver().check(*self.constraints, *conditions) == z3.sat)
+    def solve(self, *conditions: Any) -> Any:
+        """Return ``sat`` if the requirements allow all these conditions together, ``unsat`` if not, or ``unknown``."""
+        return z3.Solver().check(*self.constraints, *conditions)
 
 
 # ------------------------------------------------------------------------------------------- failures below the minimum
