@@ -13,9 +13,6 @@ from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 
 GUARD_SYNTAX = "write names of facts with & | ~ and parentheses, or 'always'"
-RETIRED_NAMES = frozenset({"PEER_SILENT", "ADOPT_CONFIGURED_NODES"})
-"""Facts and actions of the last release that have no meaning any more. A table that has one cannot be evaluated, so
-hacore's own takes its place, and the check of an upgrade covers only the other tables."""
 
 
 class TableFileError(ValueError):
@@ -73,15 +70,11 @@ def _load_json(path: Path) -> dict[str, Table]:
     tables = data.get("tables", data) if isinstance(data, dict) else data
     exported = tables.values() if isinstance(tables, dict) else tables
     try:
-        return {table["name"]: _parse_table(table) for table in exported if not _has_retired_name(table)}
+        return {table["name"]: _parse_table(table) for table in exported}
     except TableFileError as error:
         raise TableFileError(f"{path}: {error}") from None
     except (KeyError, TypeError, AttributeError) as error:
         raise TableFileError(f"{path} is not an export of tables: {error!r}") from None
-
-
-def _has_retired_name(data: Mapping[str, Any]) -> bool:
-    return any(item["name"] in RETIRED_NAMES for item in (*data["facts"], *data["actions"]))
 
 
 def _parse_table(data: Mapping[str, Any]) -> Table:

@@ -17,14 +17,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from hacore.core.protocol.table import Table
-from hacore.core.protocol.tables.service_table import REGISTERED
 from model_check.language.expr import Enum, Expr, lift
 from model_check.language.model import Action, Context, Model, Update, variable
 from model_check.models import build_cluster_model, extra_actions
 from model_check.models.configs import DEFAULT_CONFIGS as ORDINARY
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import ClusterModel
-from model_check.models.master_plans import UNGUARDED_ARRIVAL_ROWS
 
 OLD, NEW = "old", "new"
 VERSION = Enum("version", (OLD, NEW))
@@ -58,26 +56,6 @@ def mixed_version_model(config: ModelConfig, old: Mapping[str, Table], new: Mapp
     if VERSION_FIELDS["lrm"] in tracked:
         model.event(lrm_is_new)
     return model
-
-
-def exclude_known_faults(model: Model, old: Mapping[str, Table]) -> None:
-    """Take the known double runs out of the model of version 0.2.0. They remain possible while it is master.
-
-    That version decides about registered services as about all others, and gives up a live move that was refused.
-    It also thaws services that were handed over to operators.
-    """
-    if REGISTERED in old["service"].facts:
-        return
-
-    def restrict(action: Action) -> Action:
-        c, row = model.state(), action.name.removeprefix("crm.master.choose_changes ")
-        if row in UNGUARDED_ARRIVAL_ROWS:
-            return action.restrict(~c.registered[c.symbol("s")])
-        if row.startswith("service.freeze."):
-            return action.restrict(~c.handed_over[c.symbol("s")])
-        return action
-
-    model.actions = [restrict(action) for action in model.actions if "service.migrate.wrong_node" not in action.name]
 
 
 def _restrict_to_version(model: Model, action: Action, version: str) -> Action:

@@ -10,7 +10,6 @@ from model_check.models import build_cluster_model, extra_actions
 from model_check.models.configs import ANY_POLICY, EVENTS, ModelConfig
 from model_check.models.fields import ClusterModel
 from model_check.models.properties import SAFETY_PROPERTIES, list_formulas
-from model_check.models.rolling_upgrade import exclude_known_faults
 from model_check.proof.induction import Prover
 from model_check.proof.invariants import INVARIANTS
 
@@ -90,7 +89,6 @@ def make_prover(
     if old:
         versions = (new, old())
         alone, ours, proved = proved, *(build_model(version, versions) for version in versions)
-        exclude_known_faults(proved, versions[1])
         proved.actions = extra_actions(proved.actions + extra_actions(ours.actions, proved.actions), alone.actions)
     invariants = list_formulas(proved, (*SAFETY_PROPERTIES, *INVARIANTS))
     if prefixes:
