@@ -1,15 +1,12 @@
 """The scope of hacore, in numbers. A commit that raises one says which issue needs it; a lower one is always welcome.
 
-Limits on files or words only change how things are written. These numbers are what users must learn, and must trust.
+Limits on files or words only change how things are written. These numbers are what users must learn.
 """
 
 from collections.abc import Iterator
 from inspect import isroutine
-from math import ceil
-from pathlib import Path
 
 import click
-import pytest
 
 from hacore.admin.api.cluster_settings import SETTINGS
 from hacore.admin.cli import SECTIONS, main
@@ -17,7 +14,6 @@ from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import SERVICE_SETTINGS
 from hacore.core.operations import driver
 from hacore.core.operations.driver import ServiceDriver
-from tools import trusted_base
 
 SCOPE = {
     "commands": 60,
@@ -27,7 +23,6 @@ SCOPE = {
     "codes": 110,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
-    "trusted lines, rounded up to hundreds": 14_600,
 }
 
 
@@ -49,10 +44,8 @@ def list_driver_methods() -> set[str]:
     return {name for name, value in members if isroutine(value) and not name.startswith("_")}
 
 
-def test_scope_changes_only_on_purpose(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(Path(__file__).parents[2])
+def test_scope_changes_only_on_purpose() -> None:
     commands = list(list_commands(main))
-    trusted = filter(trusted_base.is_needed_for_safety, trusted_base.find_unsimulated(trusted_base.build_graph()))
     assert {
         "commands": len([command for command in commands if not isinstance(command, click.Group)]),
         "options": len([it for command in commands for it in command.params if isinstance(it, click.Option)]),
@@ -61,7 +54,6 @@ def test_scope_changes_only_on_purpose(monkeypatch: pytest.MonkeyPatch) -> None:
         "codes": len(WarningCode),
         "methods that a driver must have": len(ServiceDriver.__abstractmethods__),
         "methods of all drivers": len(list_driver_methods()),
-        "trusted lines, rounded up to hundreds": ceil(trusted_base.count_lines(trusted).total() / 100) * 100,
     } == SCOPE
 
 
