@@ -1,8 +1,8 @@
 """Each command that a help lists has a golden file with its output."""
 
 from hacore.admin.cli import SECTIONS, main
-from tests.unit.cli.test_command_line import list_commands
-from tests.unit.cli.transcript import GOLDEN
+from tests.unit.admin.cli.test_command_line import list_commands
+from tests.unit.admin.cli.transcript import GOLDEN
 
 
 def test_each_visible_command_has_a_golden_file() -> None:

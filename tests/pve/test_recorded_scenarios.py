@@ -17,7 +17,7 @@ from tests.pve.lockstep_simulator import LockstepSimulator
 from tests.pve.pve_variant import PVE_TABLES
 from tests.pve.recorded_scenarios import format_scenario, regenerate
 from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario
-from tests.unit.manager.cluster_state import record_fired_rows
+from tests.unit.core.manager.cluster_state import record_fired_rows
 
 QUICK_SCENARIOS = {
     *("failed-node", "disarm-freeze", "disarm-ignore", "policy-migrate-reboot", "relocate-limit-reached"),

@@ -21,7 +21,7 @@ from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.recorded_history import record_history
 from tests.simulation.tracing import traced_in_long_tests
-from tests.unit.cli.transcript import compare_with_golden
+from tests.unit.admin.cli.transcript import compare_with_golden
 
 pytestmark = traced_in_long_tests
 SERVICES = {"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"}

@@ -20,7 +20,7 @@ from hacore_lab.sim.simulator import Simulator
 from tests.simulation.trace import test_explain
 from tests.simulation.trace.test_explain import ask, fail_start, give_command
 from tests.simulation.tracing import untraced
-from tests.unit.cli.transcript import compare_with_golden
+from tests.unit.admin.cli.transcript import compare_with_golden
 
 pytestmark = untraced
 OLD, NEW, SID = "n3", "n1", "ct:3"

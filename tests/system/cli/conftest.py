@@ -1,5 +1,5 @@
 """The fixtures of the commands' unit tests."""
 
-from tests.unit.cli.conftest import cluster, host, populated_cluster
+from tests.unit.admin.cli.conftest import cluster, host, populated_cluster
 
 __all__ = ["cluster", "host", "populated_cluster"]

@@ -18,7 +18,7 @@ from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
 from tests.support.processes import try_command
 from tests.support.waiting import wait_until
-from tests.unit.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.fake_cluster import run_hacore
 
 pytestmark = [needs("corosync", "ip"), needs_fuse]
 

@@ -10,7 +10,7 @@ from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.processes import read_output
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
+from tests.unit.admin.cli.fake_cluster import RESOURCES, FakeCluster
 
 ADDRESS, MEMBER = "2001:db8::5a", "ocf:web-ip"
 NETWORK = """

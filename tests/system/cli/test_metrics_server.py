@@ -15,7 +15,7 @@ from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT, hacore_command
 from tests.support.needs import needs
 from tests.support.waiting import wait_until
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.needs import needs
 from tests.support.processes import run_captured
-from tests.unit.cli.fake_cluster import FakeCluster, make_report
+from tests.unit.admin.cli.fake_cluster import FakeCluster, make_report
 
 ALERTS = ROOT / "packaging/monitoring/alerts.yml"
 DASHBOARD = ALERTS.with_name("dashboard.json")

@@ -15,8 +15,8 @@ from hacore.node.stores.etcd import EtcdStore
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.etcd.stand_in import RISKS
-from tests.unit.cli.fake_cluster import run_hacore
-from tests.unit.cli.healthy_host import HealthyHost
+from tests.unit.admin.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.healthy_host import HealthyHost
 
 pytestmark = needs_etcd
 

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.support.clusters.process_cluster import ROOT
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
+from tests.unit.admin.cli.fake_cluster import RESOURCES, FakeCluster
 
 
 def start_hacore(directory: Path, line: str, *words: bytes) -> subprocess.Popen[str]:

@@ -7,7 +7,7 @@ from hacore.core.documents.node_reports import ADDRESSES_REPORT
 from hacore.node.reports.addresses import find_reserved_addresses
 from tests.support.cibs import list_refused, make_cib, primitive
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 NETWORK = """
 ip link add front type veth peer back

@@ -21,7 +21,7 @@ from hacore.node.watchdogs.watchdog_info import LOG_PATH
 from tests.support.needs import needs_fuse
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 Attach = Callable[..., WatchdogMachine]
 

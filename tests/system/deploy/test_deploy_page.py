@@ -22,7 +22,7 @@ from tests.system.deploy.machines import (
     read_block,
     read_steps,
 )
-from tests.unit.cli.transcript import check_golden
+from tests.unit.admin.cli.transcript import check_golden
 
 pytestmark = DEPLOY_MARKS
 

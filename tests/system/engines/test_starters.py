@@ -43,7 +43,7 @@ def check_start(machine: EngineMachine) -> ServiceHandle:
 
 
 def test_restart_option_of_an_agent_stops_its_container(machine: EngineMachine, engine: str) -> None:
-    """tests/unit/cli/test_holds.py has the option on a command line."""
+    """tests/unit/admin/cli/test_holds.py has the option on a command line."""
     parameters = {"image": IMAGE, "run_cmd": "work app", "run_opts": "--restart=on-failure:3"}
     config = {"agent": f"heartbeat:{engine}", "parameters": parameters}
     check_start_is_undone(machine, "restart policy on-failure", "ocf:app", config)

@@ -29,7 +29,7 @@ from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, one_tl
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates
 from tests.support.needs import needs
 from tests.support.waiting import wait_for, wait_until
-from tests.unit.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.fake_cluster import run_hacore
 
 pytestmark = [
     needs_etcd,

@@ -22,7 +22,7 @@ from hacore.node.stores.etcd_connection import TlsFiles
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_tls_member, wait_for_answer
 from tests.support.needs import needs
 from tests.support.processes import run_command
-from tests.unit.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.fake_cluster import run_hacore
 
 pytestmark = needs("tar", python="cryptography")
 

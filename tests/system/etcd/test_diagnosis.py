@@ -15,7 +15,7 @@ from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates, write_store_config
 from tests.support.waiting import wait_for
 from tests.system.etcd.test_redundancy import list_warnings
-from tests.unit.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.fake_cluster import run_hacore
 
 pytestmark = needs_etcd
 

@@ -19,7 +19,7 @@ from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import call_member, commit, read_snapshot
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member
 from tests.support.waiting import wait_for
-from tests.unit.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.fake_cluster import run_hacore
 
 pytestmark = needs_etcd
 

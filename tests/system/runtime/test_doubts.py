@@ -1,6 +1,6 @@
 """An examination, a kill or a barrier that fails or is incomplete never counts as passed.
 
-tests/unit/runtime/test_kill_verdict.py has the cases that need no real driver, file or process.
+tests/unit/node/runtime/test_kill_verdict.py has the cases that need no real driver, file or process.
 """
 
 from pathlib import Path

@@ -14,7 +14,7 @@ import pytest
 from tests.support.needs import needs
 from tests.support.processes import run_command, try_command
 from tests.system.web.serving import serve
-from tests.unit.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.fake_cluster import run_hacore
 
 PASSWORD = "correct horse: bättery"
 

@@ -11,7 +11,7 @@ from hacore.admin.machine.first_documents import create
 from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.needs import needs
 from tests.system.web.serving import HACORE, open_browser, serve
-from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
+from tests.unit.admin.cli.fake_cluster import SETTINGS, FakeCluster
 
 pytestmark = needs("chromium")
 expect.set_options(timeout=30_000)

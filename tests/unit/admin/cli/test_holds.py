@@ -1,0 +1,188 @@
+"""Declarations of what a service holds, and the dismissal of a warning. Units are in tests/system/drivers."""
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from hacore.core.documents.schema import STATUS
+from hacore.services.engines import ListedContainer
+from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_report, resource
+from tests.unit.admin.cli.transcript import compare_with_golden
+
+WEB, DB, MOUNT = "proc:web", "proc:db", "mount:/mnt/backup"
+
+
+@pytest.mark.parametrize(
+    ("command", "advice", "hold"),
+    [
+        ("exec /usr/bin/docker run --rm image", "the type container", "container:web"),
+        ("cd /srv;docker-compose up", "the type container", "container:srv"),
+        ("sleep 4; podman rm web; podman run -d image", "the type container", "container:web"),
+        ("sh -c 'virsh start db'", "the type libvirt", "guest:db"),
+        ("qm start 100", "the type vm or ct", "guest:100"),
+        ("mount /dev/sdb /srv && exec ./server", "heartbeat:Filesystem", "mount:/srv"),
+        ("podman rm web\npodman run -d image", "the type container", "container:web"),
+        ("cd /srv && exec ./docker-compose up", "the type container", "container:srv"),
+        ("/usr/libexec/docker/cli-plugins/docker-compose up", "the type container", "container:srv"),
+        ("virt-install --import --name db", "the type libvirt", "guest:db"),
+        ("lxc-start -n db", "--holds guest:NAME", "guest:db"),
+        ("sudo incus start db", "--holds guest:NAME", "guest:db"),
+        ("systemd-mount /dev/sdb /srv", "heartbeat:Filesystem", "mount:/srv"),
+        ("mount.ntfs-3g /dev/sdb /srv", "heartbeat:Filesystem", "mount:/srv"),
+    ],
+)
+def test_command_that_hands_over_its_work_needs_a_declaration(
+    cluster: FakeCluster, command: str, advice: str, hold: str
+) -> None:
+    add = f"add {WEB} --node node1 --command {shlex.quote(command)}"
+    assert advice in cluster.run_refused(add)
+    assert advice in cluster.run_refused(f"{add} --holds address:192.0.2.7")
+    cluster.run_ok(f"{add} --holds", hold)
+    assert advice in cluster.run_refused(f"set {WEB} --holds ''")
+    cluster.run_ok(f"set {WEB} --holds nothing")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "exec ./server --mount /srv",
+        "du /var/lib/docker -s",
+        "umount /srv",
+        "mount | grep -q /srv && exec ./server",
+        "cd /srv/docker && DATA=/var/lib/docker ./server",
+        "exec /usr/bin/dockerd -D",
+        "supervisor run --restart always",
+    ],
+)
+def test_similar_word_needs_no_declaration(cluster: FakeCluster, command: str) -> None:
+    cluster.run_ok(f"add {WEB} --node node1 --command", command)
+
+
+@pytest.mark.parametrize(
+    "command", ["docker --debug container run --restart=always image", "podman create --restart 'on-failure:3' image"]
+)
+def test_restart_option_is_refused_despite_a_declaration(cluster: FakeCluster, command: str) -> None:
+    assert "remove --restart" in cluster.run_refused(f"add {WEB} --command", command, "--holds", "container:web")
+
+
+@pytest.mark.parametrize(("command", "hold"), [("podman run image", "container:web"), ("virsh start db", "guest:db")])
+def test_declaration_is_not_enough_for_the_engine_of_a_user(cluster: FakeCluster, command: str, hold: str) -> None:
+    add = f"add {WEB} --command '{command}' --holds {hold} --set"
+    assert "run it as root" in cluster.run_refused(f"{add} user=daemon")
+    cluster.run_ok(f"{add} user=root")
+    assert "run it as root" in cluster.run_refused(f"set {WEB} --set user=daemon")
+
+
+def test_engine_of_root_may_be_called_through_sudo(cluster: FakeCluster) -> None:
+    add = f"add {WEB} --user daemon --holds container:web --command"
+    for line in ("sudo -u app podman run web", "sudo true;podman run web", "sudo podman rm a; podman run web"):
+        assert "run it as root" in cluster.run_refused(add, line)
+    cluster.run_ok(f"{add} 'sudo podman rm web; exec /usr/bin/sudo -n /usr/bin/podman run web'")
+
+
+def test_declaration_is_not_enough_for_an_engine_whose_containers_a_stop_cannot_find(cluster: FakeCluster) -> None:
+    add = f"add {WEB} --command 'nerdctl run --name web image' --holds"
+    assert "Docker or Podman" in cluster.run_refused(f"{add} container:web")
+    cluster.run_ok(f"{add} nothing")
+
+
+def test_mount_must_be_declared_without_symbolic_links(cluster: FakeCluster, tmp_path: Path) -> None:
+    (link := tmp_path / "link").symlink_to("/srv")
+    assert cluster.run_refused(f"add {WEB} --command true --holds mount:{link}").endswith("as mount:/srv")
+
+
+def test_container_can_be_declared_by_its_whole_id() -> None:
+    container = ListedContainer("docker", "1f" * 32, "web", "no", is_running=True, project="")
+    assert f"container:{container.id}" in container.names
+
+
+@pytest.mark.parametrize(
+    "hold",
+    [
+        *("web", "container:nginx:latest", "container:web,db", "guest:web,guest:db", "mount:/srv,mount:/opt"),
+        *("mount:srv", "mount:/srv/", "mount:/opt/../srv", "address:192.0.2.7/24", "address:2001:db8:0::1"),
+    ],
+)
+def test_declaration_that_a_stop_would_never_find_is_refused(cluster: FakeCluster, hold: str) -> None:
+    refused = cluster.run(f"add {WEB} --command true --holds", hold)
+    assert refused.exit_code
+    assert "write" in refused.output
+
+
+@pytest.mark.parametrize("hold", ["container:shop", MOUNT])
+def test_two_services_cannot_hold_the_same_thing(cluster: FakeCluster, hold: str) -> None:
+    add = "add --command ./run --holds"
+    cluster.run_ok(f"{add} {hold} {WEB} --node node1")
+    assert f"{WEB} holds {hold}" in cluster.run_refused(f"{add} {hold} {DB} --node node2")
+    cluster.run_ok(f"{add} nothing {DB} --node node2")
+    cluster.run_ok(f"{add} nothing proc:third --node node2")
+    assert f"{WEB} holds {hold}" in cluster.run_refused(f"set {DB} --holds", hold)
+
+
+def test_holder_that_is_added_meanwhile_is_found(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    def add_rival(*_: object) -> None:
+        cluster.put(RESOURCES, {DB: resource("node2", holds=[MOUNT])})
+
+    monkeypatch.setattr("hacore.admin.api.change_checks.check_holds", add_rival)
+    result = cluster.run(f"add {WEB} --node node1 --command ./run --holds {MOUNT}")
+    assert f"{DB} holds {MOUNT}" in result.output
+    assert WEB not in cluster.resources
+
+
+def test_change_and_cluster_file_are_checked(cluster: FakeCluster) -> None:
+    cluster.configure(WEB)
+    assert "--holds guest:NAME" in cluster.run_refused(f"set {WEB} --command 'virsh start db'")
+    group = '[services."group:shop"]\nmembers = ["proc:app"]\napp.command = "docker start -a app"\n'
+    assert "calls docker" in cluster.apply_refused(group)
+    cluster.apply(group + 'holds = ["container:app"]\n')
+    assert '"container:app"' in cluster.run_ok("export")
+
+
+@pytest.fixture
+def warned(cluster: FakeCluster) -> FakeCluster:
+    """A cluster in which a mount has appeared on node1 while both services were starting."""
+    records = {sid: make_record("started", "node1", sid, running=True) for sid in (WEB, DB)}
+    cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node1")})
+    cluster.put(STATUS, {"master": "node1", "nodes": ONLINE, "services": records})
+    cluster.write(**make_report("node1", WEB, DB, side_effects={WEB: [MOUNT], DB: [MOUNT]}))
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        f"move {WEB} node2 --restart",
+        f"move {WEB} node2",
+        f"remove {WEB} --stop",
+        f"remove {WEB} --leave-running",
+        f"set {WEB} --state unmanaged",
+    ],
+)
+def test_service_with_a_warning_stays(warned: FakeCluster, words: str) -> None:
+    assert f"`hacore node dismiss {MOUNT}`" in warned.run_refused(words)
+
+
+@pytest.mark.parametrize("words", [f"node dismiss {MOUNT}", f"set {DB} --holds {MOUNT}"])
+def test_one_command_of_the_warning_releases_all_services(warned: FakeCluster, words: str) -> None:
+    assert f"`hacore {words}`" in warned.run_flat("status")
+    warned.run_ok(words)
+    assert MOUNT not in warned.run("status").output
+    warned.run_ok(f"move {WEB} node2")
+
+
+def test_stopped_service_cannot_declare_what_it_has_left(warned: FakeCluster) -> None:
+    status = warned.value(STATUS)
+    status["services"][DB] |= {"state": "stopped", "running": False}
+    warned.put(STATUS, status)
+    assert f"end {MOUNT} by hand" in warned.run_refused(f"set {DB} --holds {MOUNT}")
+    warned.run_ok(f"set {DB} --holds mount:/srv")
+    warned.run_ok(f"set {WEB} --holds {MOUNT}")
+
+
+def test_dismissal_needs_a_warning_and_outlasts_a_cluster_file(warned: FakeCluster) -> None:
+    file = warned.write_file(warned.run_ok("export"))
+    with compare_with_golden("node dismiss", warned.directory) as shell:
+        shell.run_each("node dismiss", "mount:/mnt", f"{MOUNT} --dry-run", MOUNT)
+    warned.run_ok("apply", file)
+    assert warned.resources[WEB]["dismissed"] == [MOUNT]

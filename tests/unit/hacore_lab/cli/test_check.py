@@ -1,0 +1,75 @@
+"""``hacore protocol check``."""
+
+from __future__ import annotations
+
+import json
+import multiprocessing
+from pathlib import Path
+
+import pytest
+
+from hacore.core.protocol.catalog import TABLES, export
+from tests.support.repository import ROOT
+from tests.unit.admin.cli.fake_cluster import run_without_cluster
+
+EARLY_ACTIVE = ROOT / "docs" / "examples" / "early_active.py"
+
+
+def check(exit_code: int, *options: object) -> str:
+    return run_without_cluster(exit_code, "protocol", "check", "--quick", *options)
+
+
+@pytest.mark.thorough
+def test_first_counterexample_is_explained_and_ends_the_check() -> None:
+    """The example of docs/verification.md."""
+    children = set(multiprocessing.active_children())
+    tables = EARLY_ACTIVE.with_name("no_fencing.py")
+    answer = check(12, "--tables", tables)
+    text = " ".join(answer.split())
+    for part in (
+        "Node 0 is alive, but its heartbeat is late, so the master considers it lost.",
+        "CHANGED: the guard of service.fence.fenced is NODE_LOST instead of FENCED",
+        "so it runs twice",
+        "lock[node] The owner of the node's lock.",
+        " 2 checks, ",
+    ):
+        assert text.count(part) == 1, part
+    assert set(multiprocessing.active_children()) <= children, "the proof has ended"
+
+
+@pytest.mark.slow
+def test_unsafe_upgrade_has_a_counterexample_with_both_versions(tmp_path: Path) -> None:
+    report, page = tmp_path / "report.xml", tmp_path / "report.html"
+    options = ["--json", "--upgrade", str(EARLY_ACTIVE), "--junit", report, "--html", page]
+    answer = check(12, *options)
+    output = json.loads(answer)
+    assert output["about"]["this run"]["old tables"] == str(EARLY_ACTIVE)
+    counterexample = next(check["violations"][0] for check in output["checks"] if check["violations"])
+    assert {step["name"].rpartition(", ")[2] for step in counterexample["steps"] if step["row"]} == {"old", "new"}
+    assert "NodeGuarded" in report.read_text()
+    assert "lrm.wait.set_mode_active" in page.read_text()
+
+
+@pytest.mark.slow
+def test_upgrade_to_the_same_tables_passes(tmp_path: Path) -> None:
+    old = tmp_path / "old.json"
+    old.write_text(run_without_cluster(0, "protocol", "tables", "--json"))
+    check(0, "--upgrade", old)
+
+
+@pytest.mark.slow
+def test_quick_check_finds_a_weakened_guard(tmp_path: Path) -> None:
+    answer = check(0, "--json")
+    assert json.loads(answer)["verdict"] == "passed"
+
+    tables = {name: export(table) for name, table in TABLES.items()}
+    rows = tables["lrm"]["rows"]
+    assert isinstance(rows, list)
+    leave = next(row for row in rows if row["id"] == "lrm.active.exit_frozen")
+    leave["guard"] = {"text": "RESTART_REQUESTED & ~WORKER_RUNNING"}
+    mine, junit = tmp_path / "mine.json", tmp_path / "report.xml"
+    mine.write_text(json.dumps(tables))
+    answer = check(12, "--tables", mine, "--junit", junit)
+    assert "NodeGuarded" in answer
+    assert "lrm.active.exit_frozen" in answer
+    assert "failure" in junit.read_text()

@@ -1,0 +1,178 @@
+"""The output and exit codes of ``hacore sim``."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import SINGLE_OWNER
+from hacore_lab.cli import sim_commands
+from hacore_lab.sim import scenario_runner
+from hacore_lab.sim.faults.campaign import Campaign
+from hacore_lab.sim.faults.fault_injection import FaultInjector
+from model_check.background import background_pool
+from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
+from tests.simulation.simulator.make_scenario import write_scenario
+from tests.support.repository import ROOT
+from tests.unit.admin.cli.fake_cluster import run_without_cluster
+
+
+def run(exit_code: int, *words: object) -> str:
+    return run_without_cluster(exit_code, "sim", *words)
+
+
+def test_documented_example_runs(tmp_path: Path) -> None:
+    text = (ROOT / "docs" / "simulation.md").read_text()
+    path = tmp_path / "failover.json"
+    path.write_text(text.partition("```json\n")[2].partition("```")[0])
+    run(0, "run", path)
+
+
+@pytest.mark.slow
+def test_scenario_with_a_failing_node_check(tmp_path: Path) -> None:
+    rule = {"id": "gateway", "type": "node-check", "resources": ["vm:1"], "check": {"command": "ping"}}
+    scenario = {
+        "nodes": {"n1": {}, "n2": {}},
+        "services": {"vm:1": {"node": "n1", "state": "started"}},
+        "rules": [rule],
+        "commands": [["power n1 on", "power n2 on"], ["check n1 gateway failed"]],
+    }
+    path = tmp_path / "gateway.json"
+    path.write_text(json.dumps(scenario))
+    output = run(0, "run", path)
+    assert "sid=vm:1 how=migrate target=n2" in output
+
+
+def test_seed_determines_the_run(tmp_path: Path) -> None:
+    first, again, other = (run(0, "run", write_scenario(tmp_path), "--seed", seed) for seed in (3, 3, 4))
+    assert first == again != other
+
+
+def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(TABLES, "service", RECOVER_WITHOUT_FENCE)
+    output = run(12, "run", write_scenario(tmp_path, ("network node2 off",)))
+    assert "The last log lines:\n" in output
+    assert "SAFETY VIOLATION: " in output.splitlines()[-1]
+
+
+def test_missing_convergence_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(TABLES, "service", TABLES["service"].replace_rows({"service.started.stop": ()}))
+    monkeypatch.setattr(scenario_runner, "CONVERGENCE_TIMEOUT_S", 5.0)
+    output = run(13, "run", write_scenario(tmp_path, ("service ct:2 disabled",)))
+    assert "ct:2 should be disabled, is started" in output.splitlines()[-1]
+
+
+@pytest.mark.parametrize(
+    ("overrides", "message"),
+    [
+        ({"services": {"vm:1": {"node": "node9"}}}, "there is no node node9"),
+        ({"services": {"vm 1": {"node": "node1"}}}, "bad service id"),
+        ({"settings": {"crs": {"ha": "magic"}}}, "'magic' is not one of basic, static, dynamic"),
+        ({"manager_status": {"service_status": {"vm:1": {"node": "node1"}}}}, "a service without 'state'"),
+        ({"nodes": {"node1": {"cpus": 3}}}, "unknown field `cpus`"),
+    ],
+)
+def test_invalid_scenario_is_reported_in_one_line(tmp_path: Path, overrides: Any, message: str) -> None:
+    output = run(2, "run", write_scenario(tmp_path, **overrides))
+    assert message in output
+    assert output.count("\n") == 1
+
+
+# ---------------------------------------------------------------------------------------------------------- faults
+
+
+FAILING_SEED = 10
+"""A seed with a service crash among other faults."""
+
+
+def test_kinds_of_faults_can_be_selected(tmp_path: Path) -> None:
+    run(0, "faults", "--kind", "hung", "--minutes", "0.5", "--trace", tmp_path)
+    assert any("unhealthy" in trace.read_text() for trace in tmp_path.rglob("*.jsonl"))
+
+
+def test_idle_time_is_reported_separately() -> None:
+    output = run(0, "faults", "--seed", "1", "--minutes", "30")
+    [(hours, idle_hours)] = re.findall(r"([\d.]+) cluster-hours simulated, ([\d.]+) of them idle", output)
+    assert 0.4 < float(idle_hours) < float(hours) < 0.6
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_eight_nights_with_faults() -> None:
+    """Twelve hours each, always the same seeds. `make faults` runs more, and longer ones."""
+    output = run(0, "faults", "--seeds", "8", "--minutes", "720")
+    assert "0 of 8 seeds failed; 96." in output
+
+
+@pytest.mark.thorough
+def test_two_processes_give_the_same_result_as_one() -> None:
+    campaign = Campaign(nodes=1, services=1, minutes=0.05)
+    with background_pool(2) as pool:
+        both = sorted(campaign.run(range(2), pool), key=lambda result: result.seed)
+        single = [result for seed in (0, 1) for result in campaign.run(range(seed, seed + 1), pool)]
+    assert [result.failure for result in both] == [None, None]
+    assert both == single
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("kind", "code"), [("safety", 12), ("liveness", 13), ("crash", 14)])
+def test_failing_seed_is_reported_with_its_log(kind: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(injector: FaultInjector, _: float) -> float:
+        if kind == "crash":
+            raise ZeroDivisionError
+        if kind == "safety":
+            injector.sim.checker.fail(SINGLE_OWNER, "injected")
+        return 0.0
+
+    monkeypatch.setattr(FaultInjector, "start_faults", fail)
+    monkeypatch.setattr(FaultInjector, "find_problem", lambda _: "injected" if kind == "liveness" else "")
+    output = run(code, "faults", "--minutes", "0.05")
+    assert f"seed 0: {kind}: " in output
+    assert "n1/crm#" in output
+    assert output.splitlines()[-1].startswith("1 of 1 seeds failed")
+
+
+@pytest.mark.thorough
+def test_shrink_finds_the_fault_that_matters(monkeypatch: pytest.MonkeyPatch) -> None:
+    def crash(injector: FaultInjector) -> str:
+        injector.sim.schedule(1.0, lambda: injector.sim.checker.fail(SINGLE_OWNER, "injected"))
+        return "the cause"
+
+    monkeypatch.setattr(FaultInjector, "_crash_service", crash)
+    monkeypatch.setattr(FaultInjector, "_before_request", lambda *_: None)
+    args = ("faults", "--seeds", "1", "--seed", FAILING_SEED, "--minutes", "0.3", "--shrink")
+    output = run(12, *args)
+    lines = output.splitlines()
+    at = next(n for n, line in enumerate(lines) if line.startswith(f"seed {FAILING_SEED}: SingleOwner by 1 of "))
+    assert int(lines[at].split()[6]) > 1
+    assert lines[at + 1].endswith(" s  the cause")
+    assert lines[at + 2].startswith("SingleOwner: injected")
+
+
+CHANGED_TABLE_SOURCE = """
+from hacore.core.protocol.tables.lrm_table import LRM
+from hacore.core.protocol.table import ALWAYS
+
+lrm = LRM.replace_rows({"lrm.active.confirmed": (LRM.copy_row("lrm.active.confirmed", guard=ALWAYS),)})
+"""
+
+
+def test_faults_find_a_changed_row(tmp_path: Path) -> None:
+    """An LRM that takes any answer as a success prevents a watchdog reset while its lock expires."""
+    path = tmp_path / "mine.py"
+    path.write_text(CHANGED_TABLE_SOURCE)
+    args = ("faults", "--nodes", 2, "--services", 2, "--kind", "cut", "--tables", path)
+    output = run(12, *args, "--seed", 2)
+    assert "seed 2: safety: FenceBeforeRecover: " in output
+    run(0, *args[:-2], "--seed", 2)
+    path.write_text("lrm = 1")
+    assert "contains no tables" in run(1, *args)
+
+
+def test_most_severe_failure_determines_the_exit_code() -> None:
+    assert list(sim_commands.EXIT_CODES.values()) == [14, 12, 13, 13]
