@@ -12,6 +12,7 @@ from pathlib import Path
 
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup
+from tests.support.cluster_operator import Operator
 from tests.support.needs import needs, needs_fuse
 from tests.support.processes import mount, run_command
 from tests.support.systemd_machine import ROOT, SystemdMachine, needs_systemd
@@ -111,6 +112,11 @@ class Machine:
         done = self.run(script)
         assert done.returncode == 0, f"{self.name}: {script}\n{done.stdout}{done.stderr}"
         return done.stdout
+
+    @property
+    def operator(self) -> Operator:
+        """An operator who is logged in on this machine as root."""
+        return Operator(lambda arguments: self.run(shlex.join(["hacore", *arguments])))
 
     def write(self, path: str, text: str) -> None:
         self.run_ok(f"mkdir -p {Path(path).parent}; cat > {path} <<'END_OF_FILE'\n{text}\nEND_OF_FILE")

@@ -30,6 +30,7 @@ from hacore_lab.local.emulated_cluster import NODE_VARIABLE
 from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.trace_check.checker import check
 from hacore_lab.trace_check.reader import decode_lines
+from tests.support.cluster_operator import Operator
 from tests.support.etcd.cluster import read_snapshot
 from tests.support.processes import run_captured, signal_all
 from tests.support.waiting import wait_for
@@ -232,6 +233,11 @@ class ProcessCluster(Machines):
         check_traces(self.directory)
 
     # -------------------------------------------------------------------------------------------- operating it
+
+    @property
+    def operator(self) -> Operator:
+        # The timeline of this class needs the store, which may be the reason why the command has failed.
+        return Operator(lambda arguments: self.run_hacore(*arguments), super().format_timeline)
 
     def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run a hacore command until it exits."""

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import subprocess
 import threading
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cache
 from itertools import count
@@ -26,6 +27,7 @@ from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, Committed, Snapshot
 from hacore_lab.local.sqlite import SqliteStore
+from tests.support.cluster_operator import Operator
 from tests.unit.core.manager.cluster_state import decide
 
 NODES = ["node1", "node2", "node3"]
@@ -56,6 +58,16 @@ def run_hacore(directory: Path, line: str, *words: str, **options: Any) -> Resul
     return CliRunner().invoke(main, ["-C", str(directory), *shlex.split(line), *words], **options)
 
 
+def make_operator(directory: Path) -> Operator:
+    """Return an operator who runs ``hacore -C DIRECTORY`` in this process."""
+
+    def run(arguments: Sequence[str]) -> subprocess.CompletedProcess[str]:
+        result = run_hacore(directory, "", *arguments, catch_exceptions=False)
+        return subprocess.CompletedProcess(arguments, result.exit_code, result.stdout, result.stderr)
+
+    return Operator(run)
+
+
 def run_without_cluster(exit_code: int, *words: object) -> str:
     """Return the output of a command, which must end with this exit code."""
     result = CliRunner().invoke(main, [*map(str, words)])
@@ -81,6 +93,7 @@ class FakeCluster:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        self.operator = make_operator(directory)
         (directory / "store.db").touch(0o600, exist_ok=False)
         (directory / "store.db").write_bytes(_make_empty_store())
         self.store = SqliteStore(directory / "store.db", 10.0)

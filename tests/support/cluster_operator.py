@@ -1,0 +1,349 @@
+"""The operator of all test clusters. It runs the real commands, and decodes their JSON into hacore's own types.
+
+So mypy finds a test that names a field or a code which is gone, and new wording breaks no test.
+tests/unit/admin/cli/test_cluster_operator.py runs each method on a cluster without processes.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Literal, TypeAlias, TypedDict, TypeVar, Unpack
+
+import msgspec
+
+from hacore.admin.api.drill import DrillReport
+from hacore.admin.api.history import HistoryEntry, HistoryReport
+from hacore.admin.api.node_queries import DeviceStatus, PeerStatus
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.why import Answer
+from hacore.core.manager.dry_run import Plan
+from hacore.core.protocol.requests import JSON
+
+T = TypeVar("T")
+
+Run: TypeAlias = Callable[[Sequence[str]], subprocess.CompletedProcess[str]]
+"""Runs `hacore` with these arguments until it exits, and captures its output."""
+
+WHOLE_HISTORY = 100_000
+"""More entries than a history keeps."""
+
+
+class CommandError(Exception):
+    """A command was refused, or has failed."""
+
+    def __init__(self, arguments: Sequence[str], done: subprocess.CompletedProcess[str], context: str) -> None:
+        command = shlex.join(["hacore", *arguments])
+        super().__init__(f"`{command}` exited with {done.returncode}\n{done.stdout}{done.stderr}{context}")
+        self.exit_code = done.returncode
+        self.stdout = done.stdout
+        self.message = " ".join(done.stderr.split())
+
+
+class Outage(msgspec.Struct, frozen=True):
+    """The answer of `status` while the store does not answer."""
+
+    peers: dict[str, PeerStatus] = {}
+    warnings: list[Condition] = []
+
+
+class Waiting(TypedDict, total=False):
+    """How long a command waits for its outcome. By default, it waits as long as the services' timeouts allow."""
+
+    no_wait: bool
+    timeout: float
+
+
+class Rules(TypedDict, total=False):
+    """The options that both a service and a rule have. Several names are separated by commas."""
+
+    prefer: str
+    avoid: str
+    requires: str
+    after: str
+
+
+class ServiceOptions(Waiting, Rules, total=False):
+    """The options of `add` and `set`. Durations are in seconds."""
+
+    command: str
+    user: str
+    only_on: str
+    never_on: str
+    together: str
+    apart: str
+    members: str
+    holds: Sequence[str]
+    set: Mapping[str, object]
+    secret: Mapping[str, object]
+    state: Literal["started", "stopped", "unmanaged"]
+    max_restart: int
+    failback: bool
+    fence_if_stuck: bool
+    if_isolated: Literal["reset", "kill", "default"]
+    shared_storage: bool
+    comment: str
+    memory: str
+    cpus: float
+    priority: int
+    rebalance: bool
+    crash_limit: int
+    stop_timeout: float
+    health_command: str
+    health_http: str
+    health_tcp: str
+    health_interval: float
+    health_timeout: float
+    health_retries: int
+    health_start_period: float
+    health_member: str
+    no_healthcheck: bool
+
+
+class RuleOptions(Rules, total=False):
+    """The options of `cluster rule`. Durations are in seconds."""
+
+    strict: bool
+    timeout: float
+    together: bool
+    apart: bool
+    check_command: str
+    check_interval: float
+
+
+_NEGATABLE_FLAGS = frozenset({"failback", "fence_if_stuck", "shared_storage", "rebalance"})
+
+
+def _format_options(options: Mapping[str, object]) -> Iterator[str]:
+    """Yield the arguments for options that are given as keywords. None leaves an option out."""
+    for key, value in options.items():
+        name = key.replace("_", "-")
+        match value:
+            case True:
+                yield f"--{name}"
+            case False if key in _NEGATABLE_FLAGS:
+                yield f"--no-{name}"
+            case False | None:
+                pass
+            case Mapping():
+                yield from (f"--{name}={setting}={text}" for setting, text in value.items())
+            case list() | tuple():
+                yield from (f"--{name}={item}" for item in value)
+            case _:
+                yield f"--{name}={value}"
+
+
+def _decode_status(report: dict[str, Any]) -> ClusterStatus:
+    """Reverse ``ClusterStatus.to_json``. Only a service's ``requested`` keeps the operator's word."""
+    for subjects, states in (("services", "service_states"), ("nodes", "node_states")):
+        report[states] = {name: subject["state"] for name, subject in report[subjects].items()}
+        for subject in report[subjects].values():
+            subject["state"] = subject["protocol_state"]
+    return msgspec.convert(report, ClusterStatus)
+
+
+def select_subjects(conditions: Sequence[Condition], code: WarningCode) -> list[str]:
+    """Return the subjects of the conditions that have this code."""
+    return [condition.subject for condition in conditions if condition.code is code]
+
+
+class Operator:
+    """Has one method per command. Each raises CommandError if the command is refused or fails.
+
+    Keywords are named like the command's options. ``describe`` returns a text that is added to each error.
+    """
+
+    def __init__(self, run: Run, describe: Callable[[], str] = str) -> None:
+        self._run = run
+        self._describe = describe
+
+    def _call(self, *words: str, rest: Sequence[str] = (), answers: Sequence[int] = (0,), **options: object) -> str:
+        """Return the output of a command. ``answers`` are the exit codes with which it may print a complete answer."""
+        arguments = [*words, *_format_options(options), *rest]
+        done = self._run(arguments)
+        if done.returncode not in answers or (done.returncode and not done.stdout):
+            raise CommandError(arguments, done, self._describe())
+        return done.stdout
+
+    def _ask(self, kind: type[T], *words: str, **options: Any) -> T:
+        return msgspec.json.decode(self._call(*words, json=True, **options), type=kind)
+
+    def _change(self, *words: str, **options: Any) -> None:
+        self._call(*words, **options)
+
+    # ------------------------------------------------------------------------------------------------------ looking
+
+    def status(self) -> ClusterStatus:
+        """Return the status. Raises CommandError if the store does not answer."""
+        return _decode_status(json.loads(self._call("status", json=True)))
+
+    def try_status(self) -> ClusterStatus | None:
+        """Return the status; None if the store does not answer, or the command cannot run."""
+        done = self._run(["status", "--json"])
+        return None if done.returncode else _decode_status(json.loads(done.stdout))
+
+    def outage(self) -> Outage | None:
+        """Return what `status` finds out without the store; None if the store answers."""
+        done = self._run(["status", "--json"])
+        return msgspec.json.decode(done.stdout or "{}", type=Outage) if done.returncode else None
+
+    def warnings(self, code: WarningCode) -> dict[str, Condition]:
+        """Return the warnings of `status` that have this code, by subject."""
+        return {warning.subject: warning for warning in self.status().warnings if warning.code is code}
+
+    def why(self, *subject: str) -> Answer:
+        """Explain a service, a node or, without an argument, the cluster."""
+        return self._ask(Answer, "why", *subject)
+
+    def history(self, *subject: str, event: str | None = None, verbose: bool = False) -> list[HistoryEntry]:
+        """Return all entries, the oldest first; with ``event``, only the entries of that kind."""
+        report = self._ask(HistoryReport, "history", *subject, limit=WHOLE_HISTORY, verbose=verbose)
+        return [entry for entry in report.entries if event in {None, entry.event}]
+
+    def doctor(self) -> list[Condition]:
+        """Return the findings, also if one of them is a failure."""
+        return self._ask(list[Condition], "doctor", answers=(0, 1))
+
+    def export(self, *sid: str, secrets: bool = False) -> dict[str, Any]:
+        """Return the tables of the cluster file."""
+        return self._ask(dict[str, Any], "export", *sid, secrets=secrets)
+
+    def plan_node_down(self, node: str) -> Plan:
+        """Return the effects of the node's failure, also if a service would not survive it."""
+        plan = self._ask(dict[str, Any], "plan", "node-down", node, answers=(0, 1))
+        plan["events"] = [{"kind": fields.pop("event"), "fields": fields} for fields in plan["events"]]
+        return msgspec.convert(plan, Plan)
+
+    def drill(self, *sid: str, timeout: float | None = None) -> list[DrillReport]:
+        """Return the reports of a drill, also if it has not passed."""
+        return self._ask(list[DrillReport], "drill", *sid, yes=True, timeout=timeout, answers=(0, 1))
+
+    def metrics(self) -> dict[str, float]:
+        """Return the samples by their name and labels, such as ``hacore_node_online{node="node1"}``."""
+        lines = self._call("cluster", "metrics").splitlines()
+        samples = (line.rpartition(" ") for line in lines if not line.startswith("#"))
+        return {name: float(value) for name, _, value in samples}
+
+    # ----------------------------------------------------------------------------------------------------- services
+
+    def add(
+        self,
+        sid: str,
+        *,
+        node: str | None = None,
+        ip: str | None = None,
+        disk: str | None = None,
+        **options: Unpack[ServiceOptions],
+    ) -> None:
+        return self._change("add", sid, node=node, ip=ip, disk=disk, **options)
+
+    def set(
+        self, sid: str, *, restart: Literal["now", "later"] | None = None, **options: Unpack[ServiceOptions]
+    ) -> None:
+        return self._change("set", sid, restart=restart, **options)
+
+    def remove(self, sid: str, *, stop: bool = False, leave_running: bool = False) -> None:
+        return self._change("remove", sid, stop=stop, leave_running=leave_running)
+
+    def start(self, sid: str, **waiting: Unpack[Waiting]) -> None:
+        return self._change("start", sid, **waiting)
+
+    def stop(self, sid: str, **waiting: Unpack[Waiting]) -> None:
+        return self._change("stop", sid, **waiting)
+
+    def restart(self, sid: str, **waiting: Unpack[Waiting]) -> None:
+        return self._change("restart", sid, **waiting)
+
+    def move(self, sid: str, node: str, *, restart: bool = False, **waiting: Unpack[Waiting]) -> None:
+        return self._change("move", sid, node, restart=restart, **waiting)
+
+    def cancel_move(self, sid: str, **waiting: Unpack[Waiting]) -> None:
+        return self._change("move", sid, cancel=True, **waiting)
+
+    def apply(
+        self,
+        path: Path | str,
+        *,
+        prune: bool = False,
+        restart: Literal["now", "later"] | None = None,
+        **waiting: Unpack[Waiting],
+    ) -> None:
+        return self._change("apply", str(path), prune=prune, restart=restart, **waiting)
+
+    def add_rule(self, name: str, *sids: str, **options: Unpack[RuleOptions]) -> None:
+        return self._change("cluster", "rule", name, *sids, **options)
+
+    def remove_rule(self, name: str) -> None:
+        return self._change("cluster", "rule", name, remove=True)
+
+    # -------------------------------------------------------------------------------------------------------- nodes
+
+    def drain(self, node: str, **waiting: Unpack[Waiting]) -> None:
+        return self._change("node", "drain", node, **waiting)
+
+    def resume_node(self, node: str, **waiting: Unpack[Waiting]) -> None:
+        return self._change("node", "resume", node, **waiting)
+
+    def fence(self, node: str, *, already_off: bool = False, **waiting: Unpack[Waiting]) -> None:
+        return self._change("node", "fence", node, already_off=already_off, yes=True, **waiting)
+
+    def update_node(self, node: str, *command: str) -> None:
+        return self._change("node", "update", node, rest=["--", *command])
+
+    def update_all_nodes(self, *command: str, via: str | None = None) -> None:
+        return self._change("node", "update", rolling=True, via=via, rest=["--", *command])
+
+    def clear_update(self, node: str) -> None:
+        return self._change("node", "update", node, clear=True)
+
+    def add_node(self, node: str, *, replace: bool = False) -> None:
+        return self._change("node", "add", node, replace=replace, yes=replace)
+
+    def remove_node(self, node: str) -> None:
+        return self._change("node", "remove", node)
+
+    def add_device(self, node: str, agent: str, **parameters: object) -> None:
+        return self._change("node", "device", node, agent, set=parameters)
+
+    def query_devices(self, node: str) -> list[DeviceStatus]:
+        """Return the answers of the node's fence devices, also if one does not work."""
+        return self._ask(list[DeviceStatus], "node", "device", node, answers=(0, 1))
+
+    def dismiss(self, *names: str) -> None:
+        return self._change("node", "dismiss", *names)
+
+    def claim(self, name: str, *, node: str | None = None) -> None:
+        return self._change("node", "claim", name, node=node)
+
+    def accept_loss(self, name: str, node: str) -> None:
+        return self._change("node", "accept-loss", name, node, yes=True)
+
+    # -------------------------------------------------------------------------------------------------- the cluster
+
+    def create_cluster(self, *nodes: str, preset: str | None = None, timing: Mapping[str, object] = {}) -> None:
+        return self._change("cluster", "create", node=nodes, preset=preset, set=timing)
+
+    def set_settings(self, settings: Mapping[str, object], **waiting: Unpack[Waiting]) -> None:
+        return self._change("cluster", "set", *(f"{name}={value}" for name, value in settings.items()), **waiting)
+
+    def pause(self, *, mode: Literal["freeze", "ignore"] | None = None, **waiting: Unpack[Waiting]) -> None:
+        return self._change("cluster", "pause", mode=mode, **waiting)
+
+    def resume(self, **waiting: Unpack[Waiting]) -> None:
+        return self._change("cluster", "resume", **waiting)
+
+    def shutdown(self, *, cancel: bool = False, timeout: float | None = None) -> None:
+        return self._change("cluster", "shutdown", cancel=cancel, timeout=timeout)
+
+    def read_document(self, key: str, *path: str) -> Any:
+        return json.loads(self._call("cluster", "document", key, *path))
+
+    def replace_document(self, key: str, *path: str, value: JSON) -> None:
+        return self._change("cluster", "document", key, *path, set=json.dumps(value))
+
+    def delete_document(self, key: str, *path: str) -> None:
+        return self._change("cluster", "document", key, *path, delete=True)
