@@ -9,21 +9,15 @@ import pytest
 
 import hacore
 from hacore.admin.cli import main
+from tests.project.doc_pages import for_each_page
 from tests.support.repository import ROOT
 
-PAGES = [
-    ROOT / "README.md",
-    ROOT / "CONTRIBUTING.md",
-    *sorted(ROOT.glob("docs/**/*.md")),
-]
 COMMAND = re.compile(r"(?:`|^    (?:\$ )?)hacore (?:-C \S+ )?([a-z][^`\n]*)", re.MULTILINE)
 END_OF_COMMAND = re.compile(r" -- | #|[|;&>]")
 QUOTED = re.compile(r"\".*?\"|'.*?'")
 PATH = re.compile(r"`((?:hacore|hacore_lab|model_check|tests|tools|benchmarks|packaging|spec)/[\w./-]*)(?:`|::)")
 OLD_COMMANDS = {"upgrade-from-0.2.md": ["backup", "disarm", "notify", "replica", "metrics", "update"]}
 """By page: the commands of an earlier release that it names on purpose."""
-
-for_each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 
 def find_unknown_words(line: str) -> Iterator[str]:

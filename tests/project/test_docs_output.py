@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.test_docs_names import for_each_page
+from tests.project.doc_pages import for_each_page
 from tests.support.repository import ROOT
 
 GOLDEN = "\n".join(path.read_text() for path in sorted(ROOT.glob("tests/**/golden/*.txt")))

@@ -1,7 +1,7 @@
 """Each command that a help lists has a golden file with its output."""
 
 from hacore.admin.cli import SECTIONS, main
-from tests.unit.admin.cli.test_command_line import list_commands
+from tests.support.command_tree import list_commands
 from tests.unit.admin.cli.transcript import GOLDEN
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.core.documents.schema import SETTINGS
-from tests.simulation.daemons.test_pairs import TIMING, Pair
+from tests.simulation.daemons.simulated_machines import TIMING, Pair
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = [traced_in_long_tests, pytest.mark.thorough]

@@ -12,8 +12,8 @@ from hacore.core.documents.rules import ResourceAffinity, Rule, StartOrder
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Start, Stop
 from hacore_lab.sim.node_state import SimProcess
+from tests.simulation.daemons.checked_cluster import GIB, CheckedCluster
 from tests.simulation.daemons.simulated_cluster import together, violates
-from tests.simulation.daemons.test_lasting_faults import GIB, CheckedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests

@@ -20,7 +20,7 @@ from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import TIMING
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.part_faults import ANY
-from tests.simulation.daemons.test_lasting_faults import APP, DB, OTHER, CheckedCluster
+from tests.simulation.daemons.checked_cluster import APP, DB, OTHER, CheckedCluster
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]

@@ -5,32 +5,10 @@ import pytest
 from hacore.core.documents.schema import Resource
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.part_faults import ANY, Operation, Symptom
+from tests.simulation.daemons.health_clusters import GROUP, SERVER, GroupCluster
 from tests.simulation.daemons.simulated_cluster import together
-from tests.simulation.daemons.test_health import GROUP, SID, TracedCluster
 
-ADDRESS, DISK, SERVER = GROUP_PARTS
 EXPORTER = "ct:exporter"
-
-
-class GroupCluster(TracedCluster):
-    def __init__(self) -> None:
-        super().__init__(SID)
-        self.configure(GROUP, Resource("n2", config={"members": [*GROUP_PARTS]}))
-        self.wait_for_states("running running running")
-        self.services.driver_calls.clear()
-
-    def count(self, verb: str) -> list[int]:
-        """Return how often each member was started or stopped since the group's first start."""
-        calls = self.services.driver_calls
-        return [sum(calls[verb, node, GROUP, part] for node in self.nodes) for part in GROUP_PARTS]
-
-    def wait_for_states(self, states: str) -> None:
-        for _ in range(100):
-            self.run(1)
-            group = self.show(GROUP)
-            if group.running and [it.state for it in group.members] == states.split():
-                return
-        pytest.fail(f"{group}\n{self.sim.format_log()}")
 
 
 @pytest.mark.thorough

@@ -11,22 +11,11 @@ from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.trace_check.checker import find_problems
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
-from tests.simulation.memory_traces import record_in_memory
+from tests.simulation.daemons.health_clusters import GROUP, SID, Cluster, TracedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
-SID, GROUP = "ct:1", "group:1"
 PATIENT_CHECK = {**QUICK_CHECK, "start_period_s": 1000}
-
-
-class Cluster(SimulatedCluster):
-    def wait_for_health(self, sid: str, health: str | None, within_s: float = 20) -> None:
-        for _ in range(int(within_s * 5)):
-            self.run(0.2)
-            if self.show(sid).health == health:
-                return
-        pytest.fail(f"{sid} is not {health}\n{self.sim.format_log()}")
 
 
 @pytest.fixture
@@ -120,12 +109,6 @@ def test_start_order_waits_for_health_and_a_stop_does_not() -> None:
     cluster.services.never_healthy.clear()
     cluster.request("ct:2", "started")
     cluster.wait_for_running("ct:2", "ct:3", within_s=10)
-
-
-class TracedCluster(Cluster):
-    def start(self) -> None:
-        self.traces = record_in_memory(self.sim)
-        super().start()
 
 
 def test_later_members_wait_for_the_health_of_a_restarted_member_also_across_a_killed_lrm() -> None:

@@ -8,7 +8,6 @@ from typing import Any, ClassVar
 
 import pytest
 
-from hacore.admin.explain.cluster_view import ServiceStatus
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
@@ -25,37 +24,12 @@ from hacore.core.protocol.tables.part_table import HAS_FAILED, PART, SEEN_RUNNIN
 from hacore.core.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED
 from hacore_lab.sim.faults.fault_injection import TIMING
 from hacore_lab.sim.faults.operation_checker import OperationChecker
-from hacore_lab.sim.skip_idle import advance
+from tests.simulation.daemons.checked_cluster import APP, DB, GIB, LIMIT_S, OTHER, CheckedCluster
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, pin, prefer, together, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
-APP, DB, OTHER = SIDS
-LIMIT_S = 90.0
-GIB = 2**30
-
-
-class CheckedCluster(SimulatedCluster):
-    """APP runs on n1, DB on n2 and OTHER on n3. Calm is checked all the time."""
-
-    def __init__(self, *sids: str, **options: Any) -> None:
-        super().__init__(*sids, timing=TIMING, **options)
-        self.checker = OperationChecker(self.sim, LIMIT_S)
-        self.sim.observers.append(self.checker)
-        self.sim.ends_slow_shutdowns = False
-
-    def settle(self) -> None:
-        """Let the cluster react without an operator, and check that its status is true."""
-        advance(self.sim, LIMIT_S)
-        self.checker.check_truth()
-
-    def show(self, sid: str) -> ServiceStatus:
-        return self.checker.read_view().services[sid]
-
-    def list_warnings(self, subject: str) -> list[WarningCode]:
-        conditions = find_conditions(self.checker.read_view())
-        return [it.code for it in conditions if it.subject == subject and it.code.is_warning]
 
 
 def boot_without_watchdog(cluster: CheckedCluster) -> None:

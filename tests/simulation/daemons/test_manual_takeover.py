@@ -4,7 +4,7 @@ import pytest
 
 from hacore.core.protocol.requests import STATE_DISK
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
-from tests.simulation.daemons.test_generations import Room
+from tests.simulation.daemons.generation_scenarios import Room
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]

@@ -10,8 +10,8 @@ from hacore.core.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.trace_check.checker import find_problems
 from hacore_lab.trace_check.conformance import check_steps
+from tests.simulation.daemons.health_clusters import TracedCluster
 from tests.simulation.daemons.simulated_cluster import violates
-from tests.simulation.daemons.test_health import TracedCluster
 from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -3,9 +3,8 @@
 import pytest
 
 from hacore_lab.sim.part_faults import Operation, Symptom
+from tests.simulation.daemons.health_clusters import ADDRESS, GROUP, SERVER, GroupCluster
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
-from tests.simulation.daemons.test_group_members import ADDRESS, SERVER, GroupCluster
-from tests.simulation.daemons.test_health import GROUP
 
 pytestmark = pytest.mark.thorough
 SYMPTOMS = pytest.mark.parametrize("symptom", ["fails", "times_out", "hangs"])

@@ -24,7 +24,7 @@ from hacore.core.membership import (
 from hacore.core.membership import generation_guards as guards
 from hacore_lab.sim.faults.campaign import find_failure
 from hacore_lab.sim.faults.member_faults import Crash, MemberFaultRun
-from tests.simulation.daemons import test_generations
+from tests.simulation.daemons import generation_scenarios
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]
@@ -135,8 +135,8 @@ BUGS = {
     "a node starts without a note": Bug(guards, "StartGuard.explain_wait", "note=True", "note=False", "lone_boot"),
     "a new pair runs no takeover daemon": skip(shape_changes, "adopt_shape", "control_unit", "shape_change", nodes=3),
 }
-STALLED = "test_older_store_with_a_stalled_disk_is_reset_before_the_newer_one_serves"
-BOOTED = "test_outdated_machine_is_recovered_when_the_newer_store_is_lost"
+STALLED = "stall_disk_of_older_store"
+BOOTED = "recover_outdated_machine"
 TWO_STORE_BUGS = {
     "a waiting node ignores notices": skip(guards, "StartGuard.explain_wait", "_give_way(self", BOOTED),
     "a node starts while an old one serves": skip(guards, "StartGuard.explain_wait", "SendNotices", STALLED),
@@ -151,17 +151,17 @@ TWO_STORE_BUGS = {
         "explain_reload_wait",
         "refusal(snapshot",
         "refusal(None",
-        "test_reloaded_node_waits_for_the_store_of_its_generation",
+        "reload_node_near_older_store",
     ),
     "daemons call a lost peer": Bug(
         shape,
         "list_daemon_endpoints",
         "url not in lost",
         "True",
-        "test_daemons_do_not_turn_to_the_store_of_a_lost_peer",
+        "pause_member_near_older_store",
     ),
 }
-"""These need two stores with a quorum each, so their fault is a scenario of test_generations.py."""
+"""These need two stores with a quorum each, so their fault is a scenario of generation_scenarios.py."""
 
 
 def plant(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -206,4 +206,4 @@ def test_planted_bug_is_found_with_two_stores(name: str, monkeypatch: pytest.Mon
     bug = TWO_STORE_BUGS[name]
     plant(bug, monkeypatch)
     with pytest.raises(AssertionError):
-        getattr(test_generations, bug.fault)()
+        getattr(generation_scenarios, bug.fault)()

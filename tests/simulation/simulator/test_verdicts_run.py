@@ -16,8 +16,9 @@ from hacore.core.operations.searches import CopySearch
 from hacore.core.supervision.jobs import JobOperations
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
+from hacore_lab.sim.faults.member_faults import MemberFaultRun
 from hacore_lab.sim.node_links import fencing_setting
-from tests.simulation.daemons import test_generations, test_member_faults
+from tests.simulation.daemons import generation_scenarios
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import untraced
 from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules
@@ -86,10 +87,12 @@ def run_each_operation() -> None:
 def run_each_step() -> None:
     run_each_operation()
     for kind, nodes in MEMBER_FAULTS.items():
-        test_member_faults.run(0, kind, nodes, None)
-    test_generations.test_older_store_that_has_resumed_gives_way()
-    test_generations.test_reloaded_node_waits_for_the_store_of_its_generation()
-    test_generations.test_removed_node_returns_as_a_witness()
+        simulation = MemberFaultRun(0, {"ct:1": "n1", "ct:2": "n2"}, kind, nodes)
+        simulation.crash = None
+        simulation.run()
+    generation_scenarios.resume_older_store()
+    generation_scenarios.reload_node_near_older_store()
+    generation_scenarios.rejoin_removed_node_as_witness()
 
 
 def check_calls(run: Callable[[], None], functions: Mapping[str, CodeType], exceptions: Iterable[str]) -> None:

@@ -17,9 +17,9 @@ from hacore.node.history.cluster_history import DAY_S, FAILOVERS, MAX_BYTES
 from hacore.node.history.history_store import append, read_history
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
-from tests.simulation.trace import test_explain
-from tests.simulation.trace.test_explain import ask, fail_start, give_command
 from tests.simulation.tracing import untraced
+from tests.support import simulated_incidents
+from tests.support.simulated_incidents import ask, fail_start, give_command
 from tests.unit.admin.cli.transcript import compare_with_golden
 
 pytestmark = untraced
@@ -27,7 +27,7 @@ OLD, NEW, SID = "n3", "n1", "ct:3"
 """The first master, the node to which its service goes, and that service."""
 
 
-simulate = partial(test_explain.simulate, healthy_s=4.0)
+simulate = partial(simulated_incidents.simulate, healthy_s=4.0)
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,8 @@ from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES
 from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.past_bugs.bugs import BUGS
-from tests.simulation.trace.test_explain import (
+from tests.simulation.tracing import untraced
+from tests.support.simulated_incidents import (
     SERVICES,
     Action,
     combine,
@@ -20,7 +21,6 @@ from tests.simulation.trace.test_explain import (
     kill_lrm_for_long,
     pause,
 )
-from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]
 

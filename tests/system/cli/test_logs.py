@@ -3,7 +3,7 @@
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.services.service_processes import service_file
 from tests.support.needs import needs
-from tests.system.cli.test_processes import start_hacore, wait_for_exit
+from tests.system.cli.command_processes import start_hacore, wait_for_exit
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 

@@ -1,30 +1,11 @@
 """``hacore`` as a process of its own: its environment, its arguments, and several at once."""
 
 import json
-import os
-import subprocess
-import sys
 from functools import partial
 from pathlib import Path
 
-from tests.support.clusters.process_cluster import ROOT
+from tests.system.cli.command_processes import start_hacore, wait_for_exit
 from tests.unit.admin.cli.fake_cluster import RESOURCES, FakeCluster
-
-
-def start_hacore(directory: Path, line: str, *words: bytes) -> subprocess.Popen[str]:
-    """The directory comes from the environment."""
-    return subprocess.Popen(
-        [sys.executable, "-m", "hacore", *line.split(), *words],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        env={**os.environ, "PYTHONPATH": str(ROOT), "HACORE_DIR": str(directory)},
-    )
-
-
-def wait_for_exit(process: subprocess.Popen[str]) -> tuple[int, str, str]:
-    out, err = process.communicate(timeout=60)
-    return process.returncode, out, err
 
 
 def test_without_a_command_it_shows_help(tmp_path: Path) -> None:

@@ -14,9 +14,9 @@ import pytest
 from hacore.core.operations.driver import Config
 from hacore.services.registry import BUILT_IN_TYPES
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from tests.support.fake_proxmox import pve
 from tests.support.needs import check_needs, needs
 from tests.support.systemd_machine import SystemdMachine
-from tests.system.drivers.test_proxmox_resource import pve
 
 __all__ = ["pve"]
 

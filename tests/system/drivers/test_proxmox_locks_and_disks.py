@@ -13,8 +13,8 @@ from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import MoveFailedError, ServiceError
 from hacore.core.protocol.requests import Busy
 from hacore.proxmox import guests
+from tests.support.fake_proxmox import EACH_SID, TOOLS, FakeProxmox, pve
 from tests.support.service_handle import fails
-from tests.system.drivers.test_proxmox_resource import EACH_SID, TOOLS, FakeProxmox, pve
 
 __all__ = ["pve"]
 

@@ -6,7 +6,7 @@ import resource
 import shutil
 import sqlite3
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -19,14 +19,11 @@ from hacore.node.stores import Store, StoreError
 from hacore_lab.local import sqlite
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.store_locations import MAX_WAIT_S, commit, is_intact, read_snapshot
+from tests.system.drivers.sqlite_fixture import store
+
+__all__ = ["store"]
 
 NOBODY_UID = 65534
-
-
-@pytest.fixture
-def store(path: Path) -> Iterator[Store]:
-    with closing(SqliteStore(path, MAX_WAIT_S)) as opened:
-        yield opened
 
 
 # ---------------------------------------------------------------------------------------------------- housekeeping

@@ -14,7 +14,7 @@ from tests.support.etcd.member import needs_etcd, one_tls_member
 from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates, write_store_config
 from tests.support.waiting import wait_for
-from tests.system.etcd.test_redundancy import list_warnings
+from tests.system.etcd.status_warnings import list_warnings
 from tests.unit.admin.cli.fake_cluster import run_hacore
 
 pytestmark = needs_etcd

@@ -1,28 +1,10 @@
 """A process stops using an etcd cluster that has lost confirmed writes."""
 
-import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 from hacore.core.protocol.requests import Unavailable
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import commit
 from tests.support.etcd.member import EtcdMember, needs_etcd, wait_for_answer
-
-
-@contextmanager
-def lose_writes(member: EtcdMember, store: EtcdStore) -> Iterator[None]:
-    """Afterwards, start the member with the data that it had before."""
-    data = member.data
-    member.kill()
-    backup = shutil.copytree(data, data.with_name("backup"))
-    member.start()
-    wait_for_answer(store)
-    yield
-    member.kill()
-    shutil.rmtree(data)
-    backup.rename(data)
-    member.start()
+from tests.system.etcd.lost_writes import lose_writes
 
 
 @needs_etcd

@@ -1,6 +1,5 @@
 """Lost redundancy is visible before the store fails: a member that is down, and certificates near their expiry."""
 
-import json
 import time
 from contextlib import closing
 from functools import partial
@@ -21,17 +20,13 @@ from tests.support.etcd.member import EtcdMember, needs_etcd, one_tls_member, wa
 from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates, write_store_config
 from tests.support.waiting import wait_for
+from tests.system.etcd.status_warnings import list_warnings
 from tests.unit.admin.cli.fake_cluster import run_hacore
 
 pytestmark = needs_etcd
 
 EXPIRING = 10 - LIFETIME.days
 """When a certificate was issued that expires in 10 days."""
-
-
-def list_warnings(directory: Path) -> dict[tuple[str, str], str]:
-    details = json.loads(run_hacore(directory, "status --json").stdout or "{}").get("warnings", ())
-    return {(warning["code"], warning["subject"]): warning["text"] for warning in details}
 
 
 @needs_namespaces

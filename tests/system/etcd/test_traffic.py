@@ -12,7 +12,7 @@ from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import call_member, commit
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, needs_etcd, wait_for_answer
 from tests.support.waiting import wait_for
-from tests.system.etcd.test_lost_writes import lose_writes
+from tests.system.etcd.lost_writes import lose_writes
 
 pytestmark = needs_etcd
 

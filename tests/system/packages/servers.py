@@ -5,13 +5,14 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup
+from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
@@ -66,3 +67,26 @@ def forbid_double_runs(machines: Sequence[ServerMachine], programs: Mapping[str,
             yield
     finally:
         assert not twice, f"{sorted(twice)} ran twice"
+
+
+Cluster = TwoNodeCluster[ServerMachine]
+Programs = Mapping[str, tuple[str, ...]]
+"""By service: the name of its daemon, and those of the daemon's children."""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with ExitStack() as cleanup:
+        yield TwoNodeCluster(tmp_path, cleanup, ServerMachine)
+
+
+def wait_until_running(cluster: Cluster, programs: Programs, machine: ServerMachine, exits: int = 0) -> None:
+    """Wait until hacore and the kernel show all services on the machine, each with this number of noticed crashes."""
+
+    def has_all() -> bool:
+        shown = cluster.read_status().get("services", {})
+        states = {sid: (it["node"], it["running"], it["exits"], it["unmonitored"]) for sid, it in shown.items()}
+        is_reported = all(states.get(sid) == (machine.name, True, exits, None) for sid in programs)
+        return is_reported and {names[0] for names in programs.values()} <= machine.list_programs()
+
+    cluster.wait_for(f"all services on {machine.name}, with {exits} exits", has_all)

@@ -1,21 +1,23 @@
 """Debian's server packages as ``unit`` services, prepared only with the advice that ``hacore add`` prints."""
 
 import re
-from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
-from tests.support.clusters.systemd_cluster import TwoNodeCluster
-from tests.system.packages.servers import SERVER_MARKS, ServerMachine, forbid_double_runs
+from tests.system.packages.servers import (
+    SERVER_MARKS,
+    Cluster,
+    Programs,
+    cluster,
+    forbid_double_runs,
+    wait_until_running,
+)
+
+__all__ = ["cluster"]
 
 pytestmark = SERVER_MARKS
 
-Cluster = TwoNodeCluster[ServerMachine]
-Programs = Mapping[str, tuple[str, ...]]
-"""By service: the name of its daemon, and those of the daemon's children."""
 
 POSTFIX = ("master", "pickup", "qmgr")
 SERVERS: Programs = {
@@ -53,12 +55,6 @@ FREQUENT_BACKUPS = "[Timer]\nOnCalendar=\nOnCalendar=*:*:0/5\nRandomizedDelaySec
 SLOW_BACKUP = "[Service]\nExecStartPost=env --ignore-signal=TERM /usr/local/bin/slow-dump 1000\nTimeoutStopSec=3"
 
 
-@pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with ExitStack() as cleanup:
-        yield TwoNodeCluster(tmp_path, cleanup, ServerMachine)
-
-
 def add_as_advised(cluster: Cluster, sid: str, options: str = "") -> str:
     """Add a service on b, after doing once what its refusal says; return the id with which it was added."""
     add = f"hacore add {{}} --node b --no-wait {options}"
@@ -72,18 +68,6 @@ def add_as_advised(cluster: Cluster, sid: str, options: str = "") -> str:
         sid = renamed[1]
     cluster.b.run_ok(add.format(sid))
     return sid
-
-
-def wait_until_running(cluster: Cluster, programs: Programs, machine: ServerMachine, exits: int = 0) -> None:
-    """Wait until hacore and the kernel show all services on the machine, each with this number of noticed crashes."""
-
-    def has_all() -> bool:
-        shown = cluster.read_status().get("services", {})
-        states = {sid: (it["node"], it["running"], it["exits"], it["unmonitored"]) for sid, it in shown.items()}
-        is_reported = all(states.get(sid) == (machine.name, True, exits, None) for sid in programs)
-        return is_reported and {names[0] for names in programs.values()} <= machine.list_programs()
-
-    cluster.wait_for(f"all services on {machine.name}, with {exits} exits", has_all)
 
 
 def move_slowly(cluster: Cluster, programs: Programs) -> None:

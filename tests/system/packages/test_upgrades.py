@@ -5,8 +5,14 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.system.packages.servers import SERVER_MARKS, ServerMachine, forbid_double_runs
-from tests.system.packages.test_servers import Cluster, cluster, wait_until_running
+from tests.system.packages.servers import (
+    SERVER_MARKS,
+    Cluster,
+    ServerMachine,
+    cluster,
+    forbid_double_runs,
+    wait_until_running,
+)
 
 __all__ = ["cluster"]
 

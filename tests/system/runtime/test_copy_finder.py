@@ -9,7 +9,7 @@ from hacore.core.protocol.requests import FindCopies, Job, StopCopy
 from hacore.node.runtime.service_searches import CopyFinder
 from hacore_lab.testing import ServiceCalls
 from tests.support.waiting import wait_until
-from tests.system.runtime.test_groups import CONFIG, NAMES, SID, make_group, node
+from tests.system.runtime.agent_group import CONFIG, NAMES, SID, make_group, node
 from tests.system.runtime.worker_node import WorkerNode
 
 __all__ = ["node"]

@@ -15,9 +15,9 @@ from hacore.admin.cli import main
 from hacore_lab.local import demo, overlap_detector
 from hacore_lab.local.demo import NODES, SERVICES, Demo, FaultResult
 from hacore_lab.local.event_feed import narrate
-from tests.simulation.trace.test_explain import ask
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
 from tests.support.protocol_command import run_protocol
+from tests.support.simulated_incidents import ask
 
 ACTORS = {
     "hardware",

@@ -3,7 +3,6 @@
 import sys
 import threading
 from itertools import product
-from typing import Any
 
 import pytest
 
@@ -12,21 +11,11 @@ from hacore.core.protocol.requests import FindServices, Health, Job
 from hacore.core.supervision import parts
 from hacore.node.runtime.service_searches import ServiceFinder
 from tests.support.waiting import wait_until
+from tests.system.runtime.agent_group import CONFIG, NAMES, SECRET, SID, make_group, node
 from tests.system.runtime.worker_node import WorkerNode
 
-SID, NAMES, SECRET = "group:shop", ("ip", "disk", "db"), "5ecret"
-AGENT = """
-name=$OCF_RESOURCE_INSTANCE
-case $1 in start|stop) echo $1 $name >> calls;; esac
-while [ -e hang-$1-$name ]; do sleep 0.05; done
-[ -e $1-$name ] && exit $(cat $1-$name)
-case $1 in
-monitor) echo $OCF_CHECK_LEVEL > level; [ -e up-$name ] || exit 7;;
-start) : > up-$name;;
-stop) rm -f up-$name;;
-esac
-"""
-"""An action exits with the code in the file ACTION-NAME if that exists, and waits while hang-ACTION-NAME does."""
+__all__ = ["node"]
+
 FORKING_AGENT = """
 import os, pathlib, sys, time
 up = pathlib.Path(os.environ["OCF_ROOT"], "up-db")
@@ -37,19 +26,6 @@ if sys.argv[1] == "start":
         time.sleep(1000)
 sys.exit(7 if sys.argv[1] == "monitor" and not up.exists() else 0)
 """
-
-
-def make_group(*names: str, **settings: Any) -> Config:
-    member = {"agent": "test:it", "parameters": {"colour": SECRET}, **settings}
-    return {"members": [f"ocf:{name}" for name in names], **dict.fromkeys(names, member)}
-
-
-CONFIG = make_group(*NAMES)
-
-
-@pytest.fixture
-def node(node: WorkerNode) -> WorkerNode:
-    return node.manage(SID, CONFIG, AGENT)
 
 
 def search(node: WorkerNode, sid: str, config: Config) -> str:

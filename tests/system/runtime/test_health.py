@@ -14,10 +14,10 @@ from hacore.core.protocol.requests import EXIT_NOTICE, Health
 from hacore.linux import procfs
 from tests.support.clusters.process_cluster import SECRET
 from tests.support.waiting import wait_until
+from tests.system.runtime.agent_group import CONFIG, SID, make_group, node
 from tests.system.runtime.running_clusters import (
     run_cluster,
 )
-from tests.system.runtime.test_groups import CONFIG, SID, make_group, node
 from tests.system.runtime.worker_node import WorkerNode
 
 __all__ = ["node"]

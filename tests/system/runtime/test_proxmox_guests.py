@@ -10,8 +10,8 @@ import pytest
 from hacore.admin.api.store_access import update
 from hacore.core.documents.schema import RESOURCES, Resource
 from tests.support.clusters.process_cluster import ProcessCluster
+from tests.support.fake_proxmox import FakeProxmox
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.system.drivers.test_proxmox_resource import FakeProxmox
 
 pytestmark = pytest.mark.slow
 

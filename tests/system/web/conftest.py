@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.trace.test_explain import BRING_BACK, boot, combine, cut_off, lose_power, simulate
+from tests.support.simulated_incidents import BRING_BACK, boot, combine, cut_off, lose_power, simulate
 
 
 @pytest.fixture(scope="session")

@@ -6,17 +6,10 @@ import pytest
 
 from hacore import Cluster
 from hacore.core.errors import RefusedError
+from tests.support.guest_definitions import NBD, RBD, write_guest
 
-RBD = "<source protocol='rbd' name='pool/web'><host name='one'/><host name='two'/></source>"
 ISCSI = "<source protocol='iscsi' name='iqn.2026-01.org.example:web{}'><host name='{}'/></source>"
-NBD = "<source protocol='nbd' name='web'><host name='{}' {}/></source>"
 SHAREABLE, READ_ONLY = "<shareable/>", "<readonly/>"
-
-
-def write_guest(directory: Path, name: str, disk: str) -> str:
-    path = directory / f"{name}.xml"
-    path.write_text(f"<domain><name>{name}</name><devices><disk>{disk}</disk></devices></domain>")
-    return str(path)
 
 
 def add_guest(api: Cluster, directory: Path, name: str, disk: str) -> None:

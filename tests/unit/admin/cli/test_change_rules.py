@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
-from tests.unit.admin.api.test_disk_conflicts import NBD, RBD, write_guest
+from tests.support.guest_definitions import NBD, RBD, write_guest
 from tests.unit.admin.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 
 SERVICES = {"unit:web": {"node": "node1"}, "unit:db": {"node": "node2"}}

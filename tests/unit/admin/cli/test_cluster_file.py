@@ -16,7 +16,7 @@ from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster, resource
-from tests.unit.admin.cli.test_fencing import agents
+from tests.unit.admin.cli.installed_agents import agents
 from tests.unit.admin.cli.transcript import compare_with_golden
 
 __all__ = ["agents"]

@@ -6,27 +6,15 @@ import sys
 from pathlib import Path
 from unittest.mock import Mock
 
-import click
 import pytest
 from click.testing import CliRunner
 
 from hacore.admin import import_without_gc
 from hacore.admin.cli import main
+from tests.support.command_tree import list_commands
 from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 from tests.unit.admin.cli.transcript import COLUMNS, compare_with_golden
-
-
-def list_commands(group: click.Group, *parents: str) -> list[tuple[str, ...]]:
-    """Return all commands, including those of groups."""
-    context = click.Context(group)
-    found: list[tuple[str, ...]] = []
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        found.append((*parents, name))
-        if isinstance(command, click.Group):
-            found += list_commands(command, *parents, name)
-    return found
 
 
 @pytest.mark.parametrize("words", list_commands(main), ids=" ".join)

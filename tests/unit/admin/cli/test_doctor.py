@@ -25,11 +25,11 @@ from hacore.proxmox.pmxcfs_worker import ProcessGroup
 from hacore.services.registry import SERVICE_TYPES
 from hacore.services.unit import SystemdDriver
 from hacore_lab.local.sqlite import SqliteBackend, SqliteStore
+from tests.support.condition_examples import ETCD_EXAMPLES, make_etcd
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates
-from tests.unit.admin.api.test_disk_conflicts import RBD, write_guest
+from tests.support.guest_definitions import RBD, write_guest
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 from tests.unit.admin.cli.healthy_host import HealthyHost
-from tests.unit.admin.explain.test_conditions import ETCD_EXAMPLES, make_etcd
 
 Change = Callable[[HealthyHost], object]
 

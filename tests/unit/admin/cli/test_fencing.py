@@ -1,6 +1,5 @@
 """hacore node device, and hacore node fence."""
 
-import os
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -13,23 +12,13 @@ from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
 from tests.unit.admin.cli.fake_cluster import FakeCluster, run_hacore
+from tests.unit.admin.cli.installed_agents import agents
 from tests.unit.admin.cli.transcript import compare_with_golden
+
+__all__ = ["agents"]
 
 BMC = "fence_bmc --set ip=10.0.0.11 --set lanplus=1"
 PDU = "fence_pdu --set ip=10.0.0.9"
-
-
-@pytest.fixture(autouse=True)
-def agents(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The directory of the agents fence_bmc and fence_pdu, which answer nothing but their metadata."""
-    directory = tmp_path_factory.mktemp("agents")
-    for name in ("fence_bmc", "fence_pdu"):
-        write_fence_agent(directory / name, "exit 1", ("ip", "lanplus", "port", "password", "passwd"))
-    monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
-    names = ["fence_bmc", "fence_pdu", "fence_port"]  # tests/system/drivers/test_fence_agents.py lists the real ones
-    monkeypatch.setattr("hacore.admin.machine.fence_devices.list_installed_agents", lambda: names)
-    write_fence_agent(directory / "fence_port", "", actions=("on", "off", "status"))
-    return directory
 
 
 def stored_devices(cluster: FakeCluster) -> Any:

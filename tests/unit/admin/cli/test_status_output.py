@@ -17,19 +17,7 @@ from hacore.core.manager.dry_run import plan
 from hacore.core.protocol.requests import WHOLE, Unavailable, Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore_lab.local.sqlite import SqliteStore
-from tests.unit.admin.cli.fake_cluster import (
-    NODES,
-    RESOURCES,
-    FakeCluster,
-    make_record,
-    make_report,
-    make_stored_rule,
-    resource,
-    run_hacore,
-)
-from tests.unit.admin.cli.healthy_host import HealthyHost
-from tests.unit.admin.cli.transcript import compare_with_golden
-from tests.unit.admin.explain.test_conditions import (
+from tests.support.condition_examples import (
     EXAMPLES,
     FAILURE,
     GIB,
@@ -47,6 +35,18 @@ from tests.unit.admin.explain.test_conditions import (
     with_health,
     with_members,
 )
+from tests.unit.admin.cli.fake_cluster import (
+    NODES,
+    RESOURCES,
+    FakeCluster,
+    make_record,
+    make_report,
+    make_stored_rule,
+    resource,
+    run_hacore,
+)
+from tests.unit.admin.cli.healthy_host import HealthyHost
+from tests.unit.admin.cli.transcript import compare_with_golden
 
 DB, LONG = "proc:db", "unit:a-service-with-a-name-that-leaves-no-room-for-the-other-columns.service"
 HISTORY = [

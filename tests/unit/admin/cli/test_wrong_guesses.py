@@ -7,9 +7,9 @@ import pytest
 
 from hacore.admin.cli import main
 from hacore.admin.cli.suggestions import EQUIVALENTS, FOREIGN_SETTINGS, OPTIONS
+from tests.support.command_tree import list_commands
 from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import FakeCluster
-from tests.unit.admin.cli.test_command_line import list_commands
 
 GUESSES = {
     "add web --command x": "proc:web for a command",

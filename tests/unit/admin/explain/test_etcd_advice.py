@@ -24,10 +24,10 @@ from hacore.node.config.machine import Config
 from hacore.node.config.store_backends import EtcdBackend, StoreBackend
 from hacore.node.reports.collectors import list_plain_collectors
 from hacore_lab.local.sqlite import SqliteBackend
+from tests.support.condition_examples import LAST_TO_RUN, Example
 from tests.support.etcd.stand_in import write_store_config
 from tests.unit.admin.cli.conftest import cluster
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster
-from tests.unit.admin.explain.test_conditions import LAST_TO_RUN, Example
 
 __all__ = ["cluster"]
 

@@ -1,7 +1,6 @@
 """Infeasible rules are dropped with their reasons, and the others are compiled."""
 
 import time
-from string import ascii_lowercase
 from typing import Any
 
 import pytest
@@ -23,37 +22,15 @@ from hacore.core.documents.rules import (
 )
 from hacore.core.documents.schema import RULES, DocumentError
 from hacore.core.protocol.requests import Snapshot
+from tests.support.placement_rules import keep_apart, keep_on, keep_together, name_rules, sids_of
 from tests.unit.core.manager.cluster_state import make_snapshot
 
 NODES = ["n1", "n2", "n3"]
 SIDS = [f"vm:{number}" for number in range(1, 8)]
 
 
-def sids_of(letters: str) -> list[str]:
-    return [f"vm:{letter}" for letter in letters]
-
-
-def keep_together(letters: str, **more: Any) -> ResourceAffinity:
-    return ResourceAffinity(sids_of(letters), "positive", **more)
-
-
-def keep_apart(letters: str, **more: Any) -> ResourceAffinity:
-    return ResourceAffinity(sids_of(letters), "negative", **more)
-
-
-def keep_on(letters: str, nodes: str, **more: Any) -> NodeAffinity:
-    """Services on nodes, all of priority 0, or ``n1=2 n2=1``."""
-    priorities = (each.partition("=") for each in nodes.split())
-    return NodeAffinity(sids_of(letters), {node: int(number or 0) for node, _, number in priorities}, **more)
-
-
 def compile_named(**rules: Rule) -> CompiledRules:
     return compile_rules(rules, NODES)
-
-
-def name_rules(*rules: Rule) -> dict[str, Rule]:
-    """Call the rules a, b, c and so on."""
-    return dict(zip(ascii_lowercase, rules, strict=False))
 
 
 def compile_listed(*rules: Rule) -> CompiledRules:

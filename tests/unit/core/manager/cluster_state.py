@@ -1,8 +1,9 @@
 """A cluster's documents as the master reads them, built from typed values; and which rows a decision fires."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -31,6 +32,7 @@ from hacore.core.documents.schema import (
     status_of,
 )
 from hacore.core.documents.service_facts import collect_facts
+from hacore.core.manager import dry_run
 from hacore.core.manager import round as master
 from hacore.core.manager.commands import append
 from hacore.core.manager.decision_cache import DecisionCache
@@ -218,3 +220,10 @@ def only_event(decision: Decision, kind: str) -> Mapping[str, Any]:
     """The fields of the decision's one event of this kind."""
     (found,) = event_fields(decision, kind)
     return found
+
+
+plan = partial(dry_run.plan, describe=describe_service)
+
+
+def with_rules(**rules: Rule) -> Callable[[Snapshot], Snapshot]:
+    return lambda seen: with_documents(seen, {RULES: dump(rules)})

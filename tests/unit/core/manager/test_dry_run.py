@@ -8,10 +8,9 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 
-from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
 from hacore.core.documents.schema import (
     COMMANDS,
-    RULES,
     Disarm,
     NodeFailure,
     Resource,
@@ -32,10 +31,11 @@ from tests.unit.core.manager.cluster_state import (
     ClusterState,
     cluster_with,
     event_fields,
+    plan,
+    with_rules,
 )
 from tests.unit.core.manager.cluster_strategies import clusters
 
-plan = partial(module.plan, describe=describe_service)
 simulate_round = partial(module.simulate_round, describe=describe_service)
 
 APART, TOGETHER = ResourceAffinity([WEB, VM], "negative"), ResourceAffinity([WEB, VM], "positive")
@@ -52,10 +52,6 @@ RUNNING = running_cluster().snapshot()
 
 def with_command(text: str) -> Callable[[Snapshot], Snapshot]:
     return lambda seen: with_documents(seen, {COMMANDS: dump(append(commands_of(seen), text))})
-
-
-def with_rules(**rules: Rule) -> Callable[[Snapshot], Snapshot]:
-    return lambda seen: with_documents(seen, {RULES: dump(rules)})
 
 
 def keep_documents(seen: Snapshot) -> Snapshot:

@@ -13,7 +13,7 @@ from hacore.core.protocol import table as module
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, CompiledTable, Fact, Guard, Match, Row, Table
 from tests.pve.pve_variant import PVE_TABLES
-from tests.unit.core.protocol.test_table import OFF, A, B, C, guards
+from tests.unit.core.protocol.example_guards import OFF, A, B, C, guards
 
 ALL_TABLES = [*TABLES.values(), *(table for name, table in PVE_TABLES.items() if table is not TABLES[name])]
 

@@ -7,20 +7,17 @@ import pytest
 from hypothesis import given
 
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table, TableError
-from tests.support.random_guards import make_guards
+from tests.unit.core.protocol.example_guards import GONE, OFF, ON, A, B, C, guards
 
-A, B, C = (Fact(name, FactSource.LOCAL, f"{name} is the case.") for name in "ABC")
 READ = Fact("READ", FactSource.READ, "A document contains it.")
 KEPT = Fact("KEPT", FactSource.STORE, "The document has not been written since.")
 NOTE = Action("NOTE", Scope.LOCAL, "Remember.")
 FEED = Action("FEED", Scope.DEVICE, "Feed the watchdog.")
 WRITE = Action("WRITE", Scope.STORE, "Write the document.")
 
-OFF, ON, GONE = State("off", "Off."), State("on", "On."), State("gone", "Gone.", final=True)
 STAY = Row("t.off.stay", "off", ALWAYS, "off", ends_round=True)
 LEAVE = Row("t.on.leave", "on", ALWAYS, "gone")
 
-guards = make_guards([A, B, C], max_leaves=12)
 VALUATIONS: list[dict[Fact, bool]] = [
     dict(zip((A, B, C), values, strict=True)) for values in product((False, True), repeat=3)
 ]

@@ -13,7 +13,7 @@ from hacore.core.documents.schema import NodeFailure, ServiceRecord
 from hacore.core.manager.placement.filters import APART, Strategy
 from hacore.core.manager.placement.selection import choose_node
 from tests.pve.pve_daemons import choose_pve_node
-from tests.unit.core.documents.test_rules import name_rules
+from tests.support.placement_rules import name_rules
 from tests.unit.core.manager.placement.placement_case import NODES, PlacementCase, fill_nodes, record, running_record
 
 VM = "vm:1"

@@ -8,9 +8,8 @@ from hypothesis import strategies as st
 
 from hacore.core.documents.rules import Rule, compile_rules
 from hacore.core.manager.dry_run import Plan
-from tests.unit.core.documents.test_rules import keep_apart, keep_on, keep_together, name_rules
-from tests.unit.core.manager.cluster_state import NODES, ClusterState
-from tests.unit.core.manager.test_dry_run import plan, with_rules
+from tests.support.placement_rules import keep_apart, keep_on, keep_together, name_rules
+from tests.unit.core.manager.cluster_state import NODES, ClusterState, plan, with_rules
 
 SPREAD = keep_apart("ab", strict=False)
 
