@@ -7,7 +7,7 @@ unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start c
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
-ETCD_TESTS := tests/system/etcd tests/system/cluster tests/system/drivers/test_stores.py tests/system/cli/test_on_etcd.py
+ETCD_TESTS := tests/system/etcd tests/system/cluster tests/system/stores/test_stores.py tests/system/cli/test_on_etcd.py
 SHORT := not slow and not vm
 PIP_QUIETLY := -qq --disable-pip-version-check
 

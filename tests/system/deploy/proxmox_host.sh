@@ -21,7 +21,7 @@ cp /lib/systemd/system/corosync.service $units
 # Without corosync, pmxcfs is of no use.
 printf '[Service]\nExecStopPost=umount -l /etc/pve\n' > $units/corosync.service.d/quorum.conf
 # A process takes the place of pmxcfs in its process group.
-echo "ExecStartPost=systemd-run -p DefaultDependencies=no python3 -I $PWD/tests/system/drivers/cpg_member.py" \
+echo "ExecStartPost=systemd-run -p DefaultDependencies=no python3 -I $PWD/tests/system/proxmox/cpg_member.py" \
     >> $units/corosync.service.d/quorum.conf
 # Mounts end after local-fs.target, which precedes all services on a real host.
 unit pve-cluster 'Before=corosync.service\nWants=local-fs.target\nAfter=local-fs.target' \

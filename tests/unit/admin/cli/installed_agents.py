@@ -15,7 +15,7 @@ def agents(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyP
     for name in ("fence_bmc", "fence_pdu"):
         write_fence_agent(directory / name, "exit 1", ("ip", "lanplus", "port", "password", "passwd"))
     monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
-    names = ["fence_bmc", "fence_pdu", "fence_port"]  # tests/system/drivers/test_fence_agents.py lists the real ones
+    names = ["fence_bmc", "fence_pdu", "fence_port"]  # tests/system/test_fence_agents.py lists the real ones
     monkeypatch.setattr("hacore.admin.machine.fence_devices.list_installed_agents", lambda: names)
     write_fence_agent(directory / "fence_port", "", actions=("on", "off", "status"))
     return directory

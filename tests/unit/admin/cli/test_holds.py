@@ -1,4 +1,4 @@
-"""Declarations of what a service holds, and the dismissal of a warning. Units are in tests/system/drivers."""
+"""Declarations of what a service holds, and the dismissal of a warning. Units are in tests/system/services."""
 
 import shlex
 from pathlib import Path

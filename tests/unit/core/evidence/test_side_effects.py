@@ -1,4 +1,4 @@
-"""The rules for side effects, on plain data. tests/system/drivers/test_containment.py has real ones."""
+"""The rules for side effects, on plain data. tests/system/services/test_containment.py has real ones."""
 
 from hacore.core.evidence.side_effects import Footprint, list_appeared, list_foreign, list_unexplained
 

@@ -24,7 +24,7 @@ from tests.support.other_user import NOBODY_UID, needs_root
 from tests.support.processes import run_process
 from tests.support.service_handle import ServiceHandle, fails, open_local
 from tests.support.waiting import wait_until
-from tests.system.drivers.proc_services import run_in_child, wait_for_exit
+from tests.system.services.proc_services import run_in_child, wait_for_exit
 
 AGENTS = Path(ocf.DEFAULT_OCF_ROOT, "resource.d", "heartbeat")
 needs_dummy_agent = needs(str(AGENTS / "Dummy"))

@@ -14,7 +14,7 @@ from hacore.services.execution import OperationThread
 from hacore.services.service_processes import ServiceProcesses
 from tests.support.service_handle import fails
 from tests.support.waiting import wait_until
-from tests.system.drivers.proc_services import (
+from tests.system.services.proc_services import (
     DAEMON,
     SID,
     SLEEP,

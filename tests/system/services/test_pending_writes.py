@@ -25,7 +25,7 @@ from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import NOBODY_UID
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.processes import attach_loop
-from tests.system.drivers.unsent_data import PORT, SERVER, close_with_unsent_data, connect_and_cut
+from tests.system.services.unsent_data import PORT, SERVER, close_with_unsent_data, connect_and_cut
 
 REPAIR = "nft delete table inet cut"
 

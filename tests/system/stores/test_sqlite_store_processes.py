@@ -21,7 +21,7 @@ from hacore_lab.local.sqlite import SqliteStore
 from tests.support.processes import python_words
 from tests.support.store_locations import MAX_WAIT_S, commit, is_intact, read_snapshot
 from tests.support.waiting import ends_within
-from tests.system.drivers.sqlite_fixture import store
+from tests.system.stores.sqlite_fixture import store
 
 __all__ = ["store"]
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.service_handle import fails
 from tests.support.systemd_machine import UNITS
-from tests.system.drivers.unit_machine import INIT_SCRIPT, UnitMachine
+from tests.system.services.unit_machine import INIT_SCRIPT, UnitMachine
 
 SERVER = "ExecStart=sleep 1000"
 STUBBORN_JOB = "Type=oneshot\nExecStart=env --ignore-signal=TERM sleep 1001"

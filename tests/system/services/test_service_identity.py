@@ -18,7 +18,7 @@ from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_n
 from tests.support.processes import run_command, run_process
 from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_until
-from tests.system.drivers.proc_services import (
+from tests.system.services.proc_services import (
     SID,
     ProcService,
     find_sleepers,

@@ -21,7 +21,7 @@ from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
 from tests.support.service_handle import fails, open_local
 from tests.support.waiting import wait_until
-from tests.system.drivers.proc_services import (
+from tests.system.services.proc_services import (
     DAEMON,
     SID,
     SLEEP,
@@ -31,7 +31,7 @@ from tests.system.drivers.proc_services import (
     find_sleepers,
     python_command,
 )
-from tests.system.drivers.zombies import find_zombies
+from tests.system.services.zombies import find_zombies
 
 # ------------------------------------------------------------------------------------------------- start, probe, stop
 

@@ -19,6 +19,7 @@ from tests.support.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
 from tests.support.processes import python_words
+from tests.support.repository import ROOT
 from tests.support.waiting import ends_within, wait_for
 
 AGENT_SCRIPT = """
@@ -54,7 +55,7 @@ case $* in
 esac
 """
 SBIN = Path("/usr/sbin")
-FENCING_PAGE = Path(__file__).parents[3] / "docs/fencing.md"
+FENCING_PAGE = ROOT / "docs/fencing.md"
 MAX_WAIT_S = 30.0
 """Longer than any working agent takes, even on a busy machine."""
 

@@ -9,7 +9,7 @@ from hacore.core.documents.timer_records import TimerObservation
 from tests.support.needs import needs
 from tests.support.service_handle import fails
 from tests.support.systemd_machine import PYTHON, UNITS
-from tests.system.drivers.unit_machine import UnitMachine
+from tests.system.services.unit_machine import UnitMachine
 
 SID = "unit:it.timer"
 STAMP = "/var/lib/systemd/timers/stamp-it.timer"

@@ -10,7 +10,7 @@ from hacore.services import old_logs
 from hacore.services.local_host import LocalHost
 from hacore.services.service_processes import service_file
 from tests.support.service_handle import open_local
-from tests.system.drivers.proc_services import (
+from tests.system.services.proc_services import (
     SID,
     SLEEP,
     ProcService,

@@ -19,7 +19,7 @@ from hacore.node.stores import Store, StoreError
 from hacore_lab.local import sqlite
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.store_locations import MAX_WAIT_S, commit, is_intact, read_snapshot
-from tests.system.drivers.sqlite_fixture import store
+from tests.system.stores.sqlite_fixture import store
 
 __all__ = ["store"]
 

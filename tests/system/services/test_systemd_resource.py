@@ -17,7 +17,7 @@ from hacore.services.execution import helper_process
 from hacore.services.unit import KILL_WAIT_S
 from tests.support.service_handle import fails, open_local
 from tests.support.systemd_machine import ROOT, UNITS
-from tests.system.drivers.unit_machine import INIT_SCRIPT, ONESHOT, SLEEP, UnitMachine
+from tests.system.services.unit_machine import INIT_SCRIPT, ONESHOT, SLEEP, UnitMachine
 
 START_SERVICE = """
 from pathlib import Path

@@ -15,7 +15,7 @@ from tests.support.needs import needs
 from tests.support.service_handle import ServiceHandle, fails, open_local
 from tests.support.systemd_machine import PYTHON as CHECKOUT_PYTHON
 from tests.support.systemd_machine import UNITS
-from tests.system.drivers.unit_machine import ONESHOT, SLEEP, UnitMachine
+from tests.system.services.unit_machine import ONESHOT, SLEEP, UnitMachine
 
 AGENTS = "/usr/lib/ocf/resource.d"
 PLAIN: Config = {"command": "exec sleep 1000"}

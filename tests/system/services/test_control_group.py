@@ -14,7 +14,7 @@ from hacore.services import service_processes
 from tests.support.needs import needs_control_groups
 from tests.support.other_user import needs_root
 from tests.support.waiting import wait_until
-from tests.system.drivers.proc_services import (
+from tests.system.services.proc_services import (
     DAEMON,
     TOKEN,
     ProcService,

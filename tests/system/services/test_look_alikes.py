@@ -23,7 +23,7 @@ from tests.support.needs import needs, needs_fuse, require
 from tests.support.other_user import NOBODY_UID, needs_root
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.processes import run_process
-from tests.system.drivers.unsent_data import close_with_unsent_data
+from tests.system.services.unsent_data import close_with_unsent_data
 
 pytestmark = [needs_root, needs("unshare", "mount", "ip")]
 

@@ -1,4 +1,4 @@
-"""Fixtures: a location for documents in each store backend, and the resource of ``proc`` services."""
+"""Fixtures: a location for documents in each store backend."""
 
 import shutil
 from collections.abc import Iterator
@@ -9,14 +9,11 @@ import pytest
 
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
-from hacore.services import service_processes
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
 from tests.support.store_locations import MAX_WAIT_S, EtcdLocation, PmxcfsLocation, SqliteLocation, StoreLocation
-from tests.system.drivers.proc_services import ProcService
-from tests.system.drivers.unit_machine import UnitMachine
 
 
 @pytest.fixture(scope="session")
@@ -65,23 +62,3 @@ def location(request: pytest.FixtureRequest) -> StoreLocation:
 def store(location: StoreLocation) -> Iterator[Store]:
     with closing(location.open()) as opened:
         yield opened
-
-
-@pytest.fixture
-def service(tmp_path: Path) -> Iterator[ProcService]:
-    yield (made := ProcService(tmp_path / "node1"))
-    made.stop(0)
-
-
-@pytest.fixture(scope="module")
-def shared_machine() -> Iterator[UnitMachine]:
-    with closing(UnitMachine()) as machine:
-        machine.wait_until_up()
-        yield machine
-
-
-@pytest.fixture(params=["control groups", "process search"])
-def search(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Find services with control groups, if these are available, and without."""
-    if request.param == "process search":
-        monkeypatch.setattr(service_processes, "create_cgroup", lambda *_: None)

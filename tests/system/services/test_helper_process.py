@@ -16,7 +16,7 @@ from hacore.services.execution.helper_process import ProcessResult
 from tests.support.needs import needs_priority
 from tests.support.service_handle import fails
 from tests.support.waiting import wait_until
-from tests.system.drivers.zombies import find_zombies
+from tests.system.services.zombies import find_zombies
 
 SID = "ocf:it"
 

@@ -16,7 +16,7 @@ from hacore_lab.local.process_kills import finish_kill, kill_descendants, kill_m
 from tests.support.processes import python_words
 from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_until
-from tests.system.drivers.proc_services import find_pids
+from tests.system.services.proc_services import find_pids
 
 MARK = "HACORE_TEST_TREE"
 

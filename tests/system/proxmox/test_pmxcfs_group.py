@@ -13,7 +13,7 @@ from tests.support.needs import SEARCH_PATH, needs
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.processes import run_captured
 from tests.support.store_locations import becomes_true
-from tests.system.drivers import cpg_member
+from tests.system.proxmox import cpg_member
 
 pytestmark = [needs("corosync"), needs_namespaces]
 

@@ -5,7 +5,6 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -22,6 +21,7 @@ from hacore.node.runtime.replica_claims import claim, run_on_store
 from hacore.node.stores import Store, is_selected
 from tests.support.etcd.member import needs_etcd
 from tests.support.processes import python_words
+from tests.support.repository import ROOT
 from tests.support.store_locations import StoreLocation, commit, committed_revision, read_snapshot
 from tests.support.waiting import wait_until
 
@@ -242,7 +242,7 @@ while True:
 @contextmanager
 def spawn_all(program: str, location: StoreLocation, *names: str) -> Iterator[list[subprocess.Popen[bytes]]]:
     """Yield one process per name; those left at the end are killed."""
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
+    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     command = python_words(CHILD + program, location.open_expression())
     children = [subprocess.Popen([*command, name], env=environment) for name in names]
     try:

@@ -15,7 +15,7 @@ from hacore.linux import process_search, procfs
 from tests.support.needs import needs
 from tests.support.processes import run_command
 from tests.support.waiting import wait_until
-from tests.system.drivers.proc_services import (
+from tests.system.services.proc_services import (
     SID,
     TOKEN,
     ProcService,
