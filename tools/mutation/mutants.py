@@ -109,7 +109,8 @@ def list_changes(node: cst.CSTNode) -> Iterator[tuple[cst.CSTNode, str]]:
 
 def describe_change(before: str, old: str, new: str, after: str) -> str:
     """Return the words that differ within their line, as in ``if a «< → <=» b:``."""
-    removed, added = (re.findall(r"[\w.]+|[-+|<>=!]+|\s+|.", text) for text in (old, new))
+    unindented = (re.sub(r"\n +", "\n", text) for text in (old, new))  # generated code has lost its indentation
+    removed, added = (re.findall(r"[\w.]+|[-+|<>=!]+|\s+|.", text) for text in unindented)
     while removed and added and removed[-1] == added[-1]:
         after = removed.pop() + after
         added.pop()
