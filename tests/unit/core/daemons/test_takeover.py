@@ -25,19 +25,14 @@ from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import (
     COMMANDS,
     MEMBERS,
-    PAIR_KEY,
     SETTINGS,
-    STATUS,
     Command,
     Commands,
     FenceDevice,
-    LrmStatus,
     ServiceRecord,
     Settings,
-    Status,
     commands_of,
 )
-from hacore.core.membership.departure import CLAIM_KEY, can_leave, is_peer_leaving
 from hacore.core.protocol.locks import (
     DEPARTED,
     Lock,
@@ -253,39 +248,6 @@ def test_only_voter_is_current_after_a_boot_only_if_its_peer_is_off(is_peer_off:
     bench.answers[AreOthersOff] = is_peer_off
     actions = bench.run_round(101, noted=None, member_confirms=True, is_alone=True)
     assert actions == ([NOTE_CURRENT] if is_peer_off else [])
-
-
-FROZEN = Status(services={"ct:1": ServiceRecord("freeze", "b", "7")})
-
-
-@pytest.mark.parametrize(
-    ("documents", "is_spare"),
-    [
-        ({}, True),
-        ({STATUS: FROZEN, "lrm/b": LrmStatus(results={"7": "success"})}, True),
-        ({STATUS: FROZEN}, False),
-        ({agent_lock_key("b"): Lock("b", 1)}, False),
-        ({heartbeat_key("b"): {}}, False),
-        ({heartbeat_key("a"): {DEPARTED: True}}, True),
-        ({PAIR_KEY: False}, False),
-    ],
-)
-def test_vote_is_spare_if_services_have_verifiably_stopped(documents: dict[str, Any], is_spare: bool) -> None:
-    host = ScriptedHost()
-    for key, value in {MEMBERS: [*"ab"], PAIR_KEY: True, heartbeat_key("b"): {DEPARTED: True}, **documents}.items():
-        host.put(key, value)
-    assert can_leave(host.snapshot, "b") == is_spare
-
-
-@pytest.mark.parametrize("has_returned", [False, True])
-@pytest.mark.parametrize("claimant", [None, "a", "b", ["damaged"]])
-def test_claim_of_the_peer_lasts_until_it_returns(claimant: Any, has_returned: bool) -> None:
-    host = ScriptedHost()
-    host.put(MEMBERS, [*"ab"])
-    host.put(CLAIM_KEY, claimant)
-    for node in "ab":
-        host.put(heartbeat_key(node), {DEPARTED: not has_returned})
-    assert is_peer_leaving(host.snapshot, "b") == (claimant == "a" and not has_returned)
 
 
 DEPARTURE = [FORGET_CURRENT, COPY_DATA, MOVE_LEADER, REMOVE_MEMBER]

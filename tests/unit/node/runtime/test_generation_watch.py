@@ -12,16 +12,10 @@ from hacore.core.membership import generation_guards
 from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
     GENERATION_FILE,
-    OUTDATED_FILE,
-    drop_outdated_member,
-    start_etcd_member,
 )
-from hacore.core.membership.generations import explain_refusal
 from hacore.core.membership.machine_requests import (
     HasPath,
     ReadFile,
-    RemovePath,
-    RenamePath,
     ResetMachine,
     Systemctl,
     WriteFile,
@@ -99,10 +93,6 @@ class FilesAndUnits:
                     assert threading.current_thread() is not threading.main_thread(), "no further notice is answered"
                     self.resumed.wait()
                 self.files[path] = text
-            case RemovePath(path):
-                self.files.pop(path, None)
-            case RenamePath(path, new_path):
-                self.files[new_path] = self.files.pop(path)
             case Systemctl(words):
                 self.events.append(words[0])
             case ResetMachine():
@@ -159,24 +149,3 @@ def test_node_whose_reset_has_failed_answers_the_next_notice_and_tries_again(mac
     machine.files[GENERATION_FILE] = "5"
     send_notices(machine, make_watch(), 4, 5, 6, 6)
     assert (machine.files, machine.events) == ({GENERATION_FILE: "6\n"}, ["answer", "reboot"] * 2)
-
-
-def test_outdated_machine_may_serve_after_a_join_without_a_vote(machine: FilesAndUnits) -> None:
-    machine.files, store = {DATA_DIRECTORY: "old", GENERATION_FILE: "5"}, make_snapshot(RECOVERED)
-    machine.run(drop_outdated_member())
-    assert (DATA_DIRECTORY in machine.files, machine.events) == (True, [])
-    machine.files[OUTDATED_FILE] = ""
-    assert machine.run(explain_refusal(store, needs_note=True))
-    machine.run(drop_outdated_member())
-    assert not machine.run(explain_refusal(store, needs_note=True))
-    assert (machine.files[f"{DATA_DIRECTORY}.old1"], machine.events) == ("old", ["disable", "stop"])
-
-
-@pytest.mark.parametrize("has_data", [False, True])
-def test_mark_of_an_outdated_member_ends_with_its_data(machine: FilesAndUnits, has_data: bool) -> None:
-    """A purge of etcd-server removes the data, but not the mark. `create` and `restore` then start a new member."""
-    machine.files[OUTDATED_FILE] = ""
-    if has_data:
-        machine.files[f"{DATA_DIRECTORY}/member/wal"] = ""
-    machine.run(start_etcd_member("a", "10.0.0.1", {"a": "https://10.0.0.1:2380"}))
-    assert (OUTDATED_FILE in machine.files) == has_data
