@@ -55,7 +55,7 @@ METRICS = {
     "hacore_unexpected_exits_total": Metric("Unexpected exits of a service on all nodes.", "service"),
     "hacore_member_running": Metric("Whether a member of a group in state started runs.", "service member"),
     "hacore_member_exits_total": Metric("Failures of a group's member while others ran.", "service member"),
-    "hacore_second_copies_total": Metric("Second copies of a service that other nodes have found.", "service"),
+    "hacore_second_copies_total": Metric("Copies of a service that hacore had not started.", "service"),
     "hacore_second_copy_running": Metric("Whether a second copy that was found may still run.", "service node"),
     "hacore_replica_current": Metric("Whether a node's replica is recorded as current.", "replica node"),
     "hacore_lock_token": Metric("Grows when a lock is taken.", "lock"),

@@ -221,7 +221,7 @@ class ServiceStatus(Struct, frozen=True):
 
 
 class SecondCopy(Struct, frozen=True):
-    """The last copy of a service that was found on a wrong node; see
+    """The last copy of a service that a node has found, and that hacore had not started; see
     :class:`hacore.core.documents.schema.CopyReport`."""
 
     service: str
@@ -232,6 +232,7 @@ class SecondCopy(Struct, frozen=True):
     at_s: float
     count: int
     members: list[str] = []
+    is_on_own_node: bool = False
 
 
 class ReplicaStatus(Struct, frozen=True):
@@ -369,7 +370,17 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def second_copies(self) -> list[SecondCopy]:
         return [
-            SecondCopy(sid, node, copy.may_run, copy.problem, copy.state, copy.at_s, copy.count, copy.members)
+            SecondCopy(
+                sid,
+                node,
+                copy.may_run,
+                copy.problem,
+                copy.state,
+                copy.at_s,
+                copy.count,
+                copy.members,
+                copy.is_on_own_node,
+            )
             for node in sorted(self.state.members)
             for sid, copy in COPIES_REPORT.read(self.snapshot, node).items()
         ]

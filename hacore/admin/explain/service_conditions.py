@@ -466,6 +466,10 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
     sid, node, age_s = copy.service, copy.node, view.time_of_day_s - copy.at_s
     subject = f"{', '.join(copy.members)} in {sid}" if copy.members else sid
     name = f"a second copy of {subject}"
+    remedy = "check its data, and run `hacore doctor` there to find what has started it"
+    if copy.is_on_own_node:
+        name = f"{subject}, which hacore had not started,"
+        remedy = f"check its data; to work on it by hand, first run `hacore set {sid} --state unmanaged`"
     if copy.state == "stuck":
         yield WarningCode.SECOND_COPY_RUNNING(
             sid,
@@ -477,11 +481,7 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
         yield WarningCode.SECOND_COPY_RUNNING(sid, f"{name} runs on {node}, and is being stopped")
     elif age_s < COPY_WARNING_S:
         end = f"was stopped on {node}" if copy.state == "stopped" else f"ran on {node} until"
-        yield WarningCode.SECOND_COPY_ENDED(
-            sid,
-            f"{name} {end} {format_age(age_s)} ago",
-            "check its data, and run `hacore doctor` there to find what has started it",
-        )
+        yield WarningCode.SECOND_COPY_ENDED(sid, f"{name} {end} {format_age(age_s)} ago", remedy)
 
 
 def check_replica(replica: ReplicaStatus) -> Conditions:

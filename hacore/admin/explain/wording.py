@@ -80,6 +80,13 @@ SENTENCES = {
     "replica_state": "the replica of {replica} on {node} is {to}; current: {current}",
 }
 """By event, or by event and new state. Other events are described by their meaning in the log."""
+OWN_NODE_SENTENCES = {
+    "found": "{subject} was started on {node} without hacore",
+    "stopped": "hacore stopped {subject} on {node}, because something else had started it",
+    "stuck": "{subject} was started on {node} without hacore, and cannot be stopped: {problem}",
+    "gone": "{subject} no longer needs to be stopped on {node}",
+}
+"""Those of the event ``second_copy`` on the service's own node, where no other copy runs, by the new state."""
 
 ROW_REASONS = {
     "service.started.error": "it could not be started, or not be cleaned up after a failure",
@@ -210,7 +217,10 @@ def _describe_change(entry: Entry) -> str:
 
 def _describe_event(entry: Entry) -> str:
     about, subject = entry.about, ", ".join(entry.services)
-    if sentence := SENTENCES.get(f"{entry.event} {entry.new_state}") or SENTENCES.get(entry.event):
+    sentence = SENTENCES.get(f"{entry.event} {entry.new_state}") or SENTENCES.get(entry.event)
+    if "own_node" in about:
+        sentence = OWN_NODE_SENTENCES.get(entry.new_state)
+    if sentence:
         fields = {
             "subject": subject,
             "node": entry.node,

@@ -259,6 +259,15 @@ class NodeDuties(Struct, frozen=True, dict=True):
             return False
         return record.state not in {"new", UNREADABLE} and resource.state != "ignored"
 
+    def is_adopted(self, sid: str) -> bool:
+        """Whether hacore takes the service over in the state in which it finds it here, as after `hacore add`."""
+        record = self.status.services.get(sid)
+        if record is None or record.node != self.node or record.state == UNREADABLE:
+            return True
+        # No command has handed over a stopped service that was started during a pause, or moved without hacore.
+        is_kept_stopped = record.followed and self.resource_or_default(sid).state != "started"
+        return record.state == "new" and not is_kept_stopped
+
     def belongs_here(self, sid: str) -> bool:
         """Whether the service's record or its configuration names this node."""
         return sid in self._own_sids

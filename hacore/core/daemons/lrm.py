@@ -241,6 +241,7 @@ class Lrm(Daemon):
             self.jobs.select_upkeep(self.duties, self.now_s)
 
     def _record_outcomes(self) -> None:
+        self.copies.note_outcomes(self.duties)
         self.jobs.record_outcomes(self.jobs.workers.outcomes, self.duties, self.now_s)
         if not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node):
             self.jobs.changes.record_boot(self.jobs.workers.outcomes, self.duties)

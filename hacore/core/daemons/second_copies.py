@@ -1,7 +1,7 @@
 """An LRM's searches for services that run on its node, but belong on another one.
 
 Presence checks precede the first start of a new service. Later copies are a matter of the copy table, whose facts and
-actions have their code here.
+actions have their code here. A copy on the service's own node is stopped by a worker, and only reported here.
 """
 
 from __future__ import annotations
@@ -81,6 +81,17 @@ class PresenceChecks(Struct):
 
 
 _STATE_BY_OUTCOME = {"": "found", "success": "stopped", "stuck": "stuck"}
+_STOPPING_JOBS = frozenset({"stopped", "request_stop", "relocate"})
+
+
+def _find_state_after(job: Job, outcome: Outcome) -> str:
+    """Return the state of a copy on its service's own node, after a worker has found it, or has had a later job."""
+    is_stop = job.state in _STOPPING_JOBS
+    if not (is_stop or job.wants_running) or outcome.code in {"busy", "ignored", "wrong_node"}:
+        return "found"
+    if outcome.code in {"stuck", "unknown"}:
+        return "stuck"
+    return "stopped" if outcome.unstarted_parts or (is_stop and job.state != "stopped") else "gone"
 
 
 class Copy(StateMachine):
@@ -143,6 +154,22 @@ class SecondCopies(Struct):
     _found: dict[str, Copy] = {}
     """The services that are not in the first state of the table."""
     _searched_s: dict[str, float] = {}
+    _ended_jobs: list[tuple[Job, Outcome]] = []
+    """The workers that have found a copy on its service's own node, or may have ended one, until that is reported."""
+
+    def note_outcomes(self, duties: NodeDuties) -> None:
+        """Keep those of the workers' unrecorded outcomes that may change a report."""
+        for outcome in self.workers.outcomes:
+            job = self.workers.running.get(outcome.sid)
+            if job is None or job.request_id != outcome.request_id:
+                continue
+            is_stopped_next = job.wants_running or job.state in {*_STOPPING_JOBS, "new"}
+            is_found = outcome.unstarted_parts and is_stopped_next and not (outcome.busy or duties.is_adopted(job.sid))
+            if is_found or self._may_run_on_own_node(job.sid):
+                self._ended_jobs.append((job, outcome))
+
+    def _may_run_on_own_node(self, sid: str) -> bool:
+        return sid in self.reports and self.reports[sid].is_on_own_node and self.reports[sid].may_run
 
     def run_round(
         self, duties: NodeDuties, now_s: float, renewal_s: float, *, is_fresh: bool
@@ -168,10 +195,24 @@ class SecondCopies(Struct):
             if copy.state == copy.table.initial:
                 del self._found[sid]
         for sid in sorted(self.reports.keys() - self._found.keys()):
+            is_allowed = duties.belongs_here(sid)
+            if self.reports[sid].is_on_own_node:
+                is_allowed = sid not in duties.status.services
             if sid not in duties.resources:
                 del self.reports[sid]
-            elif duties.belongs_here(sid) or (sid in ended and ended[sid].code == "absent"):
+            elif is_allowed or (sid in ended and ended[sid].code == "absent"):
                 yield from self.report(Outcome("", sid, ""), "gone")
+        yield from self._report_ended_jobs()
+
+    def _report_ended_jobs(self) -> RequestGenerator[None]:
+        while self._ended_jobs:
+            job, outcome = self._ended_jobs.pop(0)
+            if outcome.unstarted_parts:
+                members = [part for part in outcome.unstarted_parts if part != job.sid]
+                yield from self.report(Outcome("", job.sid, ""), "found", members, is_on_own_node=True)
+            state = _find_state_after(job, outcome)
+            if state != "found" and self._may_run_on_own_node(job.sid):
+                yield from self.report(outcome if state == "stuck" else Outcome("", job.sid, ""), state)
 
     def _select_searches(self, duties: NodeDuties, now_s: float) -> tuple[Job, ...]:
         """Return the searches that are due, and record that they begin now."""
@@ -183,7 +224,9 @@ class SecondCopies(Struct):
         self._searched_s.update(dict.fromkeys(due, now_s))
         return tuple(map(duties.make_copy_job, due))
 
-    def report(self, outcome: Outcome, state: str, found: Sequence[str] = ()) -> RequestGenerator[None]:
+    def report(
+        self, outcome: Outcome, state: str, found: Sequence[str] = (), *, is_on_own_node: bool = False
+    ) -> RequestGenerator[None]:
         """Report each change once. Further attempts to stop the same copy are no change."""
         last = self.reports.get(outcome.sid, CopyReport("gone", 0.0, 0))
         is_new = state == "found"
@@ -192,8 +235,11 @@ class SecondCopies(Struct):
             at_s = yield from ask(WallClock())
             count = last.count + 1 if is_new else last.count
             members = [*found] if is_new else last.members
-            self.reports[outcome.sid] = CopyReport(state, round(at_s, 1), count, reason, members)
+            is_on_own_node = is_on_own_node if is_new else last.is_on_own_node
+            self.reports[outcome.sid] = CopyReport(state, round(at_s, 1), count, reason, members, is_on_own_node)
             about = {"sid": outcome.sid, "to": state}
+            if is_on_own_node:
+                about["own_node"] = "yes"
             if reason:
                 about["problem"] = reason
             yield EmitEvent("second_copy", about)

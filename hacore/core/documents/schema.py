@@ -517,6 +517,8 @@ class CopyReport(Struct, omit_defaults=True):
     problem: str = ""
     members: list[str] = []
     """Of a group: the members that were found."""
+    is_on_own_node: bool = False
+    """Whether the service belonged on the node, but hacore had not started it there."""
 
     @property
     def may_run(self) -> bool:

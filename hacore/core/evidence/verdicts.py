@@ -113,6 +113,11 @@ class Judgement(Struct, frozen=True):
             isinstance(it, Report) and it.state == "silent" for it in self.observations
         )
 
+    @property
+    def has_held_resource(self) -> bool:
+        """Whether the kernel has the service's address or mount, whatever its agent reports."""
+        return any(isinstance(seen, HeldResource) and weigh(seen).ended is NO for seen in self.observations)
+
     def list_main_pids(self) -> list[int]:
         """Return the processes whose exit makes the next monitor due at once."""
         return [it.pid for it in self.observations if isinstance(it, MainProcess) and it.is_alive and it.pid]

@@ -417,6 +417,8 @@ class Outcome(Immutable, omit_defaults=True):
     """Added by the host: how long the health checks may need, from a start, to find the service unhealthy."""
     copied_members: tuple[str, ...] = ()
     """Of a search for second copies: the members of the group that it has found."""
+    unstarted_parts: tuple[str, ...] = ()
+    """Added by the host: the parts that were found here without a start by hacore, unless they are kept running."""
     is_self_reporting: bool = False
     """Added by the host: whether each failure that a probe could find causes an :data:`EXIT_NOTICE`."""
     side_effects: tuple[str, ...] | None = None

@@ -13,7 +13,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from hacore.core.evidence.health import find_detection_s
-from hacore.core.evidence.observations import Report
+from hacore.core.evidence.observations import Leftover, Report
 from hacore.core.evidence.side_effects import list_unexplained
 from hacore.core.operations.driver import (
     Claiming,
@@ -60,6 +60,10 @@ class JobOperations:
         self._host, self._supervision, self._job, self._sid = host, supervision, job, job.sid
         self._has_changed = False
         """Whether this worker has started or stopped any part."""
+        self._unstarted: set[str] = set()
+        """The parts that were found before any change, although hacore had not started them."""
+        self._stopped: set[str] = set()
+        """The parts whose stop this worker has requested."""
         self.failure: ServiceError | None = None
         """Why an operation has failed. Later probes find only the consequences."""
 
@@ -85,7 +89,9 @@ class JobOperations:
         if supervisor and supervisor.has_ended:
             self._supervision.forget(self._sid)
         detection_s = find_detection_s(supervisor.list_checks().values()) if supervisor else 0.0
-        return replace(outcome, health=self._supervision.report(self._sid), detection_s=detection_s)
+        unstarted = self._unstarted & self._stopped if self._job.wants_running else self._unstarted
+        health = self._supervision.report(self._sid)
+        return replace(outcome, health=health, detection_s=detection_s, unstarted_parts=tuple(sorted(unstarted)))
 
     def add_holder(self, outcome: Outcome) -> Outcome:
         """Return the worker's outcome with its :attr:`Outcome.holder`. Raises :class:`ServiceError`.
@@ -149,6 +155,7 @@ class JobOperations:
             yield from supervisor.observe(is_hurried=self._has_changed or job.state in _LEAVING_JOBS)
             found = self._conclude(supervisor)
         if found.state != "stopped":
+            self._note_unstarted(supervisor)
             self._adopt(supervisor, config)
         if job.config and not self._is_current(config) and self._has_taken_change(supervisor, found):
             self._host.started.write(self._sid, split_config(job.config)[0])
@@ -201,6 +208,16 @@ class JobOperations:
                 raise ServiceError(part.last_seen.explain())
         return bool(unknown)
 
+    def _note_unstarted(self, supervisor: Supervisor) -> None:
+        """Note the parts that something else has started. An agent that merely fails shows no such start."""
+        # The record of a service that is kept stopped stems from an adoption for a stop that has not succeeded.
+        if self._has_changed or (self._job.state != "stopped" and self._host.started.has(self._sid)):
+            return
+        seen = [part.last_seen for part in supervisor.parts]
+        self._unstarted.update(part.sid for part in seen if part.is_present or part.has_held_resource)
+        if not self._unstarted and any(isinstance(held, Leftover) for held in supervisor.service.observe_declared()):
+            self._unstarted.add(self._sid)
+
     def _adopt(self, supervisor: Supervisor, config: Config) -> None:
         """Record a service and its parts as started if they were found here, unless the disk has these records."""
         started, settings = self._host.started, split_config(config)[0]
@@ -224,7 +241,13 @@ class JobOperations:
         needs_barrier = isinstance(request, RestartMembers) and self._job.shared_storage
         ports = self._host.list_server_ports() if needs_barrier else None
         service = supervisor.service
-        yield from supervisor.change(stop=service.stop_part, start=partial(self._start_part, service, ports))
+        yield from supervisor.change(
+            stop=partial(self._stop_part, service), start=partial(self._start_part, service, ports)
+        )
+
+    def _stop_part(self, service: Service, part: Part) -> None:
+        self._stopped.add(part.sid)
+        service.stop_part(part)
 
     def _start_part(self, service: Service, server_ports: ServerPorts | None, part: Part) -> None:
         """Start one part. ``server_ports`` is None unless writes of an earlier instance may still be on their way."""
@@ -241,6 +264,7 @@ class JobOperations:
     def stop(self, request: Stop) -> Waiting[bool]:
         """Stop the service, and return whether all of it has ended, and the barrier for its writes is passed."""
         self._has_changed = True
+        self._stopped.update(self._unstarted)
         config = self._select_config(request.config)
         ports = self._host.list_server_ports()
         try:

@@ -129,8 +129,9 @@ class EventType(Enum):
     operation_aborted = "A backup or other operation was aborted for a shutdown.", "sid lock", WARNING
     move_failed = "The service could not be moved.", "sid how target", WARNING
     second_copy = (
-        "A service of another node was `found` here, was `stopped`, is `stuck`, or is `gone` without hacore's stop.",
-        "sid to problem",
+        "A service that hacore has not started here was `found`, was `stopped`, is `stuck`, or is `gone` without "
+        "hacore's stop. With `own_node`, the service belongs on this node.",
+        "sid to own_node problem",
         NOTICE,
     )
     replica_state = (

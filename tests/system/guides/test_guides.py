@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
@@ -9,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.protocol.durations import Timing
+from tests.support.doc_commands import read_sections
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_control_groups
@@ -108,6 +111,30 @@ def test_postgresql(cluster: GuideCluster) -> None:
             workload.survive(fault)
     assert not workload.find_lost_rows()
     assert not workload.overlaps
+
+
+@needs_postgresql
+def test_restore_of_postgresql(cluster: GuideCluster) -> None:
+    def list_copies() -> list[tuple[str, str, list[str]]]:
+        copies = json.loads(cluster.run_on("node1", "hacore status --json"))["second_copies"]
+        return [(copy["node"], copy["state"], copy["members"]) for copy in copies]
+
+    psql = f"PGPASSWORD=change-me psql -XAt -h {cluster.address} -U shop -c"
+    backup, *restore = dict(read_sections(Path(__file__).parents[3] / "docs/howto/postgresql.md"))[
+        "Back up and restore"
+    ]
+    cluster.follow("postgresql.md")
+    cluster.run_on("node2", backup)
+    cluster.run_on_client(f"{psql} 'UPDATE orders SET id = 1'")
+    for block in restore:
+        cluster.run_on("node2", block)
+        time.sleep(2 * Timing().monitor_s)  # a real restore outlasts the checks of a stopped group
+    assert cluster.run_on_client(f"{psql} 'SELECT id FROM orders'") == "0\n"
+    assert list_copies() == []
+
+    cluster.run_on("node2", f"hacore stop {GROUP}; mount /dev/disk/by-id/SHARED /srv/shop")
+    cluster.wait_for("the report of the mount", lambda: list_copies() == [("node2", "stopped", ["ocf:shop-disk"])])
+    assert not cluster.find_mounts()
 
 
 @needs_postgresql

@@ -67,3 +67,20 @@ def test_member_that_starts_at_boot_is_stopped_and_reported(cluster: ProcessClus
     assert not (tmp_path / "disk.node3").exists()
     assert set((tmp_path / "stops").read_text().split()) == {"disk.node3"}
     cluster.wait_for("notifications", lambda: (tmp_path / "notified").read_text().count('"second_copy"') == 3)
+
+
+def test_member_of_a_stopped_group_is_stopped_and_reported(cluster: ProcessCluster, tmp_path: Path) -> None:
+    cluster.wait_for_start(*SERVICES)
+    cluster.ask("stop", "group:shop")
+    assert cluster.read_status()["second_copies"] == []
+    (tmp_path / "disk.node1").touch()
+    cluster.wait_for("the warning", lambda: "second_copy_ended" in cluster.ask("status", "--json"))
+    assert not (tmp_path / "disk.node1").exists()
+    (copy,) = cluster.read_status()["second_copies"]
+    assert (copy["node"], copy["state"], copy["members"], copy["is_on_own_node"]) == (
+        "node1",
+        "stopped",
+        ["ocf:disk"],
+        True,
+    )
+    cluster.wait_for("the history", lambda: "hacore stopped group:shop on node1" in cluster.ask("history"))

@@ -1,0 +1,87 @@
+"""Simulated nodes report each stop of one of their own services that something else has started, and no other stop."""
+
+import pytest
+
+from hacore.admin.api.status_reader import build_status
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.schema import Resource
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+
+SID, NODE = "ct:1", "n1"
+COPY_CODES = {WarningCode.SECOND_COPY_RUNNING, WarningCode.SECOND_COPY_ENDED}
+
+
+def list_reports(cluster: SimulatedCluster) -> list[str]:
+    return [entry["to"] for entry in cluster.sim.events.entries if entry["event"] == "second_copy"]
+
+
+def list_codes(cluster: SimulatedCluster) -> list[WarningCode]:
+    status = build_status(ClusterView(cluster.snapshot, cluster.sim.now))
+    return [warning.code for warning in status.warnings if warning.code in COPY_CODES]
+
+
+def wait_for_reports(cluster: SimulatedCluster, *states: str) -> None:
+    cluster.wait_until(90, lambda: list_reports(cluster) == [*states])
+    cluster.run(15)
+    assert list_reports(cluster) == [*states]
+
+
+@pytest.fixture
+def cluster() -> SimulatedCluster:
+    cluster = SimulatedCluster(SID)
+    cluster.stop(SID)
+    return cluster
+
+
+def test_each_start_of_a_stopped_service_is_reported(cluster: SimulatedCluster) -> None:
+    for count in (1, 2):
+        cluster.start_by_hand(SID, NODE)
+        wait_for_reports(cluster, *["found", "stopped"] * count)
+    assert cluster.find_nodes(SID) == []
+    assert list_codes(cluster) == [WarningCode.SECOND_COPY_ENDED]
+    assert [(copy.node, copy.count) for copy in cluster.read_status().second_copies] == [(NODE, 2)]
+
+
+@pytest.mark.parametrize("mode", ["freeze", "ignore"])
+def test_start_during_a_pause_is_reported(cluster: SimulatedCluster, mode: str) -> None:
+    cluster.disarm(mode)
+    cluster.start_by_hand(SID, NODE)
+    cluster.give("arm-ha")
+    wait_for_reports(cluster, "found", "stopped")
+    assert cluster.find_nodes(SID) == []
+
+
+@pytest.mark.parametrize("end", ["stopped", "gone"])
+def test_failed_stop_is_reported_until_the_service_ends(cluster: SimulatedCluster, end: str) -> None:
+    cluster.block_stops(SID)
+    cluster.start_by_hand(SID, NODE)
+    wait_for_reports(cluster, "found", "stuck")
+    assert list_codes(cluster) == [WarningCode.SECOND_COPY_RUNNING]
+    cluster.services.stuck.clear()
+    if end == "gone":
+        cluster.stop_by_hand(SID, NODE)
+    wait_for_reports(cluster, "found", "stuck", end)
+
+
+def test_ordinary_stops_are_not_reported(cluster: SimulatedCluster) -> None:
+    cluster.request(SID, "started")
+    cluster.wait_for_running(SID)
+    cluster.crash(SID)
+    cluster.run(15)
+    cluster.move(SID, "n2")
+    cluster.wait_for_running(SID)
+    cluster.stop(SID)
+    wait_for_reports(cluster)
+
+
+@pytest.mark.parametrize("state", ["started", "stopped"])
+def test_stop_of_an_adopted_service_is_not_reported(cluster: SimulatedCluster, state: str) -> None:
+    cluster.request(SID, "ignored")
+    cluster.run(10)
+    cluster.start_by_hand(SID, NODE)
+    cluster.configure(SID, Resource(NODE, state=state))
+    cluster.wait_for_state(SID, state)
+    cluster.stop(SID)
+    wait_for_reports(cluster)
+    assert cluster.find_nodes(SID) == []
