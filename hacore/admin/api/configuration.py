@@ -15,6 +15,7 @@ from hacore.admin.api.file_words import drop_own_rules, mask_entry, show_own_rul
 from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
+from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
     drop_services,
@@ -22,6 +23,7 @@ from hacore.core.documents.rules import (
 )
 from hacore.core.documents.schema import (
     ADMITTED,
+    COMMANDS,
     MEMBERS,
     PAIR_KEY,
     RESOURCES,
@@ -29,13 +31,16 @@ from hacore.core.documents.schema import (
     SETTINGS,
     STATUS,
     FenceDevice,
+    commands_of,
     dump,
     members_of,
     resources_of,
     settings_of,
+    status_of,
 )
 from hacore.core.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.core.errors import RefusedError
+from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import (
     Plan,
     assign_first_nodes,
@@ -158,6 +163,24 @@ class Revision(Configuration):
         super().__init__(edited or snapshot)
         self.snapshot, self.old = snapshot, Configuration(snapshot)
         self.warnings: tuple[Condition, ...] = ()
+        self._cleanup: dict[str, JSON] = {}
+        """The writes to other documents that belong to the change."""
+
+    def forget_machine(self, node: str, *, keeps_devices: bool = False) -> None:
+        """Drop the node's fence devices, drain and defects, so that no other machine with its name inherits them.
+
+        Its lock, heartbeat, LRM status and registration stay, because fencing and the guard against clones need them.
+        """
+        # With an inherited device, fencing would switch the old machine off, and recover services that still run.
+        if not keeps_devices:
+            self.set_fence_devices({node: []})
+        for key in (DEFECTS_REPORT.key(node), HANGS_REPORT.key(node)):
+            if self.snapshot[key].revision:
+                self._cleanup[key] = None
+        pending = commands_of(self.snapshot)
+        is_drain_queued = any(command.text == f"enable-node-maintenance {node}" for command in pending.queue)
+        if is_drain_queued or node in status_of(self.snapshot).maintenance:
+            self._cleanup[COMMANDS] = dump(append(pending, f"disable-node-maintenance {node}", time_of_day_s()))
 
     def place_services(self) -> None:
         """Choose a node for each service that has none, by the new rules and settings."""
@@ -168,7 +191,7 @@ class Revision(Configuration):
     def writes(self) -> dict[str, JSON]:
         """The documents that differ from the stored ones."""
         stored = self.old.to_documents()
-        return {key: value for key, value in self.to_documents().items() if value != stored[key]}
+        return {key: value for key, value in self.to_documents().items() if value != stored[key]} | self._cleanup
 
     @cached_property
     def result(self) -> Snapshot:

@@ -20,7 +20,7 @@ from hacore.admin.api.cluster_settings import export_settings, list_settings, me
 from hacore.admin.api.configuration import Configuration, Revision, read_valid
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import Mistakes, format_key, render_entries
-from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules, mask_entry
+from hacore.admin.api.file_words import NODE_RULES, drop_empty_tables, drop_own_rules, mask_entry, show_rule
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.api.write_path import Applied, conclude, is_outdated, warn_of_services, write_configuration
@@ -28,11 +28,13 @@ from hacore.admin.explain.request_conditions import warn_of_other_nodes
 from hacore.core.documents.node_reports import sizes_of
 from hacore.core.documents.redaction import find_masks, mask_secrets
 from hacore.core.documents.rules import (
+    Rule,
     list_named_services,
 )
 from hacore.core.documents.schema import (
     SERVICE_SETTINGS,
     Resource,
+    dump,
     status_of,
 )
 from hacore.core.errors import RefusedError
@@ -82,7 +84,7 @@ class FileEditor(StoreConnection):
         warnings += (
             f"rule {id_} names {name}, which does not exist; remove that from the file"
             for id_, rule in stored.rules.items()
-            for name in sorted({*list_named_services(rule)} - stored.services.keys())
+            for name in _list_unknown_names(stored, rule)
         )
         return Export(text, tables, tuple(warnings))
 
@@ -138,7 +140,18 @@ def _mask_tables(tables: Mapping[str, JSON]) -> dict[str, JSON]:
 
 
 def _export_tables(directory: Path, configuration: Configuration) -> dict[str, JSON]:
-    return configuration.to_tables() | {"settings": export_settings(directory, configuration.settings)}
+    """Return the tables without the fence devices of removed nodes, because a file can name only members."""
+    tables = configuration.to_tables()
+    devices = {node: entry for node, entry in tables["fence_devices"].items() if node in configuration.nodes}
+    return tables | {"settings": export_settings(directory, configuration.settings), "fence_devices": devices}
+
+
+def _list_unknown_names(configuration: Configuration, rule: Rule) -> list[str]:
+    """Return the services and nodes that the rule names, and that do not exist."""
+    table = show_rule(dump(rule))
+    nodes = {node for key in NODE_RULES for node in table.get(key, ())}
+    services = set(list_named_services(rule))
+    return sorted(services.difference(configuration.services) | nodes.difference(configuration.nodes))
 
 
 def _conclude_file(cluster: StoreConnection, file: ClusterFile, revision: Revision) -> Applied:
@@ -170,7 +183,7 @@ def _merge_file(
         others = drop_own_rules(old.rules, spared)
         new.rules = {id_: rule for id_, rule in old.rules.items() if id_ not in others}
         new.services = {sid: resource for sid, resource in old.services.items() if sid in spared}
-        new.settings = replace(old.settings, fencing={})
+        new.set_fence_devices({node: [] for node in old.nodes})  # those of removed nodes watch lost machines
         changes = dict.fromkeys(list_settings(old.settings)) | changes
     for sid, wanted in file.services.items():
         if wanted.node:

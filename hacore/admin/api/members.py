@@ -15,10 +15,11 @@ from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.codes import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
+from hacore.core.documents.generation import generation_of, is_missing
 from hacore.core.documents.schema import Settings, members_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.errors import OperationFailedError, RefusedError
-from hacore.core.manager.node_lifecycle import MachineBoot, Registration
+from hacore.core.manager.node_lifecycle import MachineBoot, Registration, machine_of
 from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.shape_changes import remove_voter
 from hacore.core.protocol.locks import agent_lock_key
@@ -68,18 +69,32 @@ class MemberEditor(StoreConnection):
         return members_of(read(self.store))
 
     def add_member(self, node: str) -> Membership:
-        """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
+        """Add a node. It inherits no fence device, drain or defect from an earlier node with its name.
+
+        Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts.
+        """
 
         def append(new: Revision) -> None:
             if node in new.nodes:
                 raise RefusedError(f"{node} is already a node of this cluster")
             new.nodes.append(node)
+            new.forget_machine(node)
 
         revision = write_configuration(self, append)
+        self._report_dropped_devices(revision, node)
         return Membership(revision.nodes, revision.warnings)
+
+    def _report_dropped_devices(self, revision: Revision, node: str) -> None:
+        if node in revision.old.settings.fencing:
+            self.on_progress(
+                f"the fence devices of the earlier {node} were removed; add its own with `hacore node device {node}`"
+            )
 
     def remove_member(self, node: str) -> Membership:
         """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
+
+        The node's drain, defects and fence devices are dropped. Only a machine that a recovery or a restore has left
+        behind keeps its devices, because they show whether its power has returned.
 
         Two nodes that remain without a witness become a pair. Raises RefusedError while services may run on the node,
         or if the removal would switch off a rule. Raises OperationFailedError if its etcd member is left.
@@ -87,6 +102,8 @@ class MemberEditor(StoreConnection):
 
         def drop(new: Revision) -> None:
             new.nodes = [member for member in new.nodes if member != node]
+            is_lost = generation_of(new.snapshot).number > 0 and is_missing(new.snapshot, node)
+            new.forget_machine(node, keeps_devices=is_lost)
 
         voters = etcd_urls_of(read(self.store))
         is_node = node in self.members()
@@ -125,10 +142,15 @@ class MemberEditor(StoreConnection):
 
         Waits to see whether the old machine writes heartbeats, and raises RefusedError if it does. If that machine is
         running but cut off, its services will run twice and may corrupt data.
+
+        If the hardware differs, the old machine's fence devices, drain and defects are dropped.
         """
         self.check_member(node)
+        old = machine_of(read(self.store), node)
         registration = Registration(node, identify_machine(self.directory, node), is_confirmed=True)
         while not try_to_register(self.directory, registration):
             time.sleep(POLL_INTERVAL_S)
+        if old and old.instance != registration.machine.instance and not registration.machine.has_hardware_of(old):
+            self._report_dropped_devices(write_configuration(self, lambda new: new.forget_machine(node)), node)
         record_command(self.store, f"node add {node} --replace", node)
         return registration.machine

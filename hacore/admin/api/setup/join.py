@@ -222,7 +222,7 @@ def _write_config(directory: Path, invitation: Invitation, endpoints: list[str])
 
 def _add_node(directory: Path, replaces: bool, report: Report) -> None:
     node = load_config(directory).node
-    with Cluster.open(directory) as cluster:
+    with Cluster.open(directory, on_progress=report) as cluster:
         if node not in cluster.members():
             cluster.add_member(node)
         elif replaces:

@@ -1,11 +1,20 @@
 """``hacore node add`` and ``hacore node remove``."""
 
-import pytest
+from itertools import count
 
-from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
-from hacore.core.protocol.locks import Lock, agent_lock_key
+import pytest
+from msgspec.structs import replace
+
+from hacore.core.documents.generation import GENERATION_KEY
+from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
+from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, dump, lrm_key, machine_key
+from hacore.core.protocol.locks import SWITCHED_OFF, Lock, agent_lock_key, heartbeat_key
+from hacore.node.runtime.joining import identify_machine
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, make_record, make_stored_rule, resource
 
+REMAINING = ["node1", "node2"]
+DEVICES = {node: [[{"agent": "fence_ipmilan", "parameters": {"ip": f"{node}.example"}}]] for node in ("node2", "node3")}
+EVERYTHING = {"device", "drain", "defect", "hang"}
 REMOVAL_OBSTACLES = {
     "configured": (RESOURCES, {"proc:web": resource("node1", "stopped")}),
     "move target": (
@@ -30,3 +39,107 @@ def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster) -
     assert cluster.value(MEMBERS) == NODES
     cluster.run_ok("node add node4")
     cluster.run_ok("node remove node3")
+
+
+def retire_node3(cluster: FakeCluster) -> None:
+    """Give node3 a fence device, a defect and a hang; then drain and stop it."""
+    cluster.run_ok("add proc:web --node node1 --command 'exec sleep 9'")
+    cluster.put(SETTINGS, {"fencing": DEVICES})
+    cluster.settle()
+    cluster.run_ok("node drain node3")
+    cluster.settle()
+    cluster.put(DEFECTS_REPORT.key("node3"), {"watchdog": "its watchdog cannot be opened"})
+    cluster.put(HANGS_REPORT.key("node3"), {"disk": True})
+    cluster.put(heartbeat_key("node3"), {})
+    cluster.settle(REMAINING)
+    assert list_remains(cluster) == EVERYTHING
+
+
+def list_remains(cluster: FakeCluster) -> set[str]:
+    """Return what the cluster has of node3 after the master's next rounds."""
+    cluster.settle(REMAINING)
+    assert cluster.value(SETTINGS)["fencing"]["node2"] == DEVICES["node2"]
+    found = {
+        "device": "node3" in cluster.value(SETTINGS)["fencing"],
+        "drain": "node3" in cluster.value(STATUS).get("maintenance", ()),
+        "defect": cluster.value(DEFECTS_REPORT.key("node3")),
+        "hang": cluster.value(HANGS_REPORT.key("node3")),
+    }
+    return {name for name, is_found in found.items() if is_found}
+
+
+def check_export_is_applicable(cluster: FakeCluster) -> None:
+    exported = cluster.run_ok("export")
+    assert "node3" not in exported
+    with cluster.assert_unchanged():
+        cluster.apply(exported, "--prune")
+    assert "will be protected" in cluster.run("plan failures", cluster.write_file(exported)).stdout
+
+
+def test_removal_drops_drain_defect_and_device_but_keeps_what_safety_needs(cluster: FakeCluster) -> None:
+    retire_node3(cluster)
+    cluster.put(machine_key("node3"), dump(identify_machine(cluster.directory, "node3")))
+    keys = [key("node3") for key in (agent_lock_key, heartbeat_key, lrm_key, machine_key)]
+    before = cluster.snapshot()
+    cluster.run_ok("node remove node3")
+    assert list_remains(cluster) == set()
+    assert [cluster.snapshot()[key] for key in keys] == [before[key] for key in keys]
+    check_export_is_applicable(cluster)
+
+
+def test_new_node_inherits_nothing_from_a_removal_by_an_older_release(cluster: FakeCluster) -> None:
+    retire_node3(cluster)
+    cluster.put(MEMBERS, REMAINING)
+    cluster.settle(REMAINING)
+    check_export_is_applicable(cluster)
+    assert "hacore node device node3" in cluster.run_expecting(0, "node add node3").output
+    assert list_remains(cluster) == set()
+
+
+def test_new_node_does_not_inherit_a_drain_that_was_still_queued(cluster: FakeCluster) -> None:
+    cluster.run_ok("node drain node3")
+    cluster.run_ok("node remove node3")
+    cluster.run_ok("node add node3")
+    cluster.settle()
+    assert cluster.value(STATUS)["nodes"]["node3"] == "online"
+
+
+def test_device_of_a_lost_machine_is_watched_until_its_name_is_used_again(cluster: FakeCluster) -> None:
+    retire_node3(cluster)
+    cluster.put(GENERATION_KEY, {"number": 5})
+    cluster.put(heartbeat_key("node3"), {SWITCHED_OFF: True})
+    cluster.run_ok("node remove node3")
+    assert list_remains(cluster) == {"device"}
+    check_export_is_applicable(cluster)
+    cluster.run_ok("node add node3")
+    assert list_remains(cluster) == set()
+
+
+def test_device_of_a_node_that_has_rejoined_after_a_recovery_is_dropped(cluster: FakeCluster) -> None:
+    retire_node3(cluster)
+    cluster.put(GENERATION_KEY, {"number": 5})
+    cluster.run_ok("node remove node3")
+    assert list_remains(cluster) == set()
+
+
+@pytest.mark.parametrize(("old_firmware", "remains"), [("other", set()), ("own", EVERYTHING)])
+def test_replacement_inherits_only_from_its_own_hardware(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, old_firmware: str, remains: set[str]
+) -> None:
+    retire_node3(cluster)
+    own = replace(identify_machine(cluster.directory, "node3"), firmware_id="own")
+    monkeypatch.setattr("hacore.admin.api.members.identify_machine", lambda *_: own)
+    monkeypatch.setattr("hacore.admin.api.members.POLL_INTERVAL_S", 0)
+    monkeypatch.setattr("hacore.node.runtime.joining.now_s", count(0, 100).__next__)
+    cluster.put(machine_key("node3"), dump(replace(own, instance="earlier", firmware_id=old_firmware)))
+    cluster.run_ok("node add node3 --replace --yes")
+    assert list_remains(cluster) == remains
+
+
+def test_export_names_the_rule_that_has_a_removed_node(cluster: FakeCluster) -> None:
+    cluster.run_ok("add proc:web --node node1 --command 'exec sleep 9' --prefer node1,node3")
+    cluster.run_ok("node remove node3")
+    exported = cluster.run_expecting(0, "export")
+    assert "names node3, which does not exist" in exported.stderr
+    with cluster.assert_unchanged():
+        cluster.apply(exported.stdout, "--prune")
