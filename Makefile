@@ -3,7 +3,7 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants faults-short faults test lint types tests test-models test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed soak diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants faults-short faults test lint types tests test-models test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -28,10 +28,10 @@ check-quick: setup ## Prove the protocol, and explore its small configurations
 check: setup ## Check the protocol, and the upgrade from the last release, in some minutes
 	@$(BIN)/hacore protocol check $(CHECK_OPTIONS)
 	@$(BIN)/hacore protocol check --quick --upgrade $$(ls -v spec/releases/*.json | tail -n 1) $(CHECK_OPTIONS)
-	@$(BIN)/python -m tools.model_inputs --write
+	@$(BIN)/python -m tools.checked_inputs model --write
 
 check-changed: setup ## The same, unless it has already passed on these tables, models and solvers
-	@$(BIN)/python -m tools.model_inputs || $(MAKE) check
+	@$(BIN)/python -m tools.checked_inputs model || $(MAKE) check
 
 check-long: setup ## Check the protocol in all configurations, which takes much longer
 	@$(BIN)/hacore protocol check --long
@@ -75,6 +75,13 @@ tests: setup ## Run the quick tests of single parts
 
 test-models: setup ## Run the quick simulations and model checks; test-thorough also checks their traces
 	@$(PYTEST) $(QUICK) $(MODEL_TESTS)
+
+test-membership: setup ## Simulate pairs, departures, generations and the faults of etcd's members, in about a minute
+	@$(PYTEST) -n 2 -m "$(SHORT)" tests/simulation/membership
+	@$(BIN)/python -m tools.checked_inputs membership --write
+
+test-changed: setup ## The same, unless it has already passed on this code
+	@$(BIN)/python -m tools.checked_inputs membership || $(MAKE) test-membership
 
 test-failover: setup ## Fail over once, with real processes
 	@$(PYTEST) tests/test_failover.py

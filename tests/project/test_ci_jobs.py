@@ -13,7 +13,8 @@ from typing import NamedTuple
 import pytest
 
 from tests.support.repository import ROOT
-from tools import model_inputs
+from tools import checked_inputs
+from tools.checked_inputs import CHECKS
 
 JOBS = {
     job: stages.split()
@@ -53,8 +54,8 @@ def parse_selection(arguments: list[str]) -> Selection:
 
 def list_selections(*stages: str) -> list[Selection]:
     """Return what the calls of pytest in these targets of the Makefile select."""
-    # Even with -n, make runs a line that calls make. The stage check-changed has such a line, and no test.
-    targets = [stage for stage in stages if stage != "check-changed"]
+    # Even with -n, make runs a line that calls make. The stages that may be skipped have such a line.
+    targets = [stage for stage in stages if not stage.endswith("-changed")]
     recipes = subprocess.check_output(["make", "-n", "-o", ".venv/stamp", *targets], cwd=ROOT, text=True)
     calls = re.findall(r"bin/pytest (.*?)(?:;|&&|\|\||$)", recipes, re.MULTILINE)
     return [parse_selection(shlex.split(call)) for call in calls]
@@ -97,20 +98,55 @@ def test_workflows_run_the_jobs() -> None:
 
 
 def test_inputs_of_the_model_are_the_tables_but_not_the_runtime() -> None:
-    inputs = set(model_inputs.list_inputs())
+    inputs = set(checked_inputs.list_inputs(CHECKS["model"]))
     assert {*ROOT.glob("hacore/core/protocol/tables/*.py"), *ROOT.glob("spec/**/*.cfg")} <= inputs
     assert inputs.isdisjoint(ROOT.glob("hacore/admin/**/*.py"))
 
 
-def test_changed_input_needs_the_full_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "constraints.txt").write_text("z3-solver==4.0\n")
+def test_inputs_of_the_simulations_of_membership_are_all_code_that_they_run() -> None:
+    inputs = {str(file.relative_to(ROOT)) for file in checked_inputs.list_inputs(CHECKS["membership"])}
+    assert {
+        "hacore/core/membership/departure.py",
+        "hacore/core/protocol/tables/takeover_table.py",
+        "hacore/core/daemons/shutdown.py",
+        "hacore_lab/sim/members/fake_etcd.py",
+        "tests/simulation/conftest.py",
+        "tests/simulation/daemons/simulated_cluster.py",
+        "tests/simulation/membership/test_pairs.py",
+    } <= inputs
+    assert not any(file.startswith(("hacore/admin/cli/", "tests/system/", "tests/unit/")) for file in inputs)
+
+
+def test_simulations_of_membership_do_not_wait_for_the_nightly_job() -> None:
+    [selection] = list_selections(CHECKS["membership"].target)
+    assert selection.has_marks(("thorough", "retraced"))
+    simulations = [file for file in TEST_FILES if file.is_relative_to("tests/simulation")]
+    with_members = [file for file in simulations if "hacore_lab.sim.members" in (ROOT / file).read_text()]
+    assert with_members
+    assert [file for file in with_members if not selection.has_file(file)] == []
+
+
+@pytest.mark.parametrize("name", CHECKS)
+def test_each_change_runs_a_long_check_unless_it_is_recorded(name: str) -> None:
+    makefile = (ROOT / "Makefile").read_text()
+    recipes = dict(re.findall(r"^([a-z-]+):.*\n((?:\t.*\n)+)", makefile, re.MULTILINE))
+    target = CHECKS[name].target
+    assert any(f"tools.checked_inputs {name} || $(MAKE) {target}\n" in recipes[stage] for stage in JOBS["change"])
+    assert recipes[target].endswith(f"tools.checked_inputs {name} --write\n")
+
+
+@pytest.mark.parametrize(("name", "library"), [("model", "z3-solver"), ("membership", "msgspec")])
+def test_changed_input_needs_the_long_check(
+    name: str, library: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / ".ci").mkdir()
+    (tmp_path / "constraints.txt").write_text(f"{library}==4.0\n")
     (tmp_path / "table.py").write_text("")
-    monkeypatch.setattr(model_inputs, "ROOT", tmp_path)
-    monkeypatch.setattr(model_inputs, "RECORD", tmp_path / "record")
-    monkeypatch.setattr(model_inputs, "list_inputs", lambda: [tmp_path / "table.py"])
-    for changed, text in (("table.py", "ROWS = ()"), ("constraints.txt", "z3-solver==5.0\n")):
-        model_inputs.main(["--write"])
-        model_inputs.main([])
+    monkeypatch.setattr(checked_inputs, "ROOT", tmp_path)
+    monkeypatch.setattr(checked_inputs, "list_inputs", lambda _: [tmp_path / "table.py"])
+    for changed, text in (("table.py", "ROWS = ()"), ("constraints.txt", f"{library}==5.0\n")):
+        checked_inputs.main([name, "--write"])
+        checked_inputs.main([name])
         (tmp_path / changed).write_text(text)
-        with pytest.raises(SystemExit, match="make check"):
-            model_inputs.main([])
+        with pytest.raises(SystemExit, match=f"make {CHECKS[name].target}`"):
+            checked_inputs.main([name])
