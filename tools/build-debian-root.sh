@@ -8,6 +8,7 @@
 #   tools/build-debian-root.sh drbd         Debian 12 with User-mode Linux, DRBD and PostgreSQL, for `make test-vm`; 700 MB
 #   tools/build-debian-root.sh pacemaker    Debian 13 with Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
 #   tools/build-debian-root.sh switch       Debian 13 with systemd, Pacemaker and PostgreSQL, for `make test-deploy`; 900 MB
+#   tools/build-debian-root.sh sites        Debian 13 with PostgreSQL, HAProxy, Docker and Podman, for `make sites`; 1.2 GB
 set -eu
 suite=trixie
 downloads="" # packages that apt can later install without a network
@@ -30,12 +31,17 @@ drbd)
     suite=bookworm
     packages="user-mode-linux systemd systemd-sysv dbus udev kmod iproute2 procps psmisc e2fsprogs busybox-static python3
 drbd-utils resource-agents postgresql etcd-server fence-agents ipmitool python3-cffi-backend" ;;
+sites)
+    packages="systemd systemd-sysv dbus iproute2 procps psmisc kmod gawk e2fsprogs openssh-server curl python3
+resource-agents ipmitool fence-agents-ipmilan postgresql python3-psycopg haproxy
+busybox-static docker.io docker-cli docker-compose podman crun catatonit"
+    downloads="etcd-server etcd-client" ;;
 pacemaker) packages="pacemaker pacemaker-cli-utils corosync sbd python3" ;;
 switch)
     packages="systemd systemd-sysv dbus iproute2 procps psmisc kmod gawk e2fsprogs openssh-server python3
 pacemaker pacemaker-cli-utils corosync sbd resource-agents postgresql"
     downloads="etcd-server etcd-client" ;;
-*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch" >&2 && exit 2 ;;
+*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|sites" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0
