@@ -23,6 +23,12 @@ MAX_WAIT_S = 600.0
 
 BOOT_SCRIPT = Path(__file__).with_name("boot_machine.sh").read_text()
 
+RESET_NETWORK = """
+nft flush ruleset
+ip -4 address flush dev eth0 secondary
+for link in $(ls /sys/class/net | grep -vxE 'lo|eth0'); do ip link delete $link || true; done
+"""
+
 needs_machines = (needs_systemd, needs_fuse, needs("/sys/class/watchdog"))
 
 
@@ -87,6 +93,10 @@ class Machine:
         self.watchdog.set_victim(0)  # the fake driver restarts when its device is closed by the end of all processes
         return False
 
+    def init_pid(self) -> int:
+        """Return this computer's number for the machine's systemd. Raises OSError or IndexError if it is down."""
+        return int(self._systemd.init_pids()[0])
+
     def has_process(self, pattern: str) -> bool:
         """Whether a command line matches the regular expression. Starts no program, so it can be called often."""
         pids = ControlGroup(self._systemd.cgroup).pids()
@@ -141,6 +151,15 @@ class Machine:
     def close(self) -> None:
         self._systemd.close()
         self._cleanup.close()
+
+
+class NetworkResettingMachine(Machine):
+    """A machine that boots with a clean network. Its namespace outlives its power, with all that was added to it."""
+
+    def boot(self, target: str = "multi-user.target") -> None:
+        if self._command_prefix:
+            run_command(*self._command_prefix, "sh", "-ec", RESET_NETWORK)
+        super().boot(target)
 
 
 class StallingMachine(Machine):

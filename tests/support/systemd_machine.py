@@ -85,7 +85,7 @@ class SystemdMachine:
         ask = ("systemctl", "is-active", self.target)  # its exit code may be 0 while the machine changes its root
         wait_for(
             "systemd",
-            lambda: self._init_pids() and self.run(*ask, check=False).stdout == "active\n",
+            lambda: self.init_pids() and self.run(*ask, check=False).stdout == "active\n",
             MAX_BOOT_S,
             interval_s=0.02,
         )
@@ -95,7 +95,7 @@ class SystemdMachine:
         if self._driver:
             self._driver.close()
         with suppress(IndexError, FileNotFoundError):  # the machine is down already
-            os.kill(int(self._init_pids()[0]), 9)
+            os.kill(int(self.init_pids()[0]), 9)
         self.unshare_process.kill()
         self.unshare_process.wait()
         for _ in range(200):
@@ -134,8 +134,8 @@ class SystemdMachine:
         """Run a script, whose last command must succeed, and return its output."""
         return self.run("sh", "-c", script).stdout
 
-    def _init_pids(self) -> list[str]:
+    def init_pids(self) -> list[str]:
         return Path(f"/proc/{self.unshare_process.pid}/task/{self.unshare_process.pid}/children").read_text().split()
 
     def _enter_command(self, *words: str) -> list[str]:
-        return ["nsenter", "--target", self._init_pids()[0], *NAMESPACES, "--", *words]
+        return ["nsenter", "--target", self.init_pids()[0], *NAMESPACES, "--", *words]

@@ -18,10 +18,9 @@ from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
-from tests.support.machine import Machine, needs_machines
+from tests.support.machine import NetworkResettingMachine, needs_machines
 from tests.support.needs import require
 from tests.support.plugins import write_metadata
-from tests.support.processes import run_command
 from tests.support.service_handle import ServiceHandle
 from tests.support.systemd_machine import ROOT
 
@@ -56,26 +55,14 @@ cp srv/hacore/packaging/systemd/hacore.service usr/lib/systemd/system/
 echo 'export HACORE_DIR=/etc/hacore' > etc/profile.d/hacore.sh
 """
 
-_RESET_NETWORK = """
-nft flush ruleset
-ip -4 address flush dev eth0 secondary
-for link in $(ls /sys/class/net | grep -vxE 'lo|eth0'); do ip link delete $link || true; done
-"""
-"""A machine's network namespace outlives its power, with all that was added to it."""
 
-
-class LabMachine(Machine):
+class LabMachine(NetworkResettingMachine):
     """A machine with the Debian in ``root``, and the command ``hacore``."""
 
     def __init__(self, name: str, path: Path, command_prefix: Sequence[str], root: Path, prepare: str) -> None:
         write_metadata(path, "hacore", (BUILD / "pyproject.toml").read_text())
         prepare = _INSTALL_HACORE + prepare
         super().__init__(name, path, command_prefix, root, prepare, checkout=BUILD, metadata=path)
-
-    def boot(self, target: str = "multi-user.target") -> None:
-        if self._command_prefix:
-            run_command(*self._command_prefix, "sh", "-ec", _RESET_NETWORK)
-        super().boot(target)
 
 
 class EngineMachine(LabMachine):

@@ -6,10 +6,7 @@ system, as on a SAN.
 
 from __future__ import annotations
 
-import fcntl
-import os
 import shlex
-import struct
 import subprocess
 import sys
 from contextlib import suppress
@@ -20,13 +17,13 @@ from hacore.core.protocol.requests import Snapshot
 from hacore.linux import procfs
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import MAX_WAIT_S
+from tests.support.disk_faults import shut_file_system_down
 from tests.support.doc_commands import read_steps
 from tests.support.etcd.member import wait_for_answer
 from tests.support.needs import SEARCH_PATH
 from tests.support.processes import attach_loop, run_captured, run_command
 
 DISK_SIZE = "512M"
-EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 
 BOOT_SCRIPT = """
 for tree in etc srv var/lib var/log; do
@@ -114,13 +111,7 @@ class GuideCluster(NamespaceCluster):
 
     def fail_disk(self, node: str) -> None:
         """Make all access of the node to the shared file system fail, until it is mounted again."""
-        pid = self.etcd_pid(node)
-        for mount in procfs.read_mounts(pid):
-            if mount.source == str(self.disks[node]):
-                directory = os.open(f"/proc/{pid}/root{mount.point}", os.O_RDONLY)
-                assert os.fstat(directory).st_dev == self.disks[node].stat().st_rdev
-                fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", WITHOUT_FLUSH))
-                os.close(directory)
+        shut_file_system_down(self.disks[node], self.etcd_pid(node))
 
     # -------------------------------------------------------------------------------------------- observing it
 
