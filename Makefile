@@ -3,7 +3,7 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants faults-short faults test lint types tests test-models test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed soak diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants faults-short faults test lint types tests test-models test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -98,6 +98,7 @@ test-system: setup ## Test real processes, stores, agents and clusters; tests wi
 
 LONG := -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
 TLC_TESTS := tests/system/model_check
+SITE_TESTS := tests/system/sites
 
 test-long: long-models long-system ## Run the tests that take minutes, and random tests with new examples
 
@@ -107,7 +108,7 @@ long-models: setup ## The part of test-long that only computes: simulations and 
 
 long-system: setup ## The part of test-long with real processes; tests with real deadlines run first
 	@$(PYTEST) -m "slow and timed" --timeout 3600; timed=$$?; \
-	$(PYTEST) -n 3 $(LONG) tests/system --ignore $(TLC_TESTS) && exit $$timed
+	$(PYTEST) -n 3 $(LONG) tests/system --ignore $(TLC_TESTS) --ignore $(SITE_TESTS) && exit $$timed
 
 coverage: setup ## Measure which lines and branches the quick and thorough tests run: build/coverage/
 	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed" --timeout 900 --cov --cov-report term --cov-report html
@@ -133,6 +134,10 @@ test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgra
 
 test-vm: setup ## Test watchdogs, late writes and DRBD in virtual machines: see docs/watchdog.md
 	@$(BIN)/pytest -m vm --timeout 3600
+
+JOBS := 2
+sites: setup ## Measure real sites at their clients, as root; CELLS=pair-reboot selects cells: see docs/sites.md
+	@$(BIN)/pytest -v -n $(JOBS) --dist loadgroup --no-loadscope-reorder -m slow $(SITE_TESTS) $(if $(CELLS),-k "$(CELLS)")
 
 deb: ## Build the package for Debian 12 and 13 into dist/; needs debhelper and python3-venv
 	@tools/build-deb.sh

@@ -34,7 +34,7 @@ drbd-utils resource-agents postgresql etcd-server fence-agents ipmitool python3-
 sites)
     packages="systemd systemd-sysv dbus iproute2 procps psmisc kmod gawk e2fsprogs openssh-server curl python3
 resource-agents ipmitool fence-agents-ipmilan postgresql python3-psycopg haproxy
-busybox-static docker.io docker-cli docker-compose podman crun catatonit"
+busybox-static docker.io docker-cli docker-compose podman crun catatonit nftables"
     downloads="etcd-server etcd-client" ;;
 pacemaker) packages="pacemaker pacemaker-cli-utils corosync sbd python3" ;;
 switch)

@@ -8,8 +8,9 @@
 # For `make test-engines`, also: tools/test-packages.sh engines
 # For `make test-packages`, also: tools/test-packages.sh servers
 # For `make benchmark`, also: tools/test-packages.sh pacemaker
+# For `make sites`, also: tools/test-packages.sh sites
 set -eu
-case ${1:-} in deploy | engines | servers | pacemaker)
+case ${1:-} in deploy | engines | servers | pacemaker | sites)
     apt-get install -y --no-install-recommends mmdebstrap debian-archive-keyring
     for root in $(echo "$1" | sed 's/deploy/debian12 debian13 switch/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
     exit
@@ -66,7 +67,7 @@ case ${1:-system} in
     basic) packages=$basic ;;
     system) packages=$system ;;
     vm) packages=$vm ;;
-    *) echo "usage: $0 [basic|system|vm|deploy|engines|servers|pacemaker]" >&2 && exit 2 ;;
+    *) echo "usage: $0 [basic|system|vm|deploy|engines|servers|pacemaker|sites]" >&2 && exit 2 ;;
 esac
 apt-get install -y --no-install-recommends $(echo "$packages" | sed 's/#.*//')
 if [ "${1:-}" = vm ]; then

@@ -11,7 +11,7 @@ permissions:
 jobs:
   nightly:
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 180
     container:
       image: python:3.11-bookworm
       options: --privileged --init # tests make namespaces, mounts and control groups

@@ -46,7 +46,7 @@ def parse_selection(arguments: list[str]) -> Selection:
     parser.add_argument("--ignore", action="append", type=Path, default=[])
     for option in ("-m", "-n", "--dist", "--timeout", "--hypothesis-profile", "--import-mode"):
         parser.add_argument(option)
-    for flag in ("-q", "--no-loadscope-reorder", "--no-trace-check", "--strict-markers", "--strict-config"):
+    for flag in ("-q", "-v", "--no-loadscope-reorder", "--no-trace-check", "--strict-markers", "--strict-config"):
         parser.add_argument(flag, action="store_true")
     parsed = parser.parse_intermixed_args([*SETTINGS["addopts"], *arguments])
     return Selection(parsed.paths or [*map(Path, SETTINGS["testpaths"])], parsed.ignore, parsed.m)
@@ -84,7 +84,7 @@ def test_each_change_runs_all_quick_tests() -> None:
     assert [file for file, marks in lost if not (marks or file.is_relative_to("tests/system"))] == []
 
 
-@pytest.mark.parametrize("stage", ["test-thorough", "test-system", "long-models", "long-system", "test-vm"])
+@pytest.mark.parametrize("stage", ["test-thorough", "test-system", "long-models", "long-system", "test-vm", "sites"])
 def test_job_without_a_stage_loses_tests(stage: str) -> None:
     others = [other for stages in JOBS.values() for other in stages if other != stage]
     assert next(find_lost_tests(list_selections(*others)), None)

@@ -1,0 +1,100 @@
+"""A cell is one event at one site: bring the site into its usual state, watch the event, and repair what is left."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, suppress
+
+from hacore.admin.explain.vocabulary import NodeState
+from hacore.linux.clock import now_s
+from tests.support.cluster_operator import CommandError
+from tests.system.sites.events import Event
+from tests.system.sites.known_failures import KNOWN_FAILURES
+from tests.system.sites.results import Failure, Result
+from tests.system.sites.site import ACTIVE, Site
+from tests.system.sites.watch import Watch, poll, shows_running
+
+KNOWN_FAILURE_LIMIT_S = 90.0
+PATIENT_LIMIT_S = 300.0
+"""Times are not asserted, so a cell that is expected to pass may take long."""
+SELF_REPAIR_S = 15.0
+
+
+def run_cell(site: Site, event: Event, site_name: str, event_name: str) -> Result:
+    """Return what the event has cost. Afterwards the site works again; otherwise this raises an error."""
+    known = KNOWN_FAILURES.get(f"{site_name}-{event_name}")
+    _gather_services(site)
+    earlier = len(site.list_notifications())
+    watch = Watch(site, KNOWN_FAILURE_LIMIT_S if known else PATIENT_LIMIT_S)
+    repairs = ExitStack()
+    with watch.run():
+        event(site, watch, repairs)
+        _judge_end(site, watch)
+        outages = watch.measure_outages()
+        notifications = site.list_notifications()[earlier:]
+    if watch.evidence:
+        print(site.cluster.describe())
+    _repair(site, repairs)
+
+    lost_writes = sum(len(client.take_lost()) for client in site.clients)
+    if lost_writes:
+        watch.report(Failure.LOST_WRITES, f"{lost_writes} confirmed records are gone")
+    for job in site.list_repeated_jobs():
+        watch.report(Failure.RAN_TWICE, f"the job {job} ran twice for one due time")
+    if Failure.NEEDED_PERSON in watch.evidence and not notifications:
+        watch.report(Failure.NOT_NOTIFIED, "no notification arrived")
+    return Result(site_name, event_name, outages, lost_writes, watch.evidence, notifications, known)
+
+
+def _gather_services(site: Site) -> None:
+    """Bring all services to ACTIVE, so that a cell is the same whether it runs alone or after others."""
+    site.cluster.wait_for("a healthy site", lambda: _is_healthy(site))
+    for sid in site.services:
+        if site.operator.status().services[sid].node != ACTIVE:
+            site.operator.move(sid, ACTIVE)
+    site.cluster.wait_for("a healthy site", lambda: _is_healthy(site))
+    # Otherwise a second copy would go unnoticed.
+    assert {part.name: site.find_holders(part) for part in site.parts} == {part.name: [ACTIVE] for part in site.parts}
+
+
+def _judge_end(site: Site, watch: Watch) -> None:
+    """Report if the site has not become whole by itself. The clients keep writing while a node returns."""
+    if not watch.is_served():
+        watch.report(Failure.NEEDED_PERSON, "a client was not served again")
+        return
+    if switched_off := [name for name, power in site.power.items() if not power.is_switched_on()]:
+        watch.report(Failure.NEEDED_PERSON, f"{switched_off} stayed switched off")
+    elif not poll(lambda: _are_nodes_online(site), now_s() + PATIENT_LIMIT_S, 2):
+        watch.report(Failure.NEEDED_PERSON, "a node did not return")
+    watch.check_places()
+
+
+def _repair(site: Site, repairs: ExitStack) -> None:
+    for power in site.power.values():
+        power.switch_on()
+    site.cluster.wait_for("all machines", lambda: all(power.is_up() for power in site.power.values()))
+    repairs.close()
+    site.cluster.wait_for("all nodes", lambda: _are_nodes_online(site))
+    if not poll(lambda: _is_healthy(site), now_s() + SELF_REPAIR_S, 2):
+        for sid in reversed(site.services):
+            site.operator.stop(sid)
+        for sid in site.services:
+            with suppress(CommandError):  # the first attempt may fail where the last one has
+                site.operator.start(sid)
+        site.cluster.wait_for("the repair", lambda: _is_healthy(site))
+
+
+def _are_nodes_online(site: Site) -> bool:
+    status = site.operator.try_status()
+    if not status or status.outdated:
+        return False
+    return set(status.node_states.values()) == {NodeState.ONLINE}
+
+
+def _is_healthy(site: Site) -> bool:
+    """Whether the clients are served, and `status` shows that all services run and that a node can be lost."""
+    if not all(client.write_next() for client in site.clients):
+        return False
+    status = site.operator.try_status()
+    if not status or not status.summary.can_lose_node:
+        return False
+    return all(shows_running(status, sid) for sid in status.services)

@@ -1,0 +1,57 @@
+"""A Compose project and a Podman pod, each with an address and a disk."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tests.system.sites.clients import Client, HttpClient
+from tests.system.sites.namespace_site import NamespaceSite
+from tests.system.sites.site import Change, Part
+
+SHOP = "group:shop"
+KIOSK = "group:kiosk"
+SHOP_SERVER = "^httpd -f -h /www"
+KIOSK_SERVER = "^httpd -p 8080"
+
+# The machines reach no registry, so the image is built from Debian's busybox.
+IMPORT_IMAGE = """
+mkdir -p /run/image/bin; cp /usr/bin/busybox /run/image/bin
+for name in sh sleep cat touch sync httpd wc; do ln -sf busybox /run/image/bin/$name; done
+tar -cC /run/image . | {engine} import -c 'ENV PATH=/bin' -"""
+
+
+class ContainerSite(NamespaceSite):
+    """Each event hits both applications."""
+
+    guide = "containers.md"
+    services = (SHOP, KIOSK)
+    packaged_units = "docker"
+    disks = ("SHOP", "KIOSK")
+
+    crash = Change(f"pkill -KILL -f '{SHOP_SERVER}|{KIOSK_SERVER}'")
+    hang_start = Change(  # in the containers that prepare the data
+        r"""cd /opt/orders; sed -i.good -E 's/command: \[?touch.*/command: [sleep, "86398"]/' compose.yaml pod.yaml""",
+        """cd /opt/orders; mv compose.yaml.good compose.yaml; mv pod.yaml.good pod.yaml
+        pkill -KILL -xf 'sleep 86398' || true""",
+    )
+    # A unit of Quadlet is generated, so systemctl refuses to enable it. Its restart fails on a standby.
+    enable_and_restart = Change("systemctl enable docker; systemctl restart docker; systemctl restart kiosk || true")
+
+    def adapt_guide(self) -> dict[str, str]:
+        return {f"{engine} pull": IMPORT_IMAGE.format(engine=engine) for engine in ("docker", "podman")}
+
+    def create_clients(self) -> Sequence[Client]:
+        return [
+            HttpClient("project", [SHOP], self.address(50), "/cgi-bin/orders"),
+            HttpClient("pod", [KIOSK], self.address(51), "/cgi-bin/orders"),
+        ]
+
+    def list_parts(self) -> Sequence[Part]:
+        return [
+            self.address_part(SHOP, 50),
+            self.mount_part(SHOP, "SHOP"),
+            self.process_part(SHOP, "project", SHOP_SERVER),
+            self.address_part(KIOSK, 51),
+            self.mount_part(KIOSK, "KIOSK"),
+            self.process_part(KIOSK, "pod", KIOSK_SERVER),
+        ]

@@ -1,0 +1,133 @@
+"""The events of an ordinary year. Each begins with all services on the node ACTIVE.
+
+An event returns when the clients are served again, or when the watch's time is up. It leaves in ``repairs`` what an
+operator would do afterwards, which does not count for the verdict.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import TypeAlias
+
+from hacore import __version__
+from tests.system.deploy.machines import NAMES
+from tests.system.sites.power import FIRMWARE_S
+from tests.system.sites.results import Failure
+from tests.system.sites.site import ACTIVE, Change, Site
+from tests.system.sites.watch import TRUTH_S, Watch
+
+Event: TypeAlias = Callable[[Site, Watch, ExitStack], None]
+
+REBOOT_S = 45.0
+"""How long the firmware takes in the event ``reboot``: longer than a move, and well within the watch."""
+SHORT_ABSENCE_S = 20.0
+"""How long the power is off if only that node can run the services."""
+
+
+def crash(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Kill the servers."""
+    _change(site, repairs, site.crash, ACTIVE)
+    watch.wait_until_served()
+
+
+def move(site: Site, watch: Watch, _: ExitStack) -> None:
+    """Move the services to another node, one after the other."""
+    for sid in site.services:
+        site.operator.move(sid, site.nodes[1])
+    watch.wait_until_served()
+
+
+def reboot(site: Site, watch: Watch, _: ExitStack) -> None:
+    """Type `reboot`. The clients must be served while the machine is in its firmware."""
+    machine = site.machines[ACTIVE]
+    site.power[ACTIVE].firmware_s = REBOOT_S
+    site.cluster.take_down(ACTIVE, "reboot")
+    watch.wait_until_served(REBOOT_S)
+    site.power[ACTIVE].firmware_s = FIRMWARE_S
+    if not watch.is_served() or any(part.is_on(machine) for part in site.parts):
+        watch.report(Failure.INTERRUPTED, "the services waited for the machine, although another could run them")
+        watch.wait_until_served()
+
+
+def power_loss(site: Site, watch: Watch, _: ExitStack) -> None:
+    """Cut the power. It returns after the failover."""
+    _expect_failover(site, watch, site.power[ACTIVE].switch_off)
+    site.power[ACTIVE].switch_on()
+
+
+def cut_cable(site: Site, watch: Watch, _: ExitStack) -> None:
+    """Unplug the network cable, but not that to the disk. It is plugged in again after the failover."""
+    number = NAMES.index(ACTIVE)
+    _expect_failover(site, watch, lambda: site.cluster.net.unplug(number))
+    site.cluster.net.plug(number)
+
+
+def lost_disk(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Take the shared disks away from the active node."""
+    repairs.enter_context(site.lose_disks(ACTIVE))
+    watch.wait_until_served()
+
+
+def bad_standby(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Cripple the node that would take over, give `status` time to notice that, and cut the active node's power."""
+    standby = site.operator.plan_node_down(ACTIVE).nodes[site.services[0]]
+    repairs.enter_context(site.cripple(standby))
+    time.sleep(TRUTH_S)
+    if len(site.nodes) > 2:
+        power_loss(site, watch, repairs)
+        return
+    if site.operator.status().summary.can_lose_node:
+        watch.report(Failure.FALSE_STATUS, "the cluster could not lose a node, because its only standby was broken")
+    site.power[ACTIVE].switch_off()
+    watch.wait_until_served(SHORT_ABSENCE_S)
+    site.power[ACTIVE].switch_on()
+    watch.wait_until_served()
+
+
+def hung_start(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Kill the servers on a node where their next start does not return."""
+    with ExitStack() as later:
+        _change(site, later, site.hang_start, ACTIVE)
+        _change(site, repairs, site.crash, ACTIVE)
+        repairs.push(later.pop_all())  # the hang must end first
+    watch.wait_until_served()
+
+
+def enable_restart(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Run `systemctl enable` and `restart` on all nodes, as the usual role of a configuration tool does."""
+    _change(site, repairs, site.enable_and_restart, *site.nodes)
+    watch.wait_until_served()
+
+
+def networkd(site: Site, watch: Watch, _: ExitStack) -> None:
+    """Restart systemd-networkd, as an update of systemd does."""
+    site.run_on([ACTIVE], "systemctl restart systemd-networkd")
+    watch.wait_until_served()
+
+
+def update(package: Path, site: Site, watch: Watch, _: ExitStack) -> None:
+    """Install the package on one node after the other. No server may be restarted."""
+    find_servers = "systemctl show --property MainPID,InvocationID postgresql@17-main shop"
+    servers = site.cluster.run_ok(ACTIVE, find_servers)
+    (site.cluster.shared / "new.deb").write_bytes(package.read_bytes())
+    for node in site.nodes:
+        site.cluster.run_ok(node, "apt-get install -y /srv/shared/new.deb")
+    watch.wait_until_served()
+    assert site.cluster.running_versions() == dict.fromkeys(site.nodes, __version__)
+    if site.cluster.run_ok(ACTIVE, find_servers) != servers:
+        watch.report(Failure.INTERRUPTED, "a server was restarted")
+
+
+def _change(site: Site, repairs: ExitStack, change: Change, *nodes: str) -> None:
+    site.run_on(nodes, change.script)
+    repairs.callback(site.run_on, nodes, change.undo)
+
+
+def _expect_failover(site: Site, watch: Watch, lose_node: Callable[[], None]) -> None:
+    can_lose_node = site.operator.status().summary.can_lose_node
+    lose_node()
+    if not watch.wait_until_served() and can_lose_node:
+        watch.report(Failure.FALSE_STATUS, "it showed that the cluster can lose a node, but no failover followed")

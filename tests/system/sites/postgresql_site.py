@@ -1,0 +1,96 @@
+"""Debian's PostgreSQL unit with a disk and an address, an application that requires it, and a timer."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
+from tests.system.deploy.machines import HOWTO, read_steps
+from tests.system.sites.clients import Client, HttpClient, SqlClient
+from tests.system.sites.namespace_site import NamespaceSite
+from tests.system.sites.site import Change, Part, hang_unit
+
+DATABASE = "group:postgresql"
+SHOP = "group:shop"
+
+RECORD_DUMPS = """
+mkdir /etc/systemd/system/dump.service.d
+cat > /etc/systemd/system/dump.service.d/record.conf <<'END'
+[Service]
+ExecStartPre=+sh -c 'date +%%R >> /srv/shared/dumps'
+END
+systemctl daemon-reload
+"""
+
+
+class PostgresqlSite(NamespaceSite):
+    """The site on three nodes. Each minute is a night, so that the job runs during the events."""
+
+    guide = "database-and-application.md"
+    services = (DATABASE, SHOP)
+    packaged_units = "postgresql"
+    disks = ("DATABASE",)
+
+    crash = Change("kill -KILL $(head -1 /var/lib/postgresql/17/main/postmaster.pid)")
+    hang_start = hang_unit("postgresql@17-main")
+    # The restart fails on a standby, which lacks the data. A configuration tool then still handles the next unit.
+    enable_and_restart = Change(
+        "systemctl enable postgresql shop; systemctl restart postgresql || true; systemctl restart shop",
+        "systemctl disable postgresql shop",
+    )
+
+    def set_up(self) -> None:
+        super().set_up()
+        self._dumps.touch()
+        self.run_on(self.nodes, RECORD_DUMPS)
+
+    @property
+    def _dumps(self) -> Path:
+        """Has the minute of each run."""
+        return self.cluster.shared / "dumps"
+
+    def adapt_guide(self) -> dict[str, str]:
+        return {"OnCalendar=02:00": "OnCalendar=minutely\nAccuracySec=1s"}
+
+    def create_clients(self) -> Sequence[Client]:
+        return SqlClient("database", [DATABASE], self.address(51)), HttpClient("shop", self.services, self.address(50))
+
+    def list_parts(self) -> Sequence[Part]:
+        return [
+            self.address_part(DATABASE, 51),
+            self.mount_part(DATABASE, "DATABASE"),
+            self.process_part(DATABASE, "PostgreSQL", "^/usr/lib/postgresql/17/bin/postgres -D"),
+            self.address_part(SHOP, 50),
+            self.process_part(SHOP, "application", "^/usr/bin/python3 /opt/shop/shop.py"),
+        ]
+
+    def list_repeated_jobs(self) -> list[str]:
+        runs = Counter(self._dumps.read_text().split())
+        self._dumps.write_text("")
+        return ["dump" for count in runs.values() if count > 1]
+
+
+class PairSite(PostgresqlSite):
+    """The same site on the pair of docs/howto/two-machines.md, with emulated BMCs."""
+
+    nodes = ("alpha", "beta")
+
+    def form_cluster(self) -> None:
+        # The guide demands that a machine keeps its address without a carrier.
+        self.run_on(
+            self.nodes, "echo ConfigureWithoutCarrier=yes >> /etc/systemd/network/eth0.network; networkctl reload"
+        )
+        switches = [PowerSwitch(power.switch_off, power.is_switched_on) for power in self.power.values()]
+        self.cleanup.enter_context(serve_bmcs(*switches))
+        for title, (block,) in read_steps(HOWTO / "two-machines.md"):
+            self.cluster.run_section(title, [point_guide_to_bmcs(block, self.cluster.net.outside, switches)])
+
+
+class ReleasedSite(PostgresqlSite):
+    """The site on three nodes, with the cluster file of release 0.3.0. It gets that release's package."""
+
+    def copy_examples(self) -> None:
+        super().copy_examples()
+        self.copy_with_own_addresses(Path(__file__).with_name("postgresql-0.3.toml"), "postgresql.toml")

@@ -1,0 +1,144 @@
+"""Watches a site during one event: at its clients, in the kernel, and through `hacore status`."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.vocabulary import ServiceState
+from hacore.linux.clock import now_s
+from tests.support.processes import run_in_background
+from tests.system.sites.clients import Client
+from tests.system.sites.results import Failure, Outage, measure_outage
+from tests.system.sites.site import Site
+
+WRITE_INTERVAL_S = 0.25
+SAMPLE_INTERVAL_S = 0.2
+STATUS_INTERVAL_S = 5.0
+STEADY_S = 12.0
+"""A site is served again when all clients have been for this long. That is more than two checks of a service."""
+MAX_GAP_S = 3.0
+"""A client is served while its writes are confirmed at least this often."""
+TRUTH_S = 30.0
+"""How long `status` may lag behind, as in the black-box test."""
+
+
+def poll(condition: Callable[[], object], until_s: float, interval_s: float = 0.5) -> bool:
+    """Return whether the condition has held by that time. It is checked at least once."""
+    while not condition():
+        if now_s() >= until_s:
+            return False
+        time.sleep(interval_s)
+    return True
+
+
+def shows_running(status: ClusterStatus, sid: str) -> bool:
+    return status.service_states.get(sid) is ServiceState.RUNNING and not status.outdated
+
+
+class Watch:
+    """Collects the evidence of one cell. It waits for the clients for at most ``limit_s`` in all."""
+
+    def __init__(self, site: Site, limit_s: float) -> None:
+        self.evidence: dict[Failure, str] = {}
+        self._site = site
+        self._limit_s = limit_s
+        self._deadline_s = math.inf
+        self._began_s = now_s()
+        self._confirmations_s: dict[str, list[float]] = {client.name: [] for client in site.clients}
+        self._last_copy_s = -math.inf
+        self._stopped = threading.Event()
+
+    @contextmanager
+    def run(self) -> Iterator[None]:
+        """Write and observe in the background."""
+        writers = [partial(self._write, client) for client in self._site.clients]
+        with run_in_background(self._stopped, *writers, self._look_for_copies, self._compare_status):
+            yield
+
+    def report(self, failure: Failure, evidence: str) -> None:
+        """Record a failure. The first evidence of each kind is kept."""
+        self.evidence.setdefault(failure, evidence)
+
+    def is_served(self) -> bool:
+        """Whether all clients are served at present."""
+        return all(self._measure_wait_s(client) < MAX_GAP_S for client in self._site.clients)
+
+    def wait_until_served(self, within_s: float = math.inf) -> bool:
+        """Wait until the clients are served steadily, by one copy. Return whether they are served in the end."""
+        asked_s = now_s()
+        self._deadline_s = min(self._deadline_s, asked_s + self._limit_s)
+        unserved_s = asked_s
+
+        def is_steady() -> bool:
+            nonlocal unserved_s
+            if not self.is_served():
+                unserved_s = now_s()
+            return now_s() - max(unserved_s, self._last_copy_s) >= STEADY_S
+
+        return poll(is_steady, min(self._deadline_s, asked_s + within_s)) or self.is_served()
+
+    def measure_outages(self) -> dict[str, Outage]:
+        """Return each client's outage so far."""
+        outages = {}
+        for client in self._site.clients:
+            confirmations_s = list(self._confirmations_s[client.name])
+            is_served = self._measure_wait_s(client) < MAX_GAP_S
+            outages[client.name] = measure_outage(self._began_s, confirmations_s, now_s(), is_served=is_served)
+        return outages
+
+    def check_places(self) -> None:
+        """Check that `status` comes to show each service as running, on a node that has its parts."""
+        if not poll(lambda: not self._explain_wrong_place(), now_s() + TRUTH_S, 2):
+            self.report(Failure.FALSE_STATUS, self._explain_wrong_place())
+
+    def _explain_wrong_place(self) -> str:
+        status = self._site.operator.try_status()
+        if not status:
+            return "it gives no answer, although the clients are served"
+        for part in self._site.parts:
+            holders = self._site.find_holders(part)
+            node = status.services[part.service].node
+            if not shows_running(status, part.service) or node not in holders:
+                state = status.service_states[part.service]
+                return f"{part.service} is shown as {state} on {node}, but {holders} have the {part.name}"
+        return ""
+
+    def _measure_wait_s(self, client: Client) -> float:
+        """Return the time since the client's last confirmed write."""
+        confirmations_s = self._confirmations_s[client.name]
+        return now_s() - (confirmations_s[-1] if confirmations_s else self._began_s)
+
+    def _write(self, client: Client) -> None:
+        while not self._stopped.is_set():
+            if client.write_next():
+                self._confirmations_s[client.name].append(now_s())
+            self._stopped.wait(WRITE_INTERVAL_S)
+
+    def _look_for_copies(self) -> None:
+        while not self._stopped.wait(SAMPLE_INTERVAL_S):
+            for part in self._site.parts:
+                holders = self._site.find_holders(part)
+                # The second look excludes a move between the looks at two machines.
+                if len(holders) > 1 and self._site.find_holders(part) == holders:
+                    self._last_copy_s = now_s()
+                    self.report(Failure.RAN_TWICE, f"{holders} had the {part.name}")
+
+    def _compare_status(self) -> None:
+        while not self._stopped.wait(STATUS_INTERVAL_S):
+            waiting = [client for client in self._site.clients if self._measure_wait_s(client) > TRUTH_S]
+            if waiting and (status := self._site.operator.try_status()):
+                self._compare_with_clients(status, waiting)
+
+    def _compare_with_clients(self, status: ClusterStatus, waiting: list[Client]) -> None:
+        # A service that has just come back may be shown before its client has tried again.
+        self._stopped.wait(MAX_GAP_S)
+        for client in waiting:
+            if self._measure_wait_s(client) > TRUTH_S and all(shows_running(status, sid) for sid in client.services):
+                names = " and ".join(client.services)
+                self.report(Failure.FALSE_STATUS, f"it showed {names} as running while its client was not served")
