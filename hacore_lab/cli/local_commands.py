@@ -11,8 +11,11 @@ from typing import Any, Literal
 import click
 
 from hacore.admin.api import node_queries
+from hacore.admin.cli.json_output import is_json, print_json_line
 from hacore.admin.cli.options import PATH, Directory
+from hacore.admin.cli.output import print_answer
 from hacore.admin.cli.parameters import from_signature, option
+from hacore.admin.cli.results import Change
 from hacore_lab.cli.lab_output import fit_lines
 from hacore_lab.local.event_feed import narrate
 
@@ -34,7 +37,6 @@ def local() -> None:
 def demo(
     *,
     keep: Path | None = option("Use DIR, and keep traces and logs in it.", type=PATH, metavar="DIR"),
-    as_json: bool = option("Print the timeline and the verdict as JSON lines.", "--json"),
 ) -> None:
     """Show failover on this machine, with three nodes and four services.
 
@@ -52,7 +54,8 @@ def demo(
     the cluster checks that no service runs twice: each service locks a file of its own, and a second instance finds it
     locked.
 
-    The timeouts are short, but safe; see `hacore cluster timing`. Nothing is left running.
+    The timeouts are short, but safe; see `hacore cluster timing`. Nothing is left running. --json prints the
+    timeline and the verdict as JSON lines.
 
     Exit codes: 0 all services were recovered, none ran twice, and none was disturbed needlessly; 1 otherwise; 2 usage
     error.
@@ -60,15 +63,15 @@ def demo(
     from hacore_lab.local.demo import run_demo
 
     def print_event(event: dict[str, Any]) -> None:
-        if as_json:
-            click.echo(json.dumps(event))
+        if is_json():
+            print_json_line(event)
         elif "title" in event:
             click.secho(f"\n{event['title']}", bold=True)
         elif sentence := narrate(event):
             click.echo(f"{event['t']:6.1f} s  {sentence}")
 
     verdict = run_demo(keep, print_event)
-    click.echo(json.dumps(verdict) if as_json else fit_lines(_format_verdict(verdict)))
+    print_answer(verdict, [fit_lines(_format_verdict(verdict))])
     sys.exit(0 if verdict["ok"] else 1)
 
 
@@ -149,11 +152,14 @@ def up(
     are killed, including its services, and the node boots again after --boot seconds.
 
     DIR (see `hacore -C DIR`) is created if it does not exist. An existing cluster in DIR continues; --nodes and --set
-    apply to a new one only.
+    apply to a new one only. --json prints each event as a JSON line.
     """
     from hacore_lab.local.emulated_cluster import run_local_cluster
 
     def print_event(event: dict[str, Any]) -> None:
+        if is_json():
+            print_json_line(event)
+            return
         sentence = _UP_SENTENCES.get(event["event"], "{event}")  # an error here would end all nodes
         click.echo(sentence.format(directory=shlex.quote(str(directory)), **event))
 
@@ -171,5 +177,7 @@ def power(directory: Directory, name: str, to: Literal["off", "on", "reset"]) ->
 
     Its processes are killed without warning, as in a power failure.
     """
+    was_off = name in node_queries.call_cluster(directory, {"do": "status"})["switched_off"]
+    is_changed = to == "reset" or was_off != (to == "off")
     node_queries.call_cluster(directory, {"do": "power", "node": name, "to": to})
-    click.echo(f"{name} is {to}; see `hacore status --watch`")
+    print_answer(Change(changed=is_changed), [f"{name} is {to}; see `hacore status --watch`"])

@@ -14,10 +14,13 @@ from time import perf_counter
 from typing import TYPE_CHECKING
 
 import click
+from msgspec import Struct
 
-from hacore.admin.cli.options import FILE, Json, needs_extra
-from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines, progress_bar, wrap
+from hacore.admin.cli.json_output import ErrorKind, ExitError, is_json, set_answer
+from hacore.admin.cli.options import FILE, needs_extra
+from hacore.admin.cli.output import format_columns, print_answer, print_lines, progress_bar, wrap
 from hacore.admin.cli.parameters import argument, from_signature, option
+from hacore.admin.cli.results import Change
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import Row, Table
 from hacore_lab.cli.lab_options import NO_CACHE, OUTPUT_DIRECTORY, tables_option
@@ -26,6 +29,7 @@ from hacore_lab.cli.sim_commands import check_traces
 
 if TYPE_CHECKING:
     from model_check.checks.runner import Job
+    from model_check.mutants.runner import MutantResult
 
 
 @click.group()
@@ -59,7 +63,6 @@ def check(
     ),
     no_cache: bool = NO_CACHE,
     quiet: bool = option("Print only the checks that fail, and a summary.", "--quiet", "-q"),
-    as_json: Json,
     junit: Path | None = option("Also write JUnit XML.", type=FILE),
     html: Path | None = option("Also write an HTML report.", type=FILE),
     github: bool = option("Also print workflow annotations for GitHub."),
@@ -130,7 +133,7 @@ def check(
         jobs = _select_jobs(run.list_jobs(), groups)
         for result in stack.enter_context(closing(run.run(jobs))):
             done.append(result)
-            if not as_json and (result.verdict or not quiet):
+            if not is_json() and (result.verdict or not quiet):
                 shown = replace(result, violations=tuple(map(abridge, result.violations)))
                 print_fitted(f"{formats.format_check(result)}\n{formats.format_problem(shown)}".strip())
             if ending := formats.describe_early_end(result):
@@ -138,8 +141,8 @@ def check(
     about = {"this run": {"level": chosen.value, "tables": str(path) if path else "hacore's own"}}
     if before:
         about["this run"]["old tables"] = str(before)
-    if as_json:
-        print_json(formats.as_json(done, about))
+    if is_json():
+        set_answer(formats.as_json(done, about))
     else:
         if quiet and not before:
             click.echo(fit_lines(formats.format_summary(done)), nl=False)
@@ -167,6 +170,13 @@ def _select_jobs(jobs: list[Job], groups: tuple[str, ...]) -> list[Job]:
 
 DIAGRAMS = Path("diagrams")
 UP_TO_DATE = "all files are up to date"
+
+
+class DiagramChange(Change, frozen=True, kw_only=True):
+    """The answer of ``hacore protocol diagram``. --check is its dry run."""
+
+    files: list[str]
+    """Those that are written or removed."""
 
 
 @protocol.command(short_help="Draw the tables.")
@@ -206,9 +216,12 @@ def diagram(
         tables, directory, command = _load_variant(path), Path(f"{DIAGRAMS}-{path.stem}"), f"{command} --tables {path}"
     if check:
         stale = stale_files(tables, directory)
-        print_lines([*stale, f"{directory} is out of date; run `{command}`" if stale else UP_TO_DATE])
+        files = [str(directory / line.partition(":")[0]) for line in stale]
+        verdict = f"{directory} is out of date; run `{command}`" if stale else UP_TO_DATE
+        print_answer(DiagramChange(changed=bool(files), files=files), [*stale, verdict])
         raise SystemExit(1 if stale else 0)
-    print_lines([str(file) for file in generate(tables, directory)] or [UP_TO_DATE])
+    files = [str(file) for file in generate(tables, directory)]
+    print_answer(DiagramChange(changed=bool(files), files=files), files or [UP_TO_DATE])
 
 
 def _load_variant(path: Path) -> list[Table]:
@@ -221,6 +234,22 @@ def _load_variant(path: Path) -> list[Table]:
         raise click.ClickException(f"{path} does not differ from hacore's tables; edit a row in it")
     print_lines([f"{row}: {change}" for table in tables for row, change in find_changes(table).items()])
     return tables
+
+
+class MutantVerdict(Struct, frozen=True):
+    """Whether a mutant is killed."""
+
+    mutant: str
+    is_killed: bool
+    reason: str
+    steps: list[str]
+    """The names of the steps in the run that kills it."""
+
+
+class MutantReport(Struct, frozen=True):
+    """The answer of ``hacore protocol mutants``."""
+
+    mutants: list[MutantVerdict]
 
 
 @protocol.command(short_help="Test tables with one change, to see why a safeguard is needed.")
@@ -250,6 +279,14 @@ def mutants(
         _check_required()
 
 
+def _describe_mutants(results: list[MutantResult]) -> MutantReport:
+    verdicts = []
+    for result in results:
+        steps = [step.name for step in result.steps]
+        verdicts.append(MutantVerdict(result.mutant, result.is_killed, result.reason, steps))
+    return MutantReport(verdicts)
+
+
 def _try_row(row: str) -> None:
     from model_check.mutants.configs import CONFIGS
     from model_check.mutants.operators import builtin_mutants
@@ -258,12 +295,15 @@ def _try_row(row: str) -> None:
     chosen = [mutant for mutant in builtin_mutants().values() if mutant.row == row]
     if not chosen:
         raise click.BadParameter(f"no mutant changes a row '{row}'; see `hacore protocol tables`", param_hint="--row")
+    results = []
     with progress_bar() as advance:
         for result in try_mutants(chosen, CONFIGS, advance):
+            results.append(result)
             print_fitted(str(result))
             for step in result.steps:
                 changes = ", ".join(f"{name}: {old} -> {new}" for name, (old, new) in step.changes.items())
                 print_fitted(f"  {step.number:3} {step.name}  {changes}")
+    set_answer(_describe_mutants(results))
 
 
 def _check_required() -> None:
@@ -275,11 +315,14 @@ def _check_required() -> None:
         for result in check_required(REQUIRED_KILLS, advance):
             results.append(result)
             print_fitted(str(result))
+    set_answer(_describe_mutants(results))
     if failed := [result.mutant for result in results if not result.is_killed]:
         row, _, _ = failed[0].partition(":")
-        raise click.ClickException(
+        raise ExitError(
             f"{len(failed)} of {len(results)} mutants of model_check/mutants/required.py were not killed; "
-            f"run `hacore protocol mutants --row {row}`"
+            f"run `hacore protocol mutants --row {row}`",
+            ErrorKind.CHECK_FAILED,
+            1,
         )
 
 
@@ -294,7 +337,6 @@ def prove(
     smtlib: Path | None = option("Export the obligations to DIR.", type=OUTPUT_DIRECTORY, metavar="DIR"),
     quiet: bool = option("Show only what is not proved, and the summary.", "--quiet", "-q"),
     no_cache: bool = NO_CACHE,
-    as_json: Json,
 ) -> None:
     """Prove that the protocol is safe, for any number of nodes, services and masters and for dense time.
 
@@ -319,8 +361,8 @@ def prove(
 
     Exit codes: 0 proved; 4 not proved; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
     """
-    if why is not None and (smtlib or as_json):
-        raise click.UsageError("--why has no obligations to export; leave out --smtlib and --json")
+    if why is not None and smtlib:
+        raise click.UsageError("--why has no obligations to export; leave out --smtlib")
     if smtlib and any(smtlib.glob("*")):
         raise click.BadParameter(f"{smtlib} is not empty; name a new directory", param_hint="--smtlib")
     if why is not None:
@@ -350,12 +392,28 @@ def prove(
             found.append(obligation)
             if writer:
                 writer.write(obligation)
-            if not as_json and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
+            if not is_json() and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
                 print_fitted(f"{len(found) / due:4.0%}  {describe_obligation(obligation)}")
             advance(f"{len(found)} of {due}")
     summary = ProofSummary(rows, found, perf_counter() - started_s, check_unmodelled_rows(TABLES).problem)
-    print_answer(summary.as_json(), [fit_lines(str(summary))], as_json)
+    print_answer(summary.as_json(), [fit_lines(str(summary))])
     raise SystemExit(int(summary.verdict))
+
+
+class Weakening(Struct, frozen=True):
+    """For which durations a weakened protocol fails, with the fields of ``Explanation``."""
+
+    name: str
+    condition: str
+    condition_if_safe: str
+    on_own_tables: str
+    is_expected: bool
+
+
+class WeakeningReport(Struct, frozen=True):
+    """The answer of ``hacore protocol prove --why``. That for a difference from Proxmox VE HA is as for ``check``."""
+
+    protocols: list[Weakening]
 
 
 def _explain(name: str) -> int:
@@ -373,8 +431,11 @@ def _explain(name: str) -> int:
         raise click.BadParameter(f"no weakened protocol is called '{name}', only {names}", param_hint="--why")
     found = []
     for protocol in chosen:
-        found.append(explain(protocol, with_example=bool(name)))
-        print_fitted(f"{render(found[-1])}\n")
+        result = explain(protocol, with_example=bool(name))
+        print_fitted(f"{render(result)}\n")
+        conditions = result.condition, result.condition_if_safe, result.on_own_tables
+        found.append(Weakening(protocol.name, *conditions, result.is_expected))
+    set_answer(WeakeningReport(found))
     if not name:
         print_fitted(
             "Add a name to --why for an example run. hacore's own protocol has no such run: hacore protocol prove."
@@ -385,9 +446,10 @@ def _explain(name: str) -> int:
 def _explain_deviation(name: str) -> int:
     """Show what would follow if hacore did one thing like Proxmox VE HA."""
     from model_check.checks.pve_deviations import check_deviation
-    from model_check.report.formats import format_check, format_problem, format_violations
+    from model_check.report.formats import as_json, format_check, format_problem, format_violations
 
     found = check_deviation(name)
+    set_answer(as_json([found], {}))
     print_fitted(f"{format_check(found)}\n  {found.sentence}")
     print_fitted(format_problem(found) or "\n".join(format_violations(found)))
     return int(found.verdict)
@@ -395,7 +457,7 @@ def _explain_deviation(name: str) -> int:
 
 @protocol.command(short_help="Show the protocol's states, facts and actions.")
 @from_signature
-def tables(name: str | None, as_json: Json) -> None:
+def tables(name: str | None) -> None:
     """Show the protocol that the daemons run: all tables, or only the table NAME.
 
     \b
@@ -409,8 +471,8 @@ def tables(name: str | None, as_json: Json) -> None:
     """
     if name is not None and name not in TABLES:
         raise click.BadParameter(f"there is no table '{name}'; existing tables: {', '.join(TABLES)}", param_hint="NAME")
-    if as_json:
-        print_json(export(TABLES[name]) if name else {each: export(table) for each, table in TABLES.items()})
+    if is_json():
+        set_answer(export(TABLES[name]) if name else {each: export(table) for each, table in TABLES.items()})
         return
     shown = [TABLES[name]] if name else TABLES.values()
     for table in shown:

@@ -5,14 +5,17 @@ from __future__ import annotations
 import sys
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
+from msgspec import Struct
 
+from hacore.admin.cli.json_output import ErrorKind, ExitError
 from hacore.admin.cli.options import PATH
-from hacore.admin.cli.output import print_paragraph, progress_bar
+from hacore.admin.cli.output import print_answer, progress_bar
 from hacore.admin.cli.parameters import argument, from_signature, option
 from hacore_lab.cli.lab_options import TRACE, tables_option
-from hacore_lab.cli.lab_output import print_fitted
+from hacore_lab.cli.lab_output import fit_lines, print_fitted
 
 CAMPAIGN_PROCESSES = 2
 EXIT_UNSAFE, EXIT_NOT_CONVERGED, EXIT_CRASHED = 12, 13, 14
@@ -24,6 +27,49 @@ EXIT_CODES = {
     "operation": EXIT_NOT_CONVERGED,
 }
 """The exit code for each kind of failure, the most severe first."""
+
+
+class SeedFailure(Struct, frozen=True):
+    """How the cluster of one seed has failed."""
+
+    seed: int
+    kind: str
+    """A key of EXIT_CODES."""
+    name: str
+    """The violated property, or the type of the exception."""
+    text: str
+
+
+class CampaignReport(Struct, frozen=True):
+    """The answer of ``hacore sim faults``."""
+
+    seeds: int
+    failures: list[SeedFailure]
+    simulated_s: float
+    idle_s: float
+    details: list[str]
+    """The lines about the minimal set of faults, or else the log of a single seed that has failed."""
+
+
+class ScenarioReport(Struct, frozen=True):
+    """The answer of ``hacore sim run``."""
+
+    events: list[dict[str, Any]]
+    simulated_s: float
+    failure: SeedFailure | None
+
+
+class TraceReport(Struct, frozen=True):
+    """The answer of ``hacore protocol trace``. The numbers are those of ``TraceCheckResult``."""
+
+    problems: list[str]
+    nodes: int
+    process_runs: int
+    lines: int
+    rows: int
+    partial: int
+    accepted_by_tlc: dict[str, bool]
+    """By service; empty without --tla."""
 
 
 @click.group()
@@ -93,14 +139,21 @@ def faults(
                 print_fitted(f"seed {result.seed}: {failure.kind}: {failure.text}")
             advance(f"{len(results)} of {seeds}")
     failed = {result.seed: result.failure for result in results if result.failure}
+    details = []
     if shrink and failed:
-        print_fitted(*campaign.shrink(min(failed)))
+        details = campaign.shrink(min(failed))
     elif seeds == 1 and failed:
-        print_fitted(failed[seed].log)
-    hours = sum(result.simulated_s for result in results) / 3600
-    idle_hours = sum(result.idle_s for result in results) / 3600
-    idle = f"{idle_hours:.2f} of them idle and skipped"
-    print_fitted(f"{len(failed)} of {seeds} seeds failed; {hours:.2f} cluster-hours simulated, {idle}")
+        details = failed[seed].log.split("\n")
+    report = CampaignReport(
+        seeds=seeds,
+        failures=[SeedFailure(number, failure.kind, failure.name, failure.text) for number, failure in failed.items()],
+        simulated_s=sum(result.simulated_s for result in results),
+        idle_s=sum(result.idle_s for result in results),
+        details=details,
+    )
+    idle = f"{report.idle_s / 3600:.2f} of them idle and skipped"
+    summary = f"{len(failed)} of {seeds} seeds failed; {report.simulated_s / 3600:.2f} cluster-hours simulated, {idle}"
+    print_answer(report, map(fit_lines, [*details, summary]))
     failed_kinds = {failure.kind for failure in failed.values()}
     sys.exit(next((code for kind, code in EXIT_CODES.items() if kind in failed_kinds), 0))
 
@@ -145,20 +198,23 @@ def run(
     try:
         scenario_run = ScenarioRun(read_scenario(file), seed)
     except ScenarioError as problem:
-        print_paragraph(f"hacore: {problem}", err=True)
-        sys.exit(2)
+        raise ExitError(str(problem), ErrorKind.USAGE, 2) from None
     simulator = scenario_run.sim
+    failure = None
     try:
         with write_traces(simulator, trace):
             scenario_run.run()
     except ViolationError as problem:
-        code, verdict = EXIT_UNSAFE, f"\nThe last log lines:\n{simulator.format_log()}\n\nSAFETY VIOLATION: {problem}"
+        failure = SeedFailure(seed, "safety", problem.name, str(problem))
+        verdict = f"\nThe last log lines:\n{simulator.format_log()}\n\nSAFETY VIOLATION: {problem}"
     except ConvergenceError as problem:
-        code, verdict = EXIT_NOT_CONVERGED, f"DID NOT CONVERGE: {problem}"
+        failure = SeedFailure(seed, "liveness", problem.name, str(problem))
+        verdict = f"DID NOT CONVERGE: {problem}"
     else:
-        code, verdict = 0, f"ok: {len(simulator.events.entries)} events in {simulator.now:.0f} s"
-    print_fitted(*map(format_event, simulator.events.entries), verdict)
-    sys.exit(code)
+        verdict = f"ok: {len(simulator.events.entries)} events in {simulator.now:.0f} s"
+    report = ScenarioReport(simulator.events.entries, simulator.now, failure)
+    print_answer(report, map(fit_lines, [*map(format_event, report.events), verdict]))
+    sys.exit(EXIT_CODES[failure.kind] if failure else 0)
 
 
 @click.command("trace", short_help="Check traces against the tables and the safety properties.")
@@ -194,11 +250,10 @@ def check_traces(
     try:
         report = check_traces(files)
         spec_results = validate_traces(files) if tla and not report.problems else []
-    except (TraceError, TlcError) as problem:
-        print_paragraph(f"hacore: {problem}", err=True)
-        if isinstance(problem, TraceError):
-            sys.exit(2)
-        sys.exit(3 if isinstance(problem, TlcMissingError) else 4)
+    except TraceError as problem:
+        raise ExitError(str(problem), ErrorKind.USAGE, 2) from None
+    except TlcError as problem:
+        raise ExitError(str(problem), ErrorKind.FAILED, 3 if isinstance(problem, TlcMissingError) else 4) from None
     refused = sum(not result.ok for result in spec_results)
     by_tlc = f"; {refused} of {len(spec_results)} services refused by TLC" if refused else ""
     count = len(report.problems)
@@ -206,5 +261,14 @@ def check_traces(
     size = f"{report.nodes} nodes, {report.process_runs} processes, {report.lines} lines, {report.rows} rows"
     incomplete = f"; {report.partial} without their start" if report.partial else ""
     details = [*map(str, report.problems), *(result.summary() for result in spec_results)]
-    print_fitted(*details, f"{problems}: {size}{incomplete}{by_tlc}")
+    answer = TraceReport(
+        problems=[*map(str, report.problems)],
+        nodes=report.nodes,
+        process_runs=report.process_runs,
+        lines=report.lines,
+        rows=report.rows,
+        partial=report.partial,
+        accepted_by_tlc={result.sid: result.ok for result in spec_results},
+    )
+    print_answer(answer, map(fit_lines, [*details, f"{problems}: {size}{incomplete}{by_tlc}"]))
     sys.exit(EXIT_UNSAFE if report.problems or refused else 0)

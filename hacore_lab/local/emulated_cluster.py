@@ -74,6 +74,10 @@ class EmulatedHost(Struct):
         """Whether its init and all processes below it are gone."""
         return not (self.pid or self.kill)
 
+    def stays_off(self) -> bool:
+        """Whether it is off or being switched off, and boots only when it is powered on."""
+        return self.boot_at_s == inf and bool(self.kill or not self.pid)
+
     def describe(self) -> Message:
         expires_s = self.watchdog.expires_s
         left_s = expires_s and round(expires_s - now_s(), 3)
@@ -258,7 +262,7 @@ class LocalCluster(Struct):
         """Handle one request of an operator. Requests and answers are JSON lines:
 
         {"do": "status"}: {"nodes": {NODE: {"power": "on" or "off", "pid": of its init or null, "watchdog_s": seconds
-        until it expires or null}}}.
+        until it expires or null}}, "switched_off": [each node that does not boot by itself]}.
         {"do": "power", "node": NODE, "to": "off"}: {"ok": true} once no process of the node is left; it stays off.
         {"do": "power", "node": NODE, "to": "on"}: {"ok": true}; a node that is off boots after ``boot_s``.
         {"do": "power", "node": NODE, "to": "reset"}: off, {"ok": true}, and on after ``boot_s``. Fails if it is off.
@@ -267,7 +271,8 @@ class LocalCluster(Struct):
         """
         match request:
             case {"do": "status"}:
-                client.send({"nodes": {host.node: host.describe() for host in self._hosts}})
+                nodes = {host.node: host.describe() for host in self._hosts}
+                client.send({"nodes": nodes, "switched_off": [host.node for host in self._hosts if host.stays_off()]})
             case {"do": "power", "node": node} if node not in self.nodes:
                 client.send({"error": f"there is no node {node} (known: {', '.join(self.nodes)})"})
             case {"do": "power", "node": node, "to": "off" | "on" | "reset" as state}:
@@ -281,7 +286,7 @@ class LocalCluster(Struct):
         elif state == "reset" and host.is_off() and host.boot_at_s == inf:
             client.send({"error": f"{host.node} is off; power it on instead"})
         elif state == "on":
-            if host.boot_at_s == inf and (host.kill or not host.pid):
+            if host.stays_off():
                 host.boot_at_s = now_s() + self.boot_s
                 self._log_event("power_on", node=host.node)
             client.send({"ok": True})

@@ -17,7 +17,7 @@ from hacore.core.operations.driver import ServiceDriver
 
 SCOPE = {
     "commands": 60,
-    "options": 280,
+    "options": 318,
     "settings of a service": 12,
     "settings of the cluster, with its timing": 18,
     "codes": 110,

@@ -19,6 +19,7 @@ from hacore.admin.api.drill import DrillReport
 from hacore.admin.api.history import HistoryEntry, HistoryReport
 from hacore.admin.api.node_queries import DeviceStatus, PeerStatus
 from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.why import Answer
 from hacore.core.manager.dry_run import Plan
@@ -146,6 +147,12 @@ def _decode_status(report: dict[str, Any]) -> ClusterStatus:
     return msgspec.convert(report, ClusterStatus)
 
 
+def _has_verdict(output: str) -> bool:
+    """Whether a command that has not exited with 0 has printed its complete answer, which is negative."""
+    answer = json.loads(output or "null")
+    return isinstance(answer, list) or bool(answer and answer["error"]["kind"] == ErrorKind.CHECK_FAILED)
+
+
 def select_subjects(conditions: Sequence[Condition], code: WarningCode) -> list[str]:
     """Return the subjects of the conditions that have this code."""
     return [condition.subject for condition in conditions if condition.code is code]
@@ -165,7 +172,7 @@ class Operator:
         """Return the output of a command. ``answers`` are the exit codes with which it may print a complete answer."""
         arguments = [*words, *_format_options(options), *rest]
         done = self._run(arguments)
-        if done.returncode not in answers or (done.returncode and not done.stdout):
+        if done.returncode not in answers or (done.returncode and not _has_verdict(done.stdout)):
             raise CommandError(arguments, done, self._describe())
         return done.stdout
 

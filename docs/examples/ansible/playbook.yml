@@ -20,7 +20,7 @@
         mode: "{{ ['--dry-run'] if ansible_check_mode else ['--restart', 'now', '--timeout', '300'] }}"
       check_mode: false
       register: applied
-      changed_when: applied.stdout != '' and (applied.stdout | from_json).changed
+      changed_when: applied.stdout != '' and (applied.stdout | from_json).changed | default(false)
 
     - name: List the changes
       ansible.builtin.debug:

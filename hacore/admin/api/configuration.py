@@ -193,6 +193,13 @@ class Revision(Configuration):
         stored = self.old.to_documents()
         return {key: value for key, value in self.to_documents().items() if value != stored[key]} | self._cleanup
 
+    @property
+    def is_changed(self) -> bool:
+        """Whether a value differs. The documents also differ if a default is only written in another way."""
+        old = self.old
+        before = old.settings, old.nodes, old.services, old.rules
+        return (self.settings, self.nodes, self.services, self.rules) != before
+
     @cached_property
     def result(self) -> Snapshot:
         """The documents after the change, before any daemon has reacted."""

@@ -66,6 +66,8 @@ class Operation(Struct, frozen=True):
     """The entry in the master's queue; None if the request has changed the configuration directly."""
     _outcome: Outcome = ""
     _starts_services: bool = False
+    is_changed: bool = False
+    """Whether the request changes anything, or would without a dry run. False if it only repeats an earlier one."""
 
     __repr__ = object.__repr__  # the fields include the configuration, with its secrets
 
@@ -160,8 +162,12 @@ class Controller(StoreConnection):
 
     def cancel_move(self, sid: str) -> Operation:
         """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
-        goal = partial(goals.abort_move, sid, get_managed(read(self.store), sid).node)
-        return self._queue(f"cancel-move {sid}", goal, outcome=partial(goals.describe_move, sid))
+        seen = read(self.store)
+        goal = partial(goals.abort_move, sid, get_managed(seen, sid).node)
+        record = status_of(seen).services.get(sid)
+        is_moving = bool(record and record.state == "migrate" and not record.cancellation)
+        is_needed = is_moving or _is_queued(seen, f"migrate {sid} ") or _is_queued(seen, f"relocate {sid} ")
+        return self._queue(f"cancel-move {sid}", goal, outcome=partial(goals.describe_move, sid), is_needed=is_needed)
 
     def drain(self, node: str) -> Operation:
         """Move all services away from a node; done when they run elsewhere, and it can be powered off.
@@ -172,7 +178,8 @@ class Controller(StoreConnection):
         require_member(before.snapshot, node)
         _refuse_moves(before.snapshot, find_stuck_drain(before.snapshot, node))
         outcome = f"{node} is drained, and runs no services until `hacore node resume {node}`."
-        operation = self._queue_moves(before, text, partial(goals.drain_node, node), outcome)
+        is_needed = changes_drain(before.snapshot, node, is_drained=True)
+        operation = self._queue_moves(before, text, partial(goals.drain_node, node), outcome, is_needed=is_needed)
         # The rest only adds warnings, so the drain need not wait for it, or for its imports.
         from hacore.admin.api.status_reader import find_quorum_warnings
 
@@ -184,7 +191,8 @@ class Controller(StoreConnection):
         before = read_view(self)
         require_member(before.snapshot, node)
         goal, outcome = partial(goals.return_node, node), partial(goals.describe_node, node)
-        return self._queue_moves(before, f"disable-node-maintenance {node}", goal, outcome)
+        is_needed = changes_drain(before.snapshot, node, is_drained=False)
+        return self._queue_moves(before, f"disable-node-maintenance {node}", goal, outcome, is_needed=is_needed)
 
     def pause(self, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
         """Release all watchdogs; done when work on the network can reset no node.
@@ -218,14 +226,14 @@ class Controller(StoreConnection):
         While the store does not answer, the request is retried for up to ``timeout_s``. Then this raises
         StoreUnavailableError if nothing was requested, and WaitTimeoutError if the request may have been written.
         """
-        return self._queue_with_retries("shutdown-cluster", timeout_s, goals.stop_all_services)
+        return self._request_shutdown(True, timeout_s, goals.stop_all_services)
 
     def cancel_shutdown(self, *, timeout_s: float = 0.0) -> Operation:
         """End a ``shutdown``, if there is one; done when the master has requested the starts.
 
         Retries as ``shutdown``.
         """
-        return self._queue_with_retries("resume-cluster", timeout_s)
+        return self._request_shutdown(False, timeout_s)
 
     def check_fencing(self, node: str) -> list[str]:
         """Return the services that ``fence`` would stop by force. Raises the same errors, but changes nothing."""
@@ -235,16 +243,21 @@ class Controller(StoreConnection):
     def fence(self, node: str) -> Operation:
         """Fence a node that seems to run; done when its services are recovered. Raises RefusedError if paused."""
         outcome = f"{node} is fenced, and its services have left it."
-        return self._queue_moves(self._check_fenceable(node), f"fence {node}", partial(goals.fence_node, node), outcome)
+        before = self._check_fenceable(node)
+        is_needed = before.manager.nodes.get(node) != "fence"
+        return self._queue_moves(before, f"fence {node}", partial(goals.fence_node, node), outcome, is_needed=is_needed)
 
     def confirm_off(self, node: str) -> Operation:
         """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
 
         If the node is still running, its services will run twice and may corrupt data.
         """
-        revision = self._check_fenceable(node).snapshot[agent_lock_key(node)].revision
+        before = self._check_fenceable(node)
+        revision = before.snapshot[agent_lock_key(node)].revision
         outcome = f"{node} counts as off, so its services can run elsewhere."
-        return self._queue(f"confirm-off {node} {revision}", partial(goals.release_services, node), outcome=outcome)
+        is_needed = any(node in {record.node, record.target} for record in before.manager.services.values())
+        goal = partial(goals.release_services, node)
+        return self._queue(f"confirm-off {node} {revision}", goal, outcome=outcome, is_needed=is_needed)
 
     def _check_fenceable(self, node: str) -> ClusterView:
         """Return the present view. Raises NotFoundError and RefusedError unless the node can be fenced."""
@@ -254,36 +267,49 @@ class Controller(StoreConnection):
             raise RefusedError("the cluster is paused, so no services are recovered; run `hacore cluster resume`")
         return view
 
-    def _queue(self, text: str, *awaited: Goal, outcome: Outcome = "") -> Operation:
+    def _queue(self, text: str, *awaited: Goal, outcome: Outcome = "", is_needed: bool = True) -> Operation:
         """Queue a command, unless it is the last one already, as after an attempt whose answer was lost.
 
         The callers' checks only give early answers: the master checks each command again when it takes it. A
         confirmation names the revision of the node's lock, so a delay can only make the master refuse it.
+
+        A command that ``is_needed`` has an effect in the state that the caller has read. Any other is queued all the
+        same, because that state may be outdated.
         """
+        is_repeated = False
 
         def append(seen: Snapshot) -> dict[str, Commands]:
+            nonlocal is_repeated
             current = commands_of(seen)
-            if current.queue and current.queue[-1].text == text:
+            is_repeated = bool(current.queue) and current.queue[-1].text == text
+            if is_repeated:
                 return {COMMANDS: current}
             return {COMMANDS: commands.append(current, text, time_of_day_s())}
 
         queued = update_all(self.store, append, prefix=COMMANDS)[COMMANDS].queue[-1]
         goal = partial(goals.reach_all, [partial(goals.process_command, queued.id), *awaited])
-        return Operation(self, goal, command=queued, _outcome=outcome)
+        return Operation(self, goal, command=queued, _outcome=outcome, is_changed=is_needed and not is_repeated)
 
-    def _queue_moves(self, before: ClusterView, text: str, goal: Goal, outcome: Outcome) -> Operation:
+    def _queue_moves(
+        self, before: ClusterView, text: str, goal: Goal, outcome: Outcome, *, is_needed: bool
+    ) -> Operation:
         """Queue a command that is done when the goal is reached, and the services that it has moved run again."""
-        operation = self._queue(text, goal, partial(goals.run_after_moves, before), outcome=outcome)
+        operation = self._queue(
+            text, goal, partial(goals.run_after_moves, before), outcome=outcome, is_needed=is_needed
+        )
         return replace(operation, _starts_services=any(record.running for record in before.manager.services.values()))
 
-    def _queue_with_retries(self, text: str, timeout_s: float, *awaited: Goal) -> Operation:
-        """Queue a command that has no effect if it is repeated. Retries for up to ``timeout_s`` if the store fails."""
+    def _request_shutdown(self, is_wanted: bool, timeout_s: float, *awaited: Goal) -> Operation:
+        """Queue the begin or the end of a shutdown. Retries for up to ``timeout_s`` if the store fails."""
+        text = "shutdown-cluster" if is_wanted else "resume-cluster"
         deadline_s, may_be_queued, is_first_attempt = now_s() + timeout_s, False, True
+        is_changed = False
         while True:
             try:
-                read(self.store)  # if this fails, nothing was written
+                seen = read(self.store)  # if this fails, nothing was written
+                is_changed |= commands.is_shutdown_requested(seen) != is_wanted  # a retry may find its own command
                 may_be_queued = True
-                return self._queue(text, *awaited)
+                return replace(self._queue(text, *awaited), is_changed=is_changed)
             except StoreUnavailableError as problem:
                 if now_s() >= deadline_s:
                     if not may_be_queued:
@@ -364,6 +390,16 @@ def find_stuck_drain(snapshot: Snapshot, node: str) -> dict[str, str]:
     """Return the result of :func:`find_stuck_stops` for the maintenance of a node."""
     local = [sid for sid, record in status_of(snapshot).services.items() if record.node == node]
     return find_stuck_stops(snapshot, "migrate", local)
+
+
+def changes_drain(snapshot: Snapshot, node: str, *, is_drained: bool) -> bool:
+    """Whether a drain of the node, or else the end of its drain, has an effect after the commands that are queued."""
+    status = status_of(snapshot)
+    effects = {f"enable-node-maintenance {node}": True, f"disable-node-maintenance {node}": False}
+    if queued := [effects[command.text] for command in commands_of(snapshot).queue if command.text in effects]:
+        return queued[-1] != is_drained
+    has_held_move = any(record.node == node and record.is_move_held for record in status.services.values())
+    return has_held_move or (node in status.maintenance) != is_drained
 
 
 def _check_move(view: ClusterView, verb: str, sid: str, node: str) -> None:

@@ -69,12 +69,15 @@ class Documents:
         document = _get_document(read_unchecked(self._store), key)
         return get_part(document if secrets else mask_document(key, document), path)
 
-    def delete(self, key: str, path: tuple[str, ...] = ()) -> None:
-        """Delete a document or a part of it."""
-        self.replace(key, path, REMOVED)
+    def delete(self, key: str, path: tuple[str, ...] = ()) -> bool:
+        """Delete a document or a part of it, and return whether the document has changed."""
+        return self.replace(key, path, REMOVED)
 
-    def replace(self, key: str, path: tuple[str, ...], value: JSON) -> None:
-        """Replace a document or a part of it. ``stats/static`` and ``stats/dynamic`` can also be created."""
+    def replace(self, key: str, path: tuple[str, ...], value: JSON) -> bool:
+        """Replace a document or a part of it, and return whether the document has changed.
+
+        ``stats/static`` and ``stats/dynamic`` can also be created.
+        """
         if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
             raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
         is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/", "upgraded/", PAIR_KEY, ETCD_KEY))
@@ -106,6 +109,7 @@ class Documents:
             )
         if not isinstance(answer, Committed):
             raise StoreUnavailableError("the cluster has changed meanwhile; nothing was written, try again")
+        return bool(new != seen[key].value)
 
 
 class Repairer(StoreConnection):

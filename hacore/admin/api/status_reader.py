@@ -53,7 +53,6 @@ from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import ConfigError, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.runtime.generation_watch import explain_outdated
 from hacore.node.runtime.lease_messages import MONITOR_DIRECTORY, PeerDirectory
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
@@ -128,6 +127,8 @@ def build_status(view: ClusterView) -> ClusterStatus:
 
 def diagnose_outage(directory: Path) -> list[Condition]:
     """Return what is wrong with etcd's members and with the fence devices, for a store that does not answer."""
+    from hacore.node.runtime.generation_watch import explain_outdated  # a drain imports this module, too
+
     if reason := explain_outdated(directory):  # the usual advice would be to recover this machine
         return [WarningCode.MACHINE_OUTDATED("", *reason)]
     found: list[Condition] = []
@@ -172,6 +173,8 @@ class StatusReader:
 
     def read_view(self, *, with_power: bool = True) -> ClusterView:
         """Return the documents, and what the peers and etcd's members report. Raises StoreError."""
+        from hacore.node.runtime.generation_watch import explain_outdated
+
         local = self._read_power() if with_power else LocalPower({})
         unchecked, has_master = self._watch_master() if local else (read_unchecked(self.store), False)
         view = ClusterView(unchecked, time_of_day_s(), has_master, local, describe_service)

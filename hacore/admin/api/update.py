@@ -69,23 +69,25 @@ def update_node(directory: Path, node: str, command: Sequence[str], report: Repo
             raise UpdateIncompleteError(f"{node}: {problem}") from None
 
 
-def switch_to_installed(directory: Path, report: Report) -> None:
+def switch_to_installed(directory: Path, report: Report) -> bool:
     """Restart this machine's daemons with the version that is installed, as at the end of an update.
 
-    Does nothing if no node runs here, or if an update is holding the LRM, because that update will restart them. Waits
-    for a master and for the update of another node. Raises like :func:`update_node`; the old daemons then keep running.
+    Does nothing and returns False if no node runs here, or if an update is holding the LRM, because that update will
+    restart them. Waits for a master and for the update of another node. Raises like :func:`update_node`; the old
+    daemons then keep running.
     """
     node = load_config(directory).node
     home = state_path(directory, node)
     if not node or lock_holder_pid(home / "lrm.hold") is not None:
-        return None
+        return False
     if not lock_holder_pid(home / "node.lock"):
         report(f"hacore is not running on {node}; to start it, run `systemctl start hacore`")
-        return None
+        return False
     give_up_s, reported = now_s() + REFUSAL_TIMEOUT_S, ""
     while True:
         try:
-            return update_node(directory, node, (), report)
+            update_node(directory, node, (), report)
+            return True
         except (RefusedError, StoreError) as problem:
             if now_s() >= give_up_s:
                 raise

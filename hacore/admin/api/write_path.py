@@ -111,11 +111,6 @@ class Applied(Operation, frozen=True, kw_only=True, dict=True):
         requested = revision.list_restart_requests()
         return tuple(sid for sid in requested if is_outdated(revision.before, sid, revision.services[sid]))
 
-    @property
-    def is_changed(self) -> bool:
-        """Whether anything was written, or would be after a dry run."""
-        return bool(self.differences or self.restarts)
-
 
 def conclude(cluster: StoreConnection, revision: Revision, sids: Iterable[str] = (), *awaited: goals.Goal) -> Applied:
     """Return the result of a change that is done when the goals are reached, and these services are as requested."""
@@ -129,6 +124,7 @@ def conclude(cluster: StoreConnection, revision: Revision, sids: Iterable[str] =
         partial(goals.reach_all, [*awaited, goal]),
         revision.warnings,
         _outcome=partial(goals.describe_services, states),
+        is_changed=revision.is_changed,
         _revision=revision,
     )
     starts = any(state == "started" and not before.is_running(sid) for sid, state in states.items())

@@ -15,7 +15,7 @@ from click.core import ParameterSource
 
 from hacore import __version__
 from hacore.admin import import_without_gc
-from hacore.core.errors import ArgumentError, HacoreError, UpdateIncompleteError
+from hacore.core.errors import ArgumentError, HacoreError
 
 Sections: TypeAlias = Mapping[str, Mapping[str, tuple[str, str]]]
 """Commands by the heading under which the help lists them. Those under "" are not listed.
@@ -171,9 +171,31 @@ class LazyGroup(click.Group):
 class MainGroup(LazyGroup):
     """Suggests what to type instead of a wrong command line, and shows an error for operators in one line."""
 
-    def invoke(self, ctx: click.Context) -> Any:
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.meta["all words"] = list(args)
         try:
-            return super().invoke(ctx)
+            return super().parse_args(ctx, args)
+        except click.UsageError as error:
+            from hacore.admin.cli.json_output import JsonOutput, describe_error
+
+            JsonOutput(ctx.meta["all words"]).finish(describe_error(error))
+            raise
+
+    def _invoke_and_answer(self, ctx: click.Context) -> None:
+        """Run the command, and print the document of --json however it ends."""
+        from hacore.admin.cli.json_output import JsonOutput, describe_error
+
+        output = ctx.meta["json"] = JsonOutput(ctx.meta["all words"])
+        try:
+            super().invoke(ctx)
+        except BaseException as problem:
+            output.finish(describe_error(problem))
+            raise
+        output.finish(None)
+
+    def invoke(self, ctx: click.Context) -> None:
+        try:
+            self._invoke_and_answer(ctx)
         except (click.UsageError, ArgumentError) as error:
             from hacore.admin.cli.suggestions import suggest_usage
 
@@ -187,17 +209,17 @@ class MainGroup(LazyGroup):
             advice = suggest_usage(problem, failed, ctx.meta["words"])
             raise CliUsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
         except (click.ClickException, HacoreError, OSError) as error:  # any other is a bug, and keeps its traceback
+            from hacore.admin.cli.json_output import describe_error
             from hacore.admin.cli.output import print_error
             from hacore.admin.cli.suggestions import find_equivalent
 
-            text = str(error)
-            if isinstance(error, OSError):
-                if error.filename is None:
-                    raise
-                text = f"{error.filename}: {error.strerror}"
+            if isinstance(error, OSError) and error.filename is None:
+                raise
+            described = describe_error(error)
+            assert described
             advice = find_equivalent(ctx.meta["words"])
-            print_error(error, f"{text}. Hint: {advice}" if advice else text)
-            sys.exit(3 if isinstance(error, UpdateIncompleteError) else 1)
+            print_error(error, f"{described.message}. Hint: {advice}" if advice else described.message)
+            sys.exit(described.exit_code)
 
 
 def _find_default_directory() -> Path:

@@ -14,9 +14,11 @@ import click
 
 from hacore.admin.api.control import Operation, WaitStep
 from hacore.admin.api.store_access import StoreConnection, connect_store
+from hacore.admin.cli.json_output import is_json, set_answer
 from hacore.admin.cli.options import flag, seconds_option
 from hacore.admin.cli.output import print_step, print_warnings, wrap
 from hacore.admin.cli.parameters import Function
+from hacore.admin.cli.results import Change
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
@@ -72,12 +74,16 @@ def read_cluster() -> Cluster:
     return open_connection(Cluster, connect_reader)
 
 
-def report(operation: Operation, wait_s: float | None = None, summary: str = "", *, as_json: bool = False) -> None:
+def report(
+    operation: Operation, wait_s: float | None = None, summary: str = "", *, answer: Change | None = None
+) -> None:
     """Print the warnings, and then the outcome of the operation. Without a wait or an outcome, print the summary.
 
-    ``wait_s`` is None for no wait, and infinite for the operation's default. ``as_json`` keeps stdout free of text.
+    ``wait_s`` is None for no wait, and infinite for the operation's default. ``answer`` is for --json, if the
+    command has more to report than a ``Change``.
     """
+    set_answer(answer or Change(changed=operation.is_changed, warnings=operation.warnings))
     print_warnings(it for it in operation.warnings if wait_s is None or not it.code.is_waited_for)
     outcome = "" if wait_s is None else operation.wait(None if wait_s == inf else wait_s)
-    if (outcome or summary) and not as_json:
+    if (outcome or summary) and not is_json():
         click.echo(wrap(outcome) or summary)

@@ -16,16 +16,25 @@ from hacore.admin.api.cluster_settings import SETTINGS, TIMING, format_default, 
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.cli.api_calls import Wait, open_cluster, report
 from hacore.admin.cli.completion import Node, OptionalNode
+from hacore.admin.cli.json_output import ErrorKind, ExitError, is_json, set_answer
 from hacore.admin.cli.options import (
     Directory,
     DryRun,
-    Json,
     Yes,
     seconds,
 )
-from hacore.admin.cli.output import confirm, format_value, print_answer, print_paragraph, print_step, wrap
+from hacore.admin.cli.output import (
+    confirm,
+    format_paragraph,
+    format_value,
+    print_answer,
+    print_paragraph,
+    print_step,
+    wrap,
+)
 from hacore.admin.cli.parameters import argument, command, from_signature, option
 from hacore.admin.cli.plan_commands import report_change
+from hacore.admin.cli.results import Change
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.schema import Secret, dump
@@ -123,14 +132,16 @@ def shutdown(
     request = cluster.cancel_shutdown if cancel else cluster.shutdown
     try:
         operation = request(timeout_s=timeout_s)
+        answer = Change(changed=operation.is_changed)
+        set_answer(answer)
         operation.wait(max(0.0, timeout_s - round(now_s() - began_s)))
     except (OperationFailedError, WaitTimeoutError) as problem:
-        print_step(f"hacore: {problem}")
-        sys.exit(EXIT_INCOMPLETE)
+        raise ExitError(str(problem), ErrorKind.INCOMPLETE, EXIT_INCOMPLETE) from None
     if cancel:
-        print_paragraph("The cluster is not shut down; `hacore status` shows which services run again.")
+        text = "The cluster is not shut down; `hacore status` shows which services run again."
     else:
-        print_paragraph("All managed services are stopped, until the next boot or `hacore cluster shutdown --cancel`.")
+        text = "All managed services are stopped, until the next boot or `hacore cluster shutdown --cancel`."
+    print_answer(answer, [format_paragraph(text)])
 
 
 @command
@@ -149,7 +160,6 @@ def device(
     timeout_s: float = seconds(
         f"For the test (default: {QUERY_TIMEOUT_S:g}s).", default=QUERY_TIMEOUT_S, show_default=False
     ),
-    as_json: Json,
 ) -> None:
     """Add, test or remove the fence devices that can switch NODE off.
 
@@ -182,22 +192,20 @@ def device(
         raise click.UsageError("--remove requires NODE, and takes no AGENT; --level chooses among its devices")
     if not agent and (plain or secret or (level and not remove)):
         raise click.UsageError("to add a device, give NODE and AGENT")
-    if as_json and (agent or remove):
-        raise click.UsageError("--json is only for the list and the test")
     if not node:
-        _list_devices(as_json)
+        _list_devices()
     elif agent:
         secrets = {name: Secret(file) for name, file in secret}
         added = open_cluster().add_fence_device(node, agent, secrets | dict(plain), level=level)
-        report(added, summary=f"added {agent} for {node}; test it with `hacore node device {node}`")
+        report_change(added, f"added {agent} for {node}; test it with `hacore node device {node}`")
     elif remove:
         devices = "the devices" if level is None else f"level {level}"
-        report(open_cluster().remove_fence_devices(node, level=level), summary=f"removed {devices} of {node}")
+        report_change(open_cluster().remove_fence_devices(node, level=level), f"removed {devices} of {node}")
     else:
-        _test_devices(node, timeout_s, as_json)
+        _test_devices(node, timeout_s)
 
 
-def _list_devices(as_json: bool) -> None:
+def _list_devices() -> None:
     try:
         shown = mask_secrets(dump(open_cluster().settings().fencing))
         lines = [
@@ -206,9 +214,9 @@ def _list_devices(as_json: bool) -> None:
             for number, devices in enumerate(levels, 1)
             for it in devices
         ]
-        print_answer(shown, lines or ["no fence devices; nodes are fenced by their watchdogs"], as_json)
+        print_answer(shown, lines or ["no fence devices; nodes are fenced by their watchdogs"])
     finally:  # a pair must choose its agents before it has a store
-        if not as_json:
+        if not is_json():
             _list_agents()
 
 
@@ -225,14 +233,14 @@ def _list_agents() -> None:
         print_paragraph(f"not usable: {', '.join(agents)}: {reason}")
 
 
-def _test_devices(node: str, timeout_s: float, as_json: bool) -> None:
+def _test_devices(node: str, timeout_s: float) -> None:
     cluster = open_cluster()
     levels = mask_secrets(dump(cluster.settings().fencing)).get(node, [])
     answers, lines = cluster.query_fence_devices(node, timeout_s), []
     for answer, stored in zip(answers, chain(*levels), strict=False):
         lines.append(f"level {answer.level}  {answer.agent}  {answer.state}  {answer.duration_s:.1f} s")
         lines += (wrap(text, "  ") for text in (format_parameters(stored["parameters"]), answer.problem) if text)
-    print_answer(dump(answers), lines, as_json)
+    print_answer(dump(answers), lines)
     sys.exit(1 if any(answer.problem for answer in answers) else 0)
 
 
@@ -277,7 +285,8 @@ def fence(
 
         confirm(f"The store is down. Switch {node} off, and continue on this machine alone?", yes)
         fence_peer(directory, node, print_step)
-        print_paragraph(f"{node} is off, and this machine has taken over; {node} rejoins when you switch it on")
+        text = f"{node} is off, and this machine has taken over; {node} rejoins when you switch it on"
+        print_answer(Change(changed=True), [format_paragraph(text)])
         return
     if already_off:
         confirm(

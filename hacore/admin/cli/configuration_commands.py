@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api.cluster_file import parse_tables
@@ -23,21 +24,21 @@ from hacore.admin.api.redundancy import simulate_failures
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import Wait, open_cluster, report
 from hacore.admin.cli.completion import OptionalService, complete_service
+from hacore.admin.cli.json_output import is_json, set_answer, without_json
 from hacore.admin.cli.options import (
     ClusterFile,
     Directory,
     DryRun,
-    Json,
     Restart,
     check_options,
     flag,
     seconds_option,
 )
 from hacore.admin.cli.output import (
+    format_json,
     format_paragraph,
     print_answer,
     print_error,
-    print_json,
     print_lines,
     print_paragraph,
     print_warning,
@@ -45,13 +46,14 @@ from hacore.admin.cli.output import (
 )
 from hacore.admin.cli.parameters import argument, command, from_signature, option
 from hacore.admin.cli.plan_commands import (
-    dump_plan,
+    describe_change,
     dump_redundancy,
     format_change,
     format_plan,
     format_redundancy,
     report_change,
 )
+from hacore.admin.cli.results import Change
 from hacore.admin.cli.service_commands import rule_option, split_names
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import CheckOfNode, describe_rule
@@ -67,7 +69,6 @@ def export(
     *,
     secrets: bool = option("Show environment variables and passwords, too."),
     schema: bool = option("Print the JSON Schema of the file instead; needs no cluster."),
-    as_json: Json,
 ) -> None:
     """Print the services, rules, fence devices and settings as a TOML file for `hacore apply`.
 
@@ -84,10 +85,11 @@ def export(
     mask.
     """
     if schema:
-        print_json(make_schema())
+        schema_document = make_schema()
+        print_answer(schema_document, [format_json(schema_document)])
         return
     exported = open_cluster().export(sid, secrets=secrets)
-    print_answer(exported.tables, [exported.text.removesuffix("\n")], as_json)
+    print_answer(exported.tables, [exported.text.removesuffix("\n")])
     for warning in exported.warnings:
         print_warning(warning)
 
@@ -100,7 +102,6 @@ def apply(
     prune: bool = option("Remove what FILE does not name; such settings get their defaults."),
     restart: Restart,
     wait_s: Wait,
-    as_json: Json,
 ) -> None:
     """Make the services, rules, fence devices and settings agree with FILE, in one transaction.
 
@@ -119,13 +120,9 @@ def apply(
     states otherwise; 2 usage error.
     """
     applied = open_cluster().apply(path, prune=prune, restart=restart == "now", dry_run=dry_run)
-    answer = {
-        "changed": applied.is_changed,
-        **dump({"differences": applied.differences, "restarts": applied.restarts, "warnings": applied.warnings}),
-        "plan": dump_plan(applied.plan),
-    }
-    print_answer(answer, format_change(applied, dry_run=dry_run), as_json)
-    report(applied, None if dry_run else wait_s, as_json=as_json)
+    if not is_json():
+        print_lines(format_change(applied, dry_run=dry_run))
+    report(applied, None if dry_run else wait_s, answer=describe_change(applied))
 
 
 @command
@@ -133,8 +130,6 @@ def import_files(
     paths: tuple[Path, ...] = argument(
         metavar="FILE...", required=True, type=click.Path(path_type=Path, allow_dash=True)
     ),
-    *,
-    as_json: Json,
 ) -> None:
     """Translate the configuration of Pacemaker or Proxmox VE HA, and print a file for `hacore apply`.
 
@@ -170,7 +165,7 @@ def import_files(
     except HacoreError as problem:
         redundancy = None
         lines.append(format_paragraph(f"No service will be protected until you correct the file: {problem}"))
-    if as_json:
+    if is_json():
         answer = {
             "file": result.to_tables(),
             "tasks": dump(tasks),
@@ -179,7 +174,7 @@ def import_files(
             "remarks": dump(result.list_remarks()),
             "general_differences": result.general_differences,
         }
-        print_json(answer)
+        set_answer(answer)
     else:
         click.echo(text, nl=False)
         click.echo("\n".join(lines), err=True)
@@ -213,6 +208,7 @@ EDIT_HEADER = f"""\
 """
 
 
+@without_json
 @click.command(help=EDIT_HELP)
 @from_signature
 def edit(
@@ -256,7 +252,7 @@ def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Appl
         try:
             shown, preview = path.read_bytes(), apply_edits(dry_run=True)
             report(preview, summary="\n".join(format_change(preview, dry_run=True, is_asking=True)))
-            if not preview.is_changed:
+            if not (preview.differences or preview.restarts):
                 return preview
             if click.confirm("Apply?"):
                 if path.read_bytes() != shown:  # a graphical editor may still be open
@@ -348,6 +344,18 @@ def rule(
     report_change(added, "\n".join([f"added {id_}: {describe_rule(rule)}", *effects]), dry_run=dry_run)
 
 
+class DocumentList(Struct, frozen=True):
+    """The answer of ``hacore cluster document``."""
+
+    keys: list[str]
+
+
+class DocumentPart(Struct, frozen=True):
+    """The answer of ``hacore cluster document KEY``."""
+
+    value: Any
+
+
 @command
 def document(
     key: str | None,
@@ -382,17 +390,17 @@ def document(
         raise click.UsageError("--set and --delete require KEY")
     documents = open_cluster().documents()
     if key is None:
-        print_lines(documents.list_keys())
+        keys = documents.list_keys()
+        print_answer(DocumentList(keys), keys)
     elif delete:
-        documents.delete(key, path)
-        click.echo(f"{' '.join((key, *path))}: deleted")
+        print_answer(Change(changed=documents.delete(key, path)), [f"{' '.join((key, *path))}: deleted"])
     elif value is None:
-        print_json(documents.read(key, path, secrets=secrets))
+        part = documents.read(key, path, secrets=secrets)
+        print_answer(DocumentPart(part), [format_json(part)])
     else:
         with suppress(ValueError, RecursionError):  # then it is a text
             value = parse_json(value)
-        documents.replace(key, path, value)
-        click.echo(f"{' '.join((key, *path))}: replaced")
+        print_answer(Change(changed=documents.replace(key, path, value)), [f"{' '.join((key, *path))}: replaced"])
 
 
 @command
@@ -416,8 +424,10 @@ def repair_store(
     """
     from hacore.admin.api import repairs
 
-    conclusion = "the store is not damaged"
+    is_repaired = False
     for line in repairs.repair_store(directory, off):
         print_paragraph(line)
-        conclusion = "in 10 s, run `hacore status`"
-    click.echo(conclusion)
+        is_repaired = True
+        set_answer(Change(changed=True))  # a later step may fail
+    conclusion = "in 10 s, run `hacore status`" if is_repaired else "the store is not damaged"
+    print_answer(Change(changed=is_repaired), [conclusion])

@@ -10,7 +10,8 @@ from typing import Literal
 
 import click
 
-from hacore.admin.api.control import Controller
+from hacore.admin.api.control import Controller, changes_drain
+from hacore.admin.api.store_access import read
 from hacore.admin.cli.api_calls import Wait, open_cluster, open_connection, report
 from hacore.admin.cli.completion import Node, OptionalNode, Service
 from hacore.admin.cli.options import DryRun
@@ -47,7 +48,8 @@ def move(
     elif dry_run:
         from hacore.admin.cli.plan_commands import report_plan
 
-        report_plan(open_cluster().plan().move(sid, node, restart=restart))
+        expected = open_cluster().plan().move(sid, node, restart=restart)
+        report_plan(expected, is_changed=not expected.refused_commands)
     else:
         report(open_connection(Controller).move(sid, node, restart=restart), wait_s, f"Requested the move of {sid}.")
 
@@ -67,7 +69,10 @@ def drain(node: Node, wait_s: Wait, dry_run: DryRun) -> None:
     if dry_run:
         from hacore.admin.cli.plan_commands import report_plan
 
-        report_plan(open_cluster().plan().drain(node))
+        cluster = open_cluster()
+        expected = cluster.plan().drain(node)
+        is_changed = changes_drain(read(cluster.store), node, is_drained=True)
+        report_plan(expected, is_changed=is_changed and not expected.refused_commands)
     else:
         report(open_connection(Controller).drain(node), wait_s, f"Requested the drain of {node}.")
 

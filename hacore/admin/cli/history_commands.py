@@ -9,7 +9,6 @@ import click
 
 from hacore.admin.cli.api_calls import read_cluster
 from hacore.admin.cli.completion import ServiceOrNode
-from hacore.admin.cli.options import Json
 from hacore.admin.cli.output import print_answer, print_warnings, wrap
 from hacore.admin.cli.parameters import command, option
 from hacore.admin.explain.wording import format_time
@@ -23,7 +22,6 @@ def why(
     subject: ServiceOrNode,
     *,
     verbose: bool = option("Add the timeline, with the protocol's rows.", "-v", "--verbose"),
-    as_json: Json,
 ) -> None:
     """Explain the state of a service, a node or the whole cluster, in one paragraph.
 
@@ -50,7 +48,7 @@ def why(
     if verbose and answer.timeline:
         lines.append(f"\nTimeline, in seconds from {format_time(answer.at_s)}:")
         lines += (wrap(step.text, f"{step.at_s - answer.at_s:+z9.2f}  ") for step in answer.timeline)
-    print_answer(answer, lines, as_json)
+    print_answer(answer, lines)
 
 
 def _parse_since(text: str) -> float:
@@ -72,7 +70,6 @@ def history(
     ),
     limit: int = option("List only the latest entries.", "-n", "--limit", type=click.IntRange(1), default=50),
     verbose: bool = option("Add the protocol's steps and rows.", "-v", "--verbose"),
-    as_json: Json,
 ) -> None:
     """List what has happened to services and nodes, and who changed what.
 
@@ -97,4 +94,4 @@ def history(
         lines.append(
             wrap(f"The history has no such entries about {subject}." if subject else "The history has no such entries.")
         )
-    print_answer(report, lines, as_json)
+    print_answer(report, lines)

@@ -13,11 +13,13 @@ from typing import Literal
 
 import click
 
+from hacore.admin.cli.json_output import is_json, set_answer, without_json
 from hacore.admin.cli.options import Directory, Yes, needs_extra
 from hacore.admin.cli.parameters import command, option
 from hacore.linux.own_process import list_passed_sockets
 
 
+@without_json
 @command
 def daemon(
     directory: Directory,
@@ -129,12 +131,14 @@ def notify(
     event. Needs the extra `notify`.
     """
     from hacore.admin.api.notifications import URLS_FILE, select_events, send_notification
+    from hacore.admin.cli.results import Change
 
     lines = ["this is a test"] if test else list(select_events(sys.stdin, everything=everything))
     if lines:
         with needs_extra("notify"):
             send_notification(directory, lines)
-    if test:
+    set_answer(Change(changed=bool(lines)))
+    if test and not is_json():
         click.echo(f"sent to all recipients in {directory / URLS_FILE}")
 
 
@@ -154,12 +158,13 @@ def accept_loss(name: str, node: str, yes: Yes) -> None:
     replica stays outdated until you discard its data, and it is resynchronised.
     """
     from hacore.admin.cli.api_calls import open_cluster
-    from hacore.admin.cli.output import confirm, print_paragraph
+    from hacore.admin.cli.output import confirm, format_paragraph, print_answer
+    from hacore.admin.cli.results import Change
 
     cluster = open_cluster()
     confirm(f"All writes to {name} that {node} has missed will be lost. Continue?", yes)
     cluster.accept_loss(name, node)
-    print_paragraph(f"{node} now has the only current replica of {name}.")
+    print_answer(Change(changed=True), [format_paragraph(f"{node} now has the only current replica of {name}.")])
 
 
 @command
@@ -188,4 +193,8 @@ def claim(
     if not node:
         raise click.UsageError(f"no node name in {directory}/hacore.toml; add --node NODE")
     with closing(config.store.open(directory, OPERATOR_TIMEOUT_S)) as store:
-        replica_claims.claim(store, node, name, lambda reason: click.echo(f"waiting: {reason}", err=True))
+        is_changed = replica_claims.claim(store, node, name, lambda reason: click.echo(f"waiting: {reason}", err=True))
+    if is_json():  # the device's writes wait for each import
+        from hacore.admin.cli.results import Change
+
+        set_answer(Change(changed=is_changed))

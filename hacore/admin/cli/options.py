@@ -93,7 +93,6 @@ EXISTING_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 Directory: TypeAlias = Annotated[Path, click.pass_obj]
 """The value of -C. It must be the first parameter."""
 ClusterFile: TypeAlias = Annotated[Path, click.argument("path", metavar="FILE", type=FILE)]
-Json: TypeAlias = Annotated[bool, flag("--json", "as_json", help="Answer in JSON.")]
 DryRun: TypeAlias = Annotated[bool, flag("--dry-run", help="Change nothing; only list what would change.")]
 Yes: TypeAlias = Annotated[bool, flag("--yes", help="Skip the confirmation prompt.")]
 Restart: TypeAlias = Annotated[

@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec import to_builtins
 
+from hacore.admin.cli.json_output import is_json, set_answer
+
 if TYPE_CHECKING:
     from hacore.admin.explain.codes import Condition
 
@@ -170,15 +172,14 @@ def confirm(question: str, yes: bool = False) -> None:
         click.confirm(wrap(f"{question} [y/N]:"), abort=True, show_default=False, prompt_suffix=" ")
 
 
-def print_json(answer: Any) -> None:
-    click.echo(json.dumps(answer, indent=2, default=to_builtins))
+def format_json(value: object) -> str:
+    return json.dumps(value, indent=2, default=to_builtins)
 
 
-def print_answer(answer: Any, lines: Iterable[str], as_json: bool) -> None:
-    """Print the answer as JSON, or else the lines."""
-    if as_json:
-        print_json(answer)
-    else:
+def print_answer(answer: object, lines: Iterable[str]) -> None:
+    """Set the answer for --json, or else print the lines."""
+    set_answer(answer)
+    if not is_json():
         print_lines(lines)
 
 

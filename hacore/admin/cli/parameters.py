@@ -1,12 +1,13 @@
 '''Derives the arguments and options of a command from the signature of its function, so that each is declared once::
 
     @command
-    def drain(node: str, *, force: bool = option("Do not ask."), as_json: Json) -> None:
+    def drain(node: str, *, force: bool = option("Do not ask.")) -> None:
         """The help text."""
 
 A positional parameter is an argument, and a keyword-only one is an option of the same name, without the unit ``_s``.
 The type decides the rest: a bool is a flag, a Literal is a choice, a tuple may be repeated, and None may be left out.
-A parameter that commands share is a type such as ``Json``, which is annotated with its decorator.
+A parameter that commands share is a type such as ``DryRun``, which is annotated with its decorator.
+Each command also gets --json: see :mod:`hacore.admin.cli.json_output`.
 '''
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from types import NoneType
 from typing import Annotated, Any, Literal, TypeAlias, get_args, get_origin
 
 import click
+
+from hacore.admin.cli.json_output import json_option
 
 Function: TypeAlias = Callable[..., Any]
 Decorator: TypeAlias = Callable[[Function], Function]
@@ -39,6 +42,7 @@ def command(function: Function) -> click.Command:
 
 def from_signature(function: Function) -> Function:
     """Add the parameters in a function's signature, for a command that has further decorators of click."""
+    function = json_option(function)
     for parameter in reversed([*signature(function, eval_str=True).parameters.values()]):
         function = _declare(parameter)(function)
     return function

@@ -9,26 +9,28 @@ import json
 import signal
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import click
 
 from hacore.admin.api.arguments import get_managed
+from hacore.admin.api.configuration import Difference
 from hacore.admin.api.drill import MOVE_TIMEOUT_S, DrillReport
 from hacore.admin.api.redundancy import Redundancy, check_redundancy
 from hacore.admin.api.store_access import read
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report
 from hacore.admin.cli.completion import Node, OptionalService
+from hacore.admin.cli.json_output import is_json
 from hacore.admin.cli.options import (
     ClusterFile,
-    Json,
     Yes,
     seconds,
 )
 from hacore.admin.cli.output import format_paragraph, print_answer, progress_bar, wrap
 from hacore.admin.cli.parameters import command, from_signature, option
+from hacore.admin.cli.results import Change
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import dump
 from hacore.core.manager.dry_run import Plan
@@ -66,22 +68,40 @@ STARTED_FROM = {"new", "request_start", "request_start_balance", "stopped"}
 plan = click.Group("plan", help=HELP)
 
 
-def report_plan(expected: Plan, *, as_json: bool = False) -> None:
-    """Print a plan, and end the command; with exit code 1 unless the plan is possible."""
-    print_answer(dump_plan(expected), format_plan(expected) or ["No service would be affected."], as_json)
+class Preview(Change, frozen=True, kw_only=True):
+    """The answer of ``move`` and ``node drain`` with --dry-run."""
+
+    plan: dict[str, Any]
+    """As in ``hacore plan node-down --json``."""
+
+
+class ConfigurationChange(Preview, frozen=True, kw_only=True):
+    """The answer of a command that changes services, rules, settings or fence devices."""
+
+    differences: Sequence[Difference]
+    restarts: Sequence[str]
+
+
+def report_plan(expected: Plan, *, is_changed: bool | None = None) -> None:
+    """Print a plan, and end the command; with exit code 1 unless the plan is possible.
+
+    The dry run of a command passes whether that command would change anything.
+    """
+    answer = dump_plan(expected) if is_changed is None else Preview(changed=is_changed, plan=dump_plan(expected))
+    print_answer(answer, format_plan(expected) or ["No service would be affected."])
     sys.exit(0 if expected.is_possible else 1)
 
 
 @plan.command(short_help="Preview the failure of a node.")
 @from_signature
-def node_down(node: Node, as_json: Json) -> None:
+def node_down(node: Node) -> None:
     """Preview what happens if NODE fails now and is fenced.
 
     \b
     Example:
       hacore plan node-down node1
     """
-    report_plan(open_cluster().plan().node_down(node), as_json=as_json)
+    report_plan(open_cluster().plan().node_down(node))
 
 
 @plan.command(short_help="Check that the services in a file survive failures of nodes; needs no cluster.")
@@ -90,7 +110,6 @@ def failures(
     path: ClusterFile,
     *,
     count: int = option("How many nodes fail at once.", "--nodes", type=click.IntRange(1), default=1),
-    as_json: Json,
 ) -> None:
     """Check that every started service in FILE survives the failure of any node. FILE is as for `hacore apply`.
 
@@ -107,7 +126,7 @@ def failures(
     """
     with progress_bar() as advance:
         result = check_redundancy(path, count, advance)
-    print_answer(dump_redundancy(result), format_redundancy(result, count), as_json)
+    print_answer(dump_redundancy(result), format_redundancy(result, count))
     sys.exit(0 if result.is_met else 1)
 
 
@@ -149,12 +168,32 @@ def format_redundancy(result: Redundancy, count: int = 1) -> Iterator[str]:
     yield wrap(f"{answer} But correct the rules first." if result.infeasible else answer)
 
 
-def report_change(applied: Applied, summary: str = "", wait_s: float | None = None, *, dry_run: bool) -> None:
+def describe_change(applied: Applied) -> ConfigurationChange:
+    """Return a change as --json prints it."""
+    return ConfigurationChange(
+        changed=applied.is_changed,
+        warnings=applied.warnings,
+        plan=dump_plan(applied.plan),
+        differences=applied.differences,
+        restarts=applied.restarts,
+    )
+
+
+def report_change(
+    applied: Applied,
+    summary: str = "",
+    wait_s: float | None = None,
+    *,
+    dry_run: bool = False,
+    answer: Change | None = None,
+) -> None:
     """Report a change like any operation. After a dry run, print its differences and effects instead of the summary."""
+    if is_json():  # the text needs no plan, which takes long in a large cluster
+        answer = answer or describe_change(applied)
     if dry_run:
-        report(applied, summary="\n".join(format_change(applied, dry_run=True)))
+        report(applied, summary="\n".join(format_change(applied, dry_run=True)), answer=answer)
     else:
-        report(applied, wait_s, summary)
+        report(applied, wait_s, summary, answer=answer)
 
 
 def format_change(applied: Applied, *, dry_run: bool, is_asking: bool = False) -> Iterator[str]:
@@ -226,7 +265,6 @@ def drill(
         "How long a move to a standby may take, including the health check.", default=MOVE_TIMEOUT_S
     ),
     yes: Yes,
-    as_json: Json,
 ) -> None:
     """Run a service on each of its standbys in turn, and return it to its node. Each move is an outage.
 
@@ -258,7 +296,7 @@ def drill(
     if any(report.moves for report in reports):
         lines.append(wrap("If a node fails, add the failover time that `hacore cluster timing` shows."))
     verdict = "The drill has passed." if has_passed else "The drill has not passed."
-    print_answer(dump(reports), [*lines, verdict if reports else "No service is started."], as_json)
+    print_answer(dump(reports), [*lines, verdict if reports else "No service is started."])
     sys.exit(0 if has_passed else 1)
 
 

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from pathlib import Path
 
 import click
+from msgspec import Struct
+from msgspec.structs import asdict
 
 from hacore.admin.cli.options import EXISTING_FILE, FILE, Directory, Yes, needs_extra
-from hacore.admin.cli.output import confirm, print_lines, print_paragraph, print_step
+from hacore.admin.cli.output import confirm, format_paragraph, print_answer, print_paragraph, print_step
 from hacore.admin.cli.parameters import argument, command, option
-from hacore.admin.cli.setup_commands import parse_node, print_setup
+from hacore.admin.cli.results import Change
+from hacore.admin.cli.setup_commands import parse_node, print_setup, watch_setup
 
 RETURN_WARNING = (
     "The old machines keep their data: if a majority of them boots without reaching a running node of this "
@@ -55,9 +59,28 @@ def recover(
     if not yes:
         print_paragraph(f"If another machine is running, services will run twice. {RETURN_WARNING}")
         confirm("Are all others off?")
+    has_changed = watch_setup(directory)
     setup = recover_store(directory, print_step, address=address or "")
-    print_setup(setup, "run `hacore node join LOGIN --replace` on a new one")
+    print_setup(setup, has_changed(), "run `hacore node join LOGIN --replace` on a new one")
     print_paragraph(PAIR_RETURN_WARNING if setup.is_pair else RETURN_WARNING)
+
+
+class BackupChange(Change, frozen=True, kw_only=True):
+    """The answer of ``hacore cluster backup``."""
+
+    nodes: list[str]
+    services: list[str]
+    missing_files: list[str]
+    """The files of secrets that the backup lacks."""
+
+
+class BackupContent(Struct, frozen=True):
+    """The answer of ``hacore cluster restore --check``."""
+
+    made_at: datetime
+    nodes: list[str]
+    commands: list[str]
+    """What root runs or installs after a restore."""
 
 
 @command
@@ -77,7 +100,7 @@ def backup(directory: Directory, file: Path = argument(type=FILE)) -> None:
     for path in saved.missing_files:
         print_step(f"warning: the backup lacks {path}; save that file yourself, or keep it below {directory}")
     text = f"wrote {file} (nodes: {len(saved.nodes)}, services: {len(saved.services)}); keep a copy outside the cluster"
-    print_paragraph(text)
+    print_answer(BackupChange(changed=True, **asdict(saved)), [format_paragraph(text)])
 
 
 @command
@@ -118,13 +141,15 @@ def restore(
     saved = read_backup(file)
     text = f"{file} was made on {saved.made_at:%Y-%m-%d %H:%M} UTC, and has the nodes {', '.join(saved.nodes)}"
     if check:
-        print_paragraph(text)
-        click.echo("after a restore, root runs or installs these:")
-        print_lines(f"  {line}" for line in saved.list_commands() or ["nothing"])
+        content = BackupContent(saved.made_at, saved.nodes, saved.list_commands())
+        commands = [f"  {line}" for line in content.commands or ["nothing"]]
+        print_answer(content, [format_paragraph(text), "after a restore, root runs or installs these:", *commands])
         return
     print_step(text)
     if not yes:
         print_paragraph(f"If an old machine is running, services will run twice. {RETURN_WARNING}")
         confirm("Are all off?")
-    print_setup(restore_backup(directory, saved, dict(nodes), print_step))
+    has_changed = watch_setup(directory)
+    setup = restore_backup(directory, saved, dict(nodes), print_step)
+    print_setup(setup, has_changed())
     print_paragraph(RETURN_WARNING)

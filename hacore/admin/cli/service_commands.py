@@ -11,14 +11,17 @@ from typing import Any, Literal
 
 import click
 import msgspec
+from msgspec.structs import asdict
 
 from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, STORED_STATES
 from hacore.admin.cli.api_calls import Wait, open_cluster
 from hacore.admin.cli.completion import Service, complete_node, complete_service
+from hacore.admin.cli.json_output import is_json, without_json
 from hacore.admin.cli.options import Directory, DryRun, Restart, check_options, flag, seconds, seconds_option
-from hacore.admin.cli.output import print_paragraph, print_warning, wrap
+from hacore.admin.cli.output import format_paragraph, print_answer, print_warning, wrap
 from hacore.admin.cli.parameters import Decorator, Function, argument, command, from_signature, option
-from hacore.admin.cli.plan_commands import report_change
+from hacore.admin.cli.plan_commands import ConfigurationChange, describe_change, report_change
+from hacore.admin.cli.results import Change
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 
 
@@ -217,6 +220,15 @@ class TypeListingCommand(click.Command):
         self._help = text or ""
 
 
+class ServiceAddition(ConfigurationChange, frozen=True, kw_only=True):
+    """The answer of ``hacore add``."""
+
+    service: str
+    """With --ip or --disk, the new group."""
+    node: str
+    members: tuple[str, ...]
+
+
 @click.command(cls=TypeListingCommand, help=ADD_HELP)
 @click.option(
     "--node",
@@ -235,7 +247,11 @@ def add(
     summary = f"Added {added.sid} on {added.node}."
     if (options["ips"] or options["disks"]) and not dry_run:
         click.echo(wrap(f"{added.sid} has the members {', '.join(added.members)}."))
-    report_change(added, summary, wait_s, dry_run=dry_run)
+    answer = None
+    if is_json():
+        change = asdict(describe_change(added))
+        answer = ServiceAddition(**change, service=added.sid, node=added.node, members=added.members)
+    report_change(added, summary, wait_s, dry_run=dry_run, answer=answer)
 
 
 @click.command(help=SET_HELP)
@@ -344,6 +360,12 @@ def stop(sid: Service, wait_s: Wait, dry_run: DryRun) -> None:
     report_change(stopped, f"Requested the stop of {sid}.", wait_s, dry_run=dry_run)
 
 
+class Dismissal(Change, frozen=True, kw_only=True):
+    """The answer of ``hacore node dismiss``."""
+
+    services: list[str]
+
+
 @command
 def dismiss(names: tuple[str, ...] = argument(metavar="KIND:NAME...", required=True), *, dry_run: DryRun) -> None:
     """End the warning about a container, guest, unit, mount or address that appeared while services were starting.
@@ -357,9 +379,11 @@ def dismiss(names: tuple[str, ...] = argument(metavar="KIND:NAME...", required=T
     """
     released = open_cluster().dismiss(names, dry_run=dry_run)
     verb = "would be" if dry_run else "is"
-    print_paragraph(f"The warning about {' and '.join(names)} {verb} dismissed for {', '.join(released)}.")
+    text = f"The warning about {' and '.join(names)} {verb} dismissed for {', '.join(released)}."
+    print_answer(Dismissal(changed=bool(released), services=released), [format_paragraph(text)])
 
 
+@without_json
 @command
 def logs(
     directory: Directory,

@@ -9,16 +9,19 @@ import signal
 import socket
 import stat
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from datetime import datetime
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Literal, TypeAlias, get_args
 
 import click
+from msgspec import Struct
 from msgspec.structs import asdict
 
 from hacore.admin.api.members import Membership, create_cluster
+from hacore.admin.api.store_access import read
 from hacore.admin.api.watchdog_checks import (
     NEVER_TESTED,
     RESET_TEST_COMMAND,
@@ -28,11 +31,11 @@ from hacore.admin.api.watchdog_checks import (
     run_feed_test,
 )
 from hacore.admin.cli.api_calls import open_cluster
+from hacore.admin.cli.json_output import ErrorKind, ExitError, is_json, set_answer, without_json
 from hacore.admin.cli.options import (
     FILE,
     PATH,
     Directory,
-    Json,
     TimingChanges,
     Yes,
     as_type,
@@ -51,10 +54,12 @@ from hacore.admin.cli.output import (
     wrap,
 )
 from hacore.admin.cli.parameters import argument, command, option
+from hacore.admin.cli.results import Change
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.admin.machine.processes import handle_signals
 from hacore.admin.machine.watchdog_tools import run_reset_test
-from hacore.core.documents.schema import PAIR_SIZE, check_node
+from hacore.core.documents.schema import PAIR_SIZE, check_node, machine_key
+from hacore.core.errors import RefusedError
 from hacore.node.watchdogs.watchdog_info import WatchdogInfo
 
 if TYPE_CHECKING:
@@ -64,6 +69,34 @@ if TYPE_CHECKING:
 _ENDPOINTS = option("A member of an existing etcd; repeat for each one.", "--endpoint", metavar="URL")
 _ENGINE = option("The kind of an existing store.", type=click.Choice(("etcd", "pmxcfs", "sqlite")))
 _NAME = option("This machine's name in the cluster. Default: its host name.")
+
+
+class SetupChange(Change, frozen=True, kw_only=True):
+    """The answer of a command that sets this machine up: ``join``, ``create``, ``restore`` and ``recover``."""
+
+    node: str | None
+    """None for a witness."""
+    etcd_members: list[str]
+    """Empty for an existing store, and on a witness that has no vote yet."""
+    is_pair: bool = False
+    lacks_machines: bool = False
+
+
+class MembershipChange(Change, frozen=True, kw_only=True):
+    """The answer of ``node add`` and ``node remove``, and of ``cluster create`` in an existing store."""
+
+    nodes: list[str]
+
+
+def watch_setup(directory: Path) -> Callable[[], bool]:
+    """Return a function that reports whether the set-up of this machine has changed since this call."""
+    from hacore.admin.api.setup import read_setup_state
+
+    def read_state() -> list[object]:
+        return read_setup_state(directory) if is_json() else []  # it waits for a store that is down
+
+    before = read_state()
+    return lambda: read_state() != before
 
 
 def _configure_store(directory: Path, name: str | None, engine: str | None, endpoints: Sequence[str]) -> None:
@@ -136,6 +169,7 @@ def join(
         if file and not file.seekable():
             raise click.UsageError("with an invitation from a pipe, confirm --replace with --yes")
         confirm("If another machine with this name is running, its services will run twice. Continue?")
+    has_changed = watch_setup(directory)
     if store:
         _configure_store(directory, name, engine, endpoints)
     elif login:
@@ -144,18 +178,23 @@ def join(
         invitation = invite_itself(directory)
     if isinstance(invitation, WitnessInvitation):
         join_as_witness(directory, invitation, print_step, replaces=replace)
-        print_paragraph("this machine is a witness; it gets its vote from `hacore node invite` on the node")
+        text = "this machine is a witness; it gets its vote from `hacore node invite` on the node"
+        print_answer(SetupChange(changed=has_changed(), node=None, etcd_members=[]), [format_paragraph(text)])
         return
-    print_setup(join_cluster(directory, invitation, replaces=replace, report=print_step))
+    setup = join_cluster(directory, invitation, replaces=replace, report=print_step)
+    print_setup(setup, has_changed())
 
 
-def print_setup(setup: Setup, next_step: str = "run `hacore node join` on the next one, or invite a witness") -> None:
+def print_setup(
+    setup: Setup, is_changed: bool, next_step: str = "run `hacore node join` on the next one, or invite a witness"
+) -> None:
     print_warnings(setup.warnings)
-    click.echo(f"{setup.node} is online" if setup.node else "this machine is a witness")
+    lines = [f"{setup.node} is online" if setup.node else "this machine is a witness"]
     if setup.etcd_members:
-        print_paragraph(f"etcd runs on {', '.join(setup.etcd_members)}")
+        lines.append(format_paragraph(f"etcd runs on {', '.join(setup.etcd_members)}"))
     if setup.lacks_machines:
-        print_paragraph(f"the cluster cannot survive the loss of a machine yet; {next_step}")
+        lines.append(format_paragraph(f"the cluster cannot survive the loss of a machine yet; {next_step}"))
+    print_answer(SetupChange(changed=is_changed, lacks_machines=setup.lacks_machines, **asdict(setup)), lines)
 
 
 @command
@@ -187,7 +226,10 @@ def add(
         return
     cluster.check_member(node)
     confirm(f"If the old {node} is still running, its services will run twice. Is it off?", yes)
-    print_paragraph(f"{node} belongs to this machine: {cluster.replace_member(node)}")
+    earlier = read(cluster.store)[machine_key(node)].value
+    text = f"{node} belongs to this machine: {cluster.replace_member(node)}"
+    is_changed = read(cluster.store)[machine_key(node)].value != earlier
+    print_answer(MembershipChange(changed=is_changed, nodes=cluster.members()), [format_paragraph(text)])
 
 
 @command
@@ -232,6 +274,7 @@ def remove(
     )
 
 
+@without_json
 @command
 def invite(
     directory: Directory,
@@ -275,7 +318,8 @@ def invite(
 
 def print_membership(membership: Membership) -> None:
     print_warnings(membership.warnings)
-    print_paragraph(f"cluster nodes: {', '.join(membership.nodes)}")
+    text = f"cluster nodes: {', '.join(membership.nodes)}"
+    print_answer(MembershipChange(changed=True, **asdict(membership)), [format_paragraph(text)])
 
 
 def parse_node(text: str) -> tuple[str, str]:
@@ -352,11 +396,13 @@ def create(
         with needs_extra("tls"):
             from hacore.admin.api.setup.create import create_first_node
         if len(nodes) == PAIR_SIZE and not (witness or pair_file):
-            raise click.ClickException(
+            raise RefusedError(
                 "two machines alone survive no failure; add --witness if a third machine will join as a witness, or "
                 "--pair FILE if each can switch the other off: docs/howto/two-machines.md"
             )
-        print_setup(create_first_node(directory, nodes, timing, print_step, pair_file=pair_file))
+        has_changed = watch_setup(directory)
+        setup = create_first_node(directory, nodes, timing, print_step, pair_file=pair_file)
+        print_setup(setup, has_changed())
     else:
         print_membership(create_cluster(directory, [name for name, _ in nodes], timing))
     print_lines(format_timing_summary(directory))
@@ -380,6 +426,15 @@ def _parse_node_addresses(text: str) -> tuple[str, list[str]]:
                     f"'{address}' is not an IP address or DNS name; write {name}=10.0.0.1"
                 ) from None
     return name, addresses.split(",")
+
+
+class Certificates(Change, frozen=True, kw_only=True):
+    """The answer of ``hacore cluster certificates``."""
+
+    archives: dict[str, str]
+    """By node: the file that must be installed there."""
+    authority_expiry: datetime
+    certificate_expiry: datetime
 
 
 @command
@@ -440,7 +495,19 @@ def certificates(
         lines += (
             f"  ssh root@{it} 'systemctl restart etcd && hacore -C {made.home.parent} doctor'" for it in made.names
         )
-    print_lines(lines)
+    answer = Certificates(
+        changed=True,
+        archives={node: str(made.home / f"{node}.tar") for node in made.names},
+        authority_expiry=made.authority_expiry,
+        certificate_expiry=made.certificate_expiry,
+    )
+    print_answer(answer, lines)
+
+
+class NodeUpdate(Change, frozen=True, kw_only=True):
+    """The answer of ``hacore node update --rolling``."""
+
+    nodes: list[str]
 
 
 @command
@@ -489,24 +556,52 @@ def update(
     if installed:
         if node or rolling or via or clear:
             raise click.UsageError("run `hacore node update --installed`")
-        switch_to_installed(directory, print_step)
+        set_answer(Change(changed=switch_to_installed(directory, print_step)))
     elif clear:
         if not node or command or rolling or via:
             raise click.UsageError("run `hacore node update NODE --clear`")
         clear_update_marker(directory, node)
-        click.echo(f"{node} no longer counts as being updated.")
+        print_answer(Change(changed=True), [f"{node} no longer counts as being updated."])
     elif not command:
         raise click.UsageError(
             "run `hacore node update NODE -- COMMAND...` or `hacore node update --rolling -- COMMAND...`"
         )
     elif rolling:
         nodes = update_all_nodes(directory, command, via)
-        print_paragraph(f"updated: {', '.join(nodes)}")
+        print_answer(NodeUpdate(changed=True, nodes=nodes), [format_paragraph(f"updated: {', '.join(nodes)}")])
     elif via:
         raise click.UsageError("--via requires --rolling")
     else:
         assert node
         update_node(directory, node, command, print_step)
+        set_answer(Change(changed=True))
+
+
+class WatchdogEntry(Struct, frozen=True):
+    """A watchdog as the kernel describes it. None: unknown."""
+
+    path: str
+    identity: str | None
+    driver: str | None
+    active: bool | None
+    nowayout: bool | None
+    timeout_s: int | None
+    min_timeout_s: int | None
+    max_timeout_s: int | None
+    last_test: str | None
+    held_by: list[str]
+
+
+class Watchdogs(Struct, frozen=True):
+    """The answer of ``hacore node watchdog``, with the fields of :class:`WatchdogStatus`."""
+
+    devices: list[WatchdogEntry]
+    modules: list[str]
+    uses: str | None
+    tested: str | None
+    why: str
+    warning: str | None
+    problem: str
 
 
 @command
@@ -518,7 +613,6 @@ def watchdog(
     reset: bool = option("Let it reset this machine."),
     timeout_s: float | None = seconds("The watchdog's timeout in a test. Default: the cluster's, or 10s."),
     yes: Yes,
-    as_json: Json,
 ) -> None:
     """Show or test this machine's watchdogs, which reset it if hacore fails.
 
@@ -542,23 +636,46 @@ def watchdog(
     Exit codes: 0 the watchdog can be used; 1 it cannot, for the reason printed; 2 usage error.
     """
     if not (test or reset):
-        if device or as_json or timeout_s is not None:
-            raise click.UsageError("DEVICE, --timeout and --json require --test or --reset")
+        if device or timeout_s is not None:
+            raise click.UsageError("DEVICE and --timeout require --test or --reset")
         report = read_watchdog_status(directory)
-        print_lines(_format_report(report))
+        print_answer(_describe_watchdogs(report), _format_report(report))
         if report.problem:
-            raise click.ClickException(report.problem)
+            raise ExitError(report.problem, ErrorKind.CHECK_FAILED, 1)
         return
     if timeout_s is not None and (timeout_s < 1 or timeout_s % 1):
         raise click.UsageError("--timeout must be a whole number of seconds, at least 1s")
     device, seconds = plan_test(directory, device, timeout_s)
     if reset:
         confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?", yes)
-    with handle_signals((signal.SIGTERM, signal.SIGHUP, signal.SIGINT), lambda _: sys.exit(1)):  # closes the watchdog
+    with handle_signals((signal.SIGTERM, signal.SIGHUP, signal.SIGINT), _abort):  # closes the watchdog
         if reset:
             run_reset_test(device, seconds, print_step)
         seen = asdict(run_feed_test(device, seconds))
-    print_answer(seen, format_columns((key, _format_value(value)) for key, value in seen.items()), as_json)
+    print_answer(seen, format_columns((key, _format_value(value)) for key, value in seen.items()))
+
+
+def _abort(number: int) -> None:
+    raise ExitError(f"the test was ended by {signal.Signals(number).name}", ErrorKind.ABORTED, 1)
+
+
+def _describe_watchdogs(report: WatchdogStatus) -> Watchdogs:
+    devices = [
+        WatchdogEntry(
+            path=str(device.path),
+            identity=device.identity,
+            driver=device.driver,
+            active=device.active,
+            nowayout=device.nowayout,
+            timeout_s=device.timeout_s,
+            min_timeout_s=device.min_timeout_s,
+            max_timeout_s=device.max_timeout_s,
+            last_test=str(device.reset_test) if device.reset_test else None,
+            held_by=report.held_by[device.path],
+        )
+        for device in report.devices
+    ]
+    return Watchdogs(devices, report.modules, report.uses, report.tested, report.why, report.warning, report.problem)
 
 
 def _format_report(report: WatchdogStatus) -> Iterator[str]:

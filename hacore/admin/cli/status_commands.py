@@ -8,19 +8,21 @@ import time
 from contextlib import closing, suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
+from typing import Literal
 
 import click
-from msgspec import to_builtins
+from msgspec.structs import asdict
 
 from hacore.admin.api.node_queries import ask_peers, describe_outage
 from hacore.admin.api.status_reader import StatusReader, build_status, connect_reader, diagnose_outage
 from hacore.admin.cli.completion import OptionalService
-from hacore.admin.cli.options import EXISTING_FILE, Directory, Json, as_type, needs_extra, open_listener
-from hacore.admin.cli.output import format_problem, get_width, print_answer, print_json, wrap
+from hacore.admin.cli.json_output import is_json, set_answer, without_json
+from hacore.admin.cli.options import EXISTING_FILE, Directory, as_type, needs_extra, open_listener
+from hacore.admin.cli.output import format_problem, get_width, print_answer, wrap
 from hacore.admin.cli.parameters import command, option
 from hacore.admin.cli.status_text import PLUGIN_LEVELS, format_outage, format_service, format_status, judge_for_plugin
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Severity, Subject
+from hacore.admin.explain.codes import Condition, Severity, Subject
 from hacore.core.errors import HacoreError, NotFoundError
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history
@@ -37,7 +39,6 @@ def status(
     watch: bool = option("Refresh every second, until Ctrl-C."),
     check: bool = option("Print one line, and exit as a monitoring plug-in."),
     verbose: bool = option("Add the protocol's states, locks and tokens.", "-v", "--verbose"),
-    as_json: Json,
 ) -> None:
     """Show which services run where, whether the cluster can lose a node, and what is wrong. With SERVICE, show that
     service in detail.
@@ -71,7 +72,7 @@ def status(
       2  a service is down or may be, runs twice, or no node manages the cluster
       3  the status cannot be read
     """
-    if [watch, check, as_json].count(True) > 1:
+    if [watch, check, is_json()].count(True) > 1:
         raise click.UsageError("--watch, --check and --json exclude each other")
     if check:
         sys.exit(_check(directory, sid))
@@ -81,12 +82,12 @@ def status(
             _watch(directory, reader, sid, verbose)
             return
         try:
-            if as_json:
-                print_json({"directory": str(directory), **_build_report(reader, sid)})
+            if is_json():
+                set_answer({"directory": str(directory), **_build_report(reader, sid)})
             else:
                 click.echo(_build_text(reader, sid, verbose))
         except StoreError:
-            _print_outage(directory, as_json)
+            _print_outage(directory)
             raise
 
 
@@ -127,12 +128,12 @@ def _check(directory: Path, sid: str | None) -> int:
     return PLUGIN_LEVELS.index(level)
 
 
-def _print_outage(directory: Path, as_json: bool) -> None:
+def _print_outage(directory: Path) -> None:
     peers, conditions = ask_peers(directory), diagnose_outage(directory)
     if not (peers or conditions):
         return
-    if as_json:
-        print_json({"directory": str(directory), "revision": None, "peers": peers, "warnings": conditions})
+    if is_json():
+        set_answer({"directory": str(directory), "revision": None, "peers": peers, "warnings": conditions})
     else:
         click.echo(format_outage(peers, [describe_outage(directory), *conditions] if peers else conditions) + "\n")
 
@@ -150,8 +151,18 @@ def _watch(directory: Path, reader: StatusReader, sid: str | None, verbose: bool
             time.sleep(REFRESH_INTERVAL_S)
 
 
+class Finding(Condition, frozen=True, kw_only=True):
+    """An entry of ``hacore doctor --json``."""
+
+    level: Literal["fail", "warn"]
+
+
+def _find_level(condition: Condition) -> Literal["fail", "warn"]:
+    return "fail" if condition.code.severity is Severity.FAILURE else "warn"
+
+
 @command
-def doctor(directory: Directory, as_json: Json) -> None:
+def doctor(directory: Directory) -> None:
     """Check whether this machine is ready to be a node, and how to fix it if not.
 
     \b
@@ -171,16 +182,17 @@ def doctor(directory: Directory, as_json: Json) -> None:
     """
     from hacore.admin.api.doctor import run_checks
 
-    levels = [("fail" if it.code.severity is Severity.FAILURE else "warn", it) for it in run_checks(directory)]
-    answer = [{"level": level, **to_builtins(condition)} for level, condition in levels]
+    levels = [(_find_level(condition), condition) for condition in run_checks(directory)]
+    answer = [Finding(level=level, **asdict(condition)) for level, condition in levels]
     failures = [level for level, _ in levels].count("fail")
     lines = [f"Failures: {failures}. Warnings: {len(levels) - failures}." if levels else "No problems found."]
     for level, condition in sorted(levels, key=lambda it: it[0]):
         lines += "", *format_problem(condition, label=f"{level.upper()} [{condition.code}] ")
-    print_answer(answer, lines, as_json)
+    print_answer(answer, lines)
     sys.exit(1 if failures else 0)
 
 
+@without_json
 @command
 def metrics(
     directory: Directory,
@@ -226,6 +238,7 @@ def _report(problem: str) -> None:
     click.echo(f"hacore: {problem}", err=True)
 
 
+@without_json
 @command
 def web(
     directory: Directory,

@@ -9,17 +9,41 @@ from pkgutil import resolve_name
 from typing import Any
 
 import click
-from msgspec.structs import asdict
+from msgspec import Struct
+from msgspec.structs import asdict, astuple
 
 from hacore.admin.api.cluster_settings import INTERNAL_TIMING, find_preset, list_settings
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.api.timing import find_survived_outage_s, has_store, preview_timing, summarize_timing
 from hacore.admin.cli import SYNTHESISE
 from hacore.admin.cli.options import Directory, TimingChanges, seconds
-from hacore.admin.cli.output import field_docs, format_columns, print_lines, wrap
+from hacore.admin.cli.output import field_docs, format_columns, print_answer, wrap
 from hacore.admin.cli.parameters import command, option
 from hacore.core.documents.schema import Settings
 from hacore.core.protocol.durations import PRESETS, SAFETY_INEQUALITY, Timing, TimingError
+
+
+class Tolerance(Struct, frozen=True):
+    """What services survive with a timing, and the longest failover."""
+
+    survived_outage_s: float
+    survived_pause_s: float
+    failover_s: int
+
+
+class TimingReport(Tolerance, frozen=True):
+    """The answer of ``hacore cluster timing``."""
+
+    failover_with_power_s: int | None
+    """None without --power."""
+    preset: str | None
+    presets: dict[str, Tolerance | None]
+    """None for a preset that conflicts with an overridden value."""
+    settings: dict[str, Any]
+    """As for ``hacore cluster set``."""
+    values: dict[str, float]
+    """As the daemons use them."""
+    derived: list[str]
 
 
 @command
@@ -48,20 +72,29 @@ def timing(
     """
     result, derived = preview_timing(directory, timing)
     if synthesise:
-        print_lines(resolve_name(SYNTHESISE)(result, timing))
+        print_answer(*resolve_name(SYNTHESISE)(result, timing))
         return
-    print_lines(map(wrap, summarize_timing(directory, result)))
+    lines = [*map(wrap, summarize_timing(directory, result))]
+    bound_s = None
     if power_s is not None:
         new_master_s = result.failover_with_master_s - result.failover_s
         bound_s = ceil(result.failover_with_power_fencing_s(power_s) + new_master_s)
-        click.echo(wrap(f"With fence devices that need {power_s:g} s, a failover takes at most {bound_s} s."))
+        lines.append(wrap(f"With fence devices that need {power_s:g} s, a failover takes at most {bound_s} s."))
     current = list_settings(Settings(timing=result.settings()))
-    settings = [(name, value) for name, value in current.items() if name.startswith("timing.")]
-    print_lines(["", *format_columns(_compare_presets(directory, timing, result))])
-    print_lines(["", *format_columns([("SETTING", "VALUE"), *settings])])
+    report = TimingReport(
+        **asdict(_find_tolerance(directory, result)),
+        failover_with_power_s=bound_s,
+        preset=find_preset(result.settings()) or None,
+        presets=_compare_presets(directory, timing),
+        settings={name: value for name, value in current.items() if name.startswith("timing.")},
+        values=asdict(result),
+        derived=derived,
+    )
+    lines += "", *format_columns(_format_presets(report))
+    lines += "", *format_columns([("SETTING", "VALUE"), *report.settings.items()])
     if verbose:
-        print_lines(_explain_timeouts(result, derived))
-    print_lines(["", wrap(_advise(directory, timing))])
+        lines += _explain_timeouts(result, derived)
+    print_answer(report, [*lines, "", wrap(_advise(directory, timing))])
 
 
 def format_timing_summary(directory: Path) -> list[str]:
@@ -69,17 +102,30 @@ def format_timing_summary(directory: Path) -> list[str]:
     return ["", *map(wrap, summarize_timing(directory, preview_timing(directory, {})[0]))]
 
 
-def _compare_presets(directory: Path, changes: dict[str, Any], shown: Timing) -> Iterator[tuple[str, ...]]:
-    yield "PRESET", "SURVIVED OUTAGE", "SURVIVED PAUSE", "FAILOVER AT MOST"
+def _find_tolerance(directory: Path, timing: Timing) -> Tolerance:
+    return Tolerance(find_survived_outage_s(directory, timing), timing.pause_s, ceil(timing.failover_with_master_s))
+
+
+def _compare_presets(directory: Path, changes: dict[str, Any]) -> dict[str, Tolerance | None]:
+    presets: dict[str, Tolerance | None] = {}
     for name, preset in sorted(PRESETS.items(), key=lambda item: item[1]["outage_s"]):
         try:
             timing, _ = preview_timing(directory, {**changes, **preset})
         except TimingError:
+            presets[name] = None
+        else:
+            presets[name] = _find_tolerance(directory, timing)
+    return presets
+
+
+def _format_presets(report: TimingReport) -> Iterator[tuple[str, ...]]:
+    yield "PRESET", "SURVIVED OUTAGE", "SURVIVED PAUSE", "FAILOVER AT MOST"
+    for name, tolerance in report.presets.items():
+        if tolerance is None:
             yield name, "conflicts with an internal value that was overridden"
             continue
-        label = f"{name} (this one)" if name == find_preset(shown.settings()) else name
-        times_s = find_survived_outage_s(directory, timing), timing.pause_s, ceil(timing.failover_with_master_s)
-        yield label, *(f"{time_s:g} s" for time_s in times_s)
+        label = f"{name} (this one)" if name == report.preset else name
+        yield label, *(f"{time_s:g} s" for time_s in astuple(tolerance))
 
 
 def _advise(directory: Path, changes: dict[str, Any]) -> str:

@@ -8,11 +8,14 @@ from functools import partial
 from typing import TypeVar
 
 from hacore.core.daemons import replica_runs
+from hacore.core.documents.node_reports import record_key
 from hacore.core.protocol.requests import (
+    Conflict,
     Handlers,
     Read,
     RequestGenerator,
     RowFired,
+    Snapshot,
     Transact,
     run_requests,
 )
@@ -27,9 +30,28 @@ def run_on_store(requests: RequestGenerator[A], store: Store, handlers: Handlers
     return run_requests(requests, {Read: call, Transact: call, RowFired: lambda _: None, **handlers})
 
 
-def claim(store: Store, node: str, name: str, on_wait: Callable[[str], object]) -> None:
-    """Make the node's replica the only current one. Raises RefusedError. ``on_wait`` gets each new reason to wait."""
+def claim(store: Store, node: str, name: str, on_wait: Callable[[str], object]) -> bool:
+    """Make the node's replica the only current one, and return whether the record has changed. Raises RefusedError.
+
+    ``on_wait`` gets each new reason to wait.
+    """
     last_reason = ""
+    is_changed = False
+    record = None
+
+    def read(request: Read) -> object:
+        nonlocal record
+        answer = call_store(store, request)
+        if isinstance(answer, Snapshot):
+            record = answer[record_key(name)].value
+        return answer
+
+    def transact(request: Transact) -> object:
+        nonlocal is_changed
+        answer = call_store(store, request)
+        if not isinstance(answer, Conflict):  # a write without an answer may have taken effect
+            is_changed |= request.writes.get(record_key(name), record) != record
+        return answer
 
     def wait(request: replica_runs.AwaitRetry) -> None:
         nonlocal last_reason
@@ -37,4 +59,5 @@ def claim(store: Store, node: str, name: str, on_wait: Callable[[str], object]) 
             on_wait(last_reason := request.reason)
         time.sleep(request.duration_s)
 
-    run_on_store(replica_runs.claim(node, name), store, {replica_runs.AwaitRetry: wait})
+    run_on_store(replica_runs.claim(node, name), store, {Read: read, Transact: transact, replica_runs.AwaitRetry: wait})
+    return is_changed

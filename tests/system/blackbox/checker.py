@@ -359,7 +359,7 @@ def _judge_node(name: str, node: Node, report: Report) -> str:
 def check_why(service: Service, runs: Sequence[Run], answer: str, status: Report) -> Iterator[str]:
     """`hacore why --json` names an obstacle only with a warning, and otherwise where the service runs."""
     sid, place = service.sid, locate(service, runs)
-    found = json.loads(answer if answer.startswith("{") else '{"obstacles": [], "text": ""}')
+    found = {"obstacles": [], "text": "", **json.loads(answer if answer.startswith("{") else "{}")}
     if found["obstacles"]:
         is_true = status.has_warning_for(sid)
     elif place:

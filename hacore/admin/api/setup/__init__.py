@@ -6,6 +6,7 @@ This module has the steps that ``cluster create`` and ``node join`` share, besid
 from __future__ import annotations
 
 import os
+import subprocess
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -27,12 +28,13 @@ from hacore.admin.machine.processes import is_active
 from hacore.admin.machine.template import format_config, write_config
 from hacore.admin.machine.unit_files import install_own_units
 from hacore.admin.machine.watchdog_tools import driver_modules
-from hacore.core.documents.schema import PAIR_SIZE
-from hacore.core.errors import OperationFailedError, RefusedError, StoreError
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, RULES, SETTINGS, machine_key, resources_of
+from hacore.core.documents.shape import ETCD_KEY
+from hacore.core.errors import HacoreError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.linux.file_access import make_private_directory, replace_file, replace_private
+from hacore.linux.file_access import make_private_directory, read_head, replace_file, replace_private
 from hacore.linux.systemd_units import run_program
 from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, load_config
 from hacore.node.config.store_backends import EtcdBackend
@@ -145,6 +147,26 @@ def read_origin(directory: Path) -> str:
 
 def write_origin(directory: Path, origin: str) -> None:
     replace_private(directory / "origin", origin.encode())
+
+
+def read_setup_state(directory: Path) -> list[object]:
+    """Return values of which at least one changes if a step of the set-up has an effect on machine or cluster.
+
+    The steps are repeatable, and most of them do not report whether they were needed. Certificates do not count,
+    because each attempt issues new ones.
+    """
+    state: list[object] = [read_head(directory / "origin")]
+    with suppress(OSError):
+        state.append((directory / CONFIG_NAME).read_bytes())
+    with suppress(OSError):  # each start of a unit has another id
+        units = ["systemctl", "show", "--property=InvocationID", "etcd", "hacore", "hacore-takeover"]
+        state.append(subprocess.run(units, capture_output=True, check=False).stdout)
+    with suppress(HacoreError, OSError), connect_store(directory) as store:
+        seen = read(store)
+        keys = (MEMBERS, SETTINGS, RULES, ETCD_KEY, PAIR_KEY, machine_key(load_config(directory).node))
+        state += [seen[key].value for key in keys]
+        state.append(sorted(resources_of(seen)))
+    return state
 
 
 def finish_patiently(finish: Callable[[], Setup]) -> Setup:

@@ -46,7 +46,7 @@ def test_local(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         shell.run("local up")
     with compare_with_golden("local power", directory) as shell:
         shell.run("local power node1 off")
-        monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_: {})
+        monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_: {"switched_off": []})
         shell.note("The cluster runs.")
         shell.run("local power node1 off")
     with compare_with_golden("local demo", directory) as shell:
