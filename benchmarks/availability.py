@@ -12,15 +12,19 @@ that are never back are averages per run; the longest gap is the longest of all 
 
 from __future__ import annotations
 
+import sys
+from argparse import Namespace
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from random import Random
 from statistics import mean
-from typing import NamedTuple
 
-from msgspec.structs import replace
+from msgspec import Struct
+from msgspec.structs import astuple, replace
 
+from benchmarks.command_line import make_parser, run_benchmark
+from hacore.admin.cli.json_output import JsonOutput
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import RULES, Settings, dump
 from hacore.core.protocol import properties
@@ -208,7 +212,7 @@ FAULTS = {name: inject for faults in GROUPS.values() for name, inject in faults.
 # ------------------------------------------------------------------------------------------------------ measurement
 
 
-class Result(NamedTuple):
+class Result(Struct, frozen=True):
     """The effect of a fault on the six services."""
 
     downtime_s: float
@@ -216,6 +220,15 @@ class Result(NamedTuple):
     longest_gap_s: float
     resets: float
     never_back: float
+
+
+class AvailabilityReport(Struct, frozen=True):
+    """The answer of --json."""
+
+    faults: dict[str, dict[str, Result]]
+    """By fault and profile."""
+    totals: dict[str, dict[str, Result]]
+    """By group of faults and profile."""
 
 
 class DowntimeMeter:
@@ -281,25 +294,35 @@ def measure_run(fault: str, seed: int, profile: str) -> Result:
 
 def combine(results: Iterable[Result], add: Callable[[Iterable[float]], float]) -> Result:
     """Return the averages or the sums, and the longest gap of all."""
-    downtimes_s, gaps_s, resets, never_back = zip(*results, strict=True)
+    downtimes_s, gaps_s, resets, never_back = zip(*map(astuple, results), strict=True)
     return Result(add(downtimes_s), max(gaps_s), add(resets), add(never_back))
 
 
 def print_row(name: str, hacore: Result, pve: Result) -> None:
-    numbers = (*hacore, pve.downtime_s, pve.resets, pve.never_back)
+    numbers = (*astuple(hacore), pve.downtime_s, pve.resets, pve.never_back)
     print(f"| {name} | {' | '.join(f'{round(number, 1):g}' for number in numbers)} |", flush=True)
 
 
-def main() -> None:
+def measure_all(_: Namespace, output: JsonOutput) -> int:
+    report = output.answer = AvailabilityReport({}, {})
     print("| fault | downtime, s | longest gap, s | resets | never back | `pve`: downtime, s | resets | never back |")
     print("|---|--:|--:|--:|--:|--:|--:|--:|")
     for group, faults in GROUPS.items():
-        rows = []
         for name in faults:
-            rows.append([combine((measure_run(name, seed, profile) for seed in SEEDS), mean) for profile in TIMINGS])
-            print_row(name, *rows[-1])
-        print_row(f"**total, {group}**", *(combine(column, sum) for column in zip(*rows, strict=True)))
+            report.faults[name] = {
+                profile: combine((measure_run(name, seed, profile) for seed in SEEDS), mean) for profile in TIMINGS
+            }
+            print_row(name, **report.faults[name])
+        report.totals[group] = {
+            profile: combine((report.faults[name][profile] for name in faults), sum) for profile in TIMINGS
+        }
+        print_row(f"**total, {group}**", **report.totals[group])
+    return 0
+
+
+def main() -> int:
+    return run_benchmark(make_parser(__doc__), measure_all)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

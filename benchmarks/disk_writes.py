@@ -9,20 +9,41 @@ Run it as root from the repository: ``python -m benchmarks.disk_writes``.
 from __future__ import annotations
 
 import os
+import sys
 import tempfile
 import time
+from argparse import Namespace
 from contextlib import closing
 from functools import partial
 from pathlib import Path
 
+from msgspec import Struct
+
+from benchmarks.command_line import make_parser, run_benchmark
 from benchmarks.pacemaker.usage import read_field
 from hacore.admin.api.store_access import update
+from hacore.admin.cli.json_output import JsonOutput
 from hacore.core.documents.schema import RESOURCES, Resource
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
 
+SERVICE_COUNTS = (3, 30, 100)
 MAX_START_S = 300.0
 SETTLE_S = 15.0
+
+
+class IdleWrites(Struct, frozen=True):
+    """What an idle cluster with this many services writes per minute."""
+
+    services: int
+    changes: int
+    megabytes: float
+
+
+class DiskWritesReport(Struct, frozen=True):
+    """The answer of --json."""
+
+    rows: list[IdleWrites]
 
 
 def measure_minute(pmxcfs: PmxcfsCluster) -> tuple[int, float]:
@@ -51,9 +72,21 @@ def measure_hacore(pmxcfs: PmxcfsCluster, services: int) -> tuple[int, float]:
         return rates
 
 
-if __name__ == "__main__":
+def measure_all(_: Namespace, output: JsonOutput) -> int:
+    report = output.answer = DiskWritesReport([])
     print("| services | changes per minute | MB per minute |\n|--:|--:|--:|")
-    for count in (3, 30, 100):
+    for count in SERVICE_COUNTS:
         with tempfile.TemporaryDirectory() as path, pmxcfs_cluster(Path(path)) as stand_in:
             stand_in.set_environment(os.environ.__setitem__)
-            print("", count, *measure_hacore(stand_in, count), "", sep=" | ", flush=True)
+            row = IdleWrites(count, *measure_hacore(stand_in, count))
+        report.rows.append(row)
+        print(f"| {row.services} | {row.changes} | {row.megabytes} |", flush=True)
+    return 0
+
+
+def main() -> int:
+    return run_benchmark(make_parser(__doc__), measure_all)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

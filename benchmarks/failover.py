@@ -12,15 +12,19 @@ An overlap or an invalid trace ends the run. The exit code is 1, too, if a failo
 
 from __future__ import annotations
 
-import argparse
 import compileall
 import sys
 import tempfile
 import time
+from argparse import Namespace
 from contextlib import nullcontext
 from pathlib import Path
 from statistics import median
 
+from msgspec import Struct
+
+from benchmarks.command_line import make_parser, run_benchmark
+from hacore.admin.cli.json_output import JsonOutput
 from hacore.core.protocol.durations import PRESETS
 from tests.support.bmc import attach_bmcs
 from tests.support.clusters import outages
@@ -30,29 +34,53 @@ from tests.support.clusters.process_cluster import ROOT
 FAULTS = ("unplug", "suspend", "kill_node", "power_off")
 
 
-def measure(cluster: NamespaceCluster, runs: int) -> bool:
-    """Print the times of failovers. Returns whether all were within the bound, and disturbed no healthy node."""
-    times_s, disturbed, timing = [], list[str](), cluster.timing()
+class Failover(Struct, frozen=True):
+    """One fault, and the time until the last service had started elsewhere."""
+
+    fault: str
+    node: str
+    time_s: float
+    disturbed: list[str]
+    """The other nodes that were reset, or whose services were interrupted."""
+
+
+class FailoverReport(Struct, frozen=True):
+    """The answer of --json."""
+
+    bound_s: float
+    runs: list[Failover]
+
+
+def measure(cluster: NamespaceCluster, runs: int, output: JsonOutput) -> bool:
+    """Report the times of failovers. Returns whether all were within the bound, and disturbed no healthy node."""
+    timing = cluster.timing()
+    report = output.answer = FailoverReport(timing.failover_with_master_s, [])
     for number in range(runs):
         cluster.restore_placement()
         fault = FAULTS[number % len(FAULTS)]
         node = cluster.nodes[(cluster.nodes.index(cluster.master().owner) + 1 + number) % 3]
         time.sleep(timing.heartbeat_s * number / runs)  # spreads the faults over a round
         with outages.measure_impact(cluster) as impact:
-            times_s.append(cluster.time_failover(node, getattr(cluster, fault)))
+            time_s = cluster.time_failover(node, getattr(cluster, fault))
             cluster.heal()
-        disturbed += [other for other in impact.reset + impact.interrupted if other != node]
-        print(f"{times_s[-1]:6.2f} s  {fault:10} {node}: {impact}", flush=True)
+        others = [other for other in impact.reset + impact.interrupted if other != node]
+        report.runs.append(Failover(fault, node, time_s, others))
+        print(f"{time_s:6.2f} s  {fault:10} {node}: {impact}", flush=True)
+    times_s = [run.time_s for run in report.runs]
+    disturbed = [other for run in report.runs for other in run.disturbed]
     print(f"median {median(times_s):.1f} s ({min(times_s):.1f} to {max(times_s):.1f}); disturbed nodes: {disturbed}")
     return not disturbed and max(times_s) <= timing.failover_with_master_s
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = make_parser(__doc__)
     parser.add_argument("--runs", type=int, default=20)
     parser.add_argument("--preset", choices=PRESETS, default="default", help="the timing")
     parser.add_argument("--power", action="store_true", help="fence with emulated BMCs")
-    options = parser.parse_args()
+    return run_benchmark(parser, measure_all)
+
+
+def measure_all(options: Namespace, output: JsonOutput) -> int:
     compileall.compile_dir(ROOT / "hacore", quiet=1)  # as in an installation
     timing = PRESETS[options.preset]
     boot_s = BOOT_S + 2 * timing["outage_s"]  # so that the lock expires first
@@ -61,7 +89,7 @@ def main() -> int:
         NamespaceCluster(Path(path), timing, boot_s=boot_s).run() as cluster,
         attach_bmcs(cluster, cluster.net.outside) if options.power else nullcontext(),
     ):
-        return 0 if measure(cluster, options.runs) else 1
+        return 0 if measure(cluster, options.runs, output) else 1
 
 
 if __name__ == "__main__":

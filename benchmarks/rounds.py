@@ -9,12 +9,18 @@ Times are CPU times, the minimum of three runs. Run it from the repository: ``py
 
 from __future__ import annotations
 
+import sys
 import time
 import timeit
+from argparse import Namespace
 from functools import partial
 from itertools import product
 from typing import Any
 
+from msgspec import Struct
+
+from benchmarks.command_line import make_parser, run_benchmark
+from hacore.admin.cli.json_output import JsonOutput
 from hacore.core.documents.schema import (
     DYNAMIC_STATS,
     MEMBERS,
@@ -41,6 +47,23 @@ SIZES = ((3, 1000), (20, 5000), (50, 20000))
 """Pairs of the number of nodes and the number of services."""
 LOCK_TTL_S = 20.0
 GIB = 1 << 30
+
+
+class RoundTime(Struct, frozen=True):
+    """The time of a round in one kind of cluster."""
+
+    nodes: int
+    services: int
+    scheduler: str
+    has_rules: bool
+    is_failover: bool
+    cpu_ms: float
+
+
+class RoundsReport(Struct, frozen=True):
+    """The answer of --json."""
+
+    rows: list[RoundTime]
 
 
 def build_cluster(
@@ -91,8 +114,20 @@ def measure_ms(snapshot: Snapshot, observations: NodeObservations) -> float:
     return 1e3 * min(timeit.repeat(decide, "gc.enable(); gc.collect()", time.process_time, repeat=3, number=1))
 
 
-if __name__ == "__main__":
+def measure_all(_: Namespace, output: JsonOutput) -> int:
+    report = output.answer = RoundsReport([])
     print("nodes, services, scheduler, rules, failover")
-    for size, *variant in product(SIZES, ("basic", "static"), (False, True), (False, True)):
-        case: list[Any] = [*size, *variant]
-        print(f"{case!s:40}{measure_ms(*build_cluster(*case)):9.1f} ms")
+    for size, scheduler, has_rules, is_failover in product(SIZES, ("basic", "static"), (False, True), (False, True)):
+        case = (*size, scheduler, has_rules, is_failover)
+        row = RoundTime(*case, measure_ms(*build_cluster(*case)))
+        report.rows.append(row)
+        print(f"{list(case)!s:40}{row.cpu_ms:9.1f} ms")
+    return 0
+
+
+def main() -> int:
+    return run_benchmark(make_parser(__doc__), measure_all)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

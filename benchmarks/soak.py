@@ -12,7 +12,6 @@ keeps growing, a command fails, or a process ends that should not. Run it as roo
 
 from __future__ import annotations
 
-import argparse
 import compileall
 import json
 import os
@@ -20,16 +19,20 @@ import signal
 import sys
 import tempfile
 import time
+from argparse import Namespace
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from fnmatch import fnmatch
 from operator import attrgetter
 from pathlib import Path
 
+from msgspec import Struct
 from msgspec.structs import replace
 
+from benchmarks.command_line import make_parser, run_benchmark
 from benchmarks.pacemaker.clusters import SecureCluster
 from benchmarks.pacemaker.usage import read_field
+from hacore.admin.cli.json_output import JsonOutput
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import read_file, read_process
@@ -81,18 +84,42 @@ def judge(name: str, values: Sequence[float]) -> str:
     return "below its cap" if is_capped else "grows"
 
 
-def summarise(samples: Sequence[Mapping[str, float]], problems: Sequence[str]) -> tuple[str, bool]:
-    """Return the table with its conclusion, and whether the soak has passed."""
-    lines, failures = ["| | start | 1/3 | 2/3 | end | |", "|---|--:|--:|--:|--:|---|"], list(problems)
+class Figure(Struct, frozen=True):
+    """The course of one figure."""
+
+    values: list[float]
+    """At the start, after each third, and so at the end."""
+    verdict: str
+    """The result of :func:`judge`."""
+
+
+class SoakReport(Struct, frozen=True):
+    """The answer of --json. The soak has passed if there are no failures."""
+
+    samples: int
+    figures: dict[str, Figure]
+    failures: list[str]
+
+
+def summarise(samples: Sequence[Mapping[str, float]], problems: Sequence[str]) -> SoakReport:
+    report = SoakReport(len(samples), {}, list(problems))
     for name in sorted({name for sample in samples for name in sample}):
         values = [sample.get(name, 0) for sample in samples]
-        verdict = judge(name, values)
-        cells = (f"{round(values[(len(values) - 1) * third // 3], 2):g}" for third in (0, 1, 2, 3))
-        lines.append(f"| {name} | {' | '.join(cells)} | {verdict} |")
-        if verdict == "grows":
-            failures.append(f"{name} keeps growing")
-    conclusion = [f"FAILED: {failure}" for failure in failures] or [f"Nothing keeps growing in {len(samples)} samples."]
-    return "\n".join([*lines, "", *conclusion, ""]), not failures
+        shown = [values[(len(values) - 1) * third // 3] for third in (0, 1, 2, 3)]
+        report.figures[name] = Figure(shown, judge(name, values))
+        if report.figures[name].verdict == "grows":
+            report.failures.append(f"{name} keeps growing")
+    return report
+
+
+def format_report(report: SoakReport) -> str:
+    """Return the table with its conclusion."""
+    lines = ["| | start | 1/3 | 2/3 | end | |", "|---|--:|--:|--:|--:|---|"]
+    for name, figure in report.figures.items():
+        cells = (f"{round(value, 2):g}" for value in figure.values)
+        lines.append(f"| {name} | {' | '.join(cells)} | {figure.verdict} |")
+    conclusion = [f"FAILED: {failure}" for failure in report.failures]
+    return "\n".join([*lines, "", *(conclusion or [f"Nothing keeps growing in {report.samples} samples."]), ""])
 
 
 def _measure_directories(label: str, top: Path) -> dict[str, float]:
@@ -180,9 +207,14 @@ class Soak:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = make_parser(__doc__)
     parser.add_argument("minutes", nargs="?", type=float, default=120.0, help="default: 120")
-    duration_s, samples = 60 * parser.parse_args().minutes, list[dict[str, float]]()
+    return run_benchmark(parser, measure_all)
+
+
+def measure_all(options: Namespace, output: JsonOutput) -> int:
+    duration_s = 60 * options.minutes
+    samples: list[dict[str, float]] = []
     compileall.compile_dir(ROOT / "hacore", quiet=1)  # as in an installation
     SAMPLES_FILE.parent.mkdir(exist_ok=True)
     with (
@@ -199,15 +231,15 @@ def main() -> int:
                 minutes = round((now_s() - began_s) / 60, 1)
                 print(json.dumps({"minutes": minutes, **samples[-1]}), file=log, flush=True)
                 progress = f"{minutes} min: {len(samples)} moves and new names, {soak.count_crashes()} crashes"
-                TABLE_FILE.write_text(f"{progress}\n\n{summarise(samples, soak.problems)[0]}")
+                TABLE_FILE.write_text(f"{progress}\n\n{format_report(summarise(samples, soak.problems))}")
                 print(progress, file=sys.stderr)
         except BaseException as error:
             soak.problems.append(f"the soak has ended early: {repr(error)[:200]}")
             raise
         finally:
-            table, has_passed = summarise(samples, soak.problems)
-            print(table, flush=True)
-    return int(not has_passed)
+            report = output.answer = summarise(samples, soak.problems)
+            print(format_report(report), flush=True)
+    return 1 if report.failures else 0
 
 
 if __name__ == "__main__":

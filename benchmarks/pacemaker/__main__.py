@@ -9,22 +9,24 @@ the run. Run it as root from the repository, with TMPDIR on a disk: ``make bench
 
 from __future__ import annotations
 
-import argparse
 import compileall
 import signal
 import sys
 import tempfile
 import traceback
+from argparse import ArgumentTypeError, Namespace
 from collections import defaultdict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
+from benchmarks.command_line import make_parser, run_benchmark
 from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster, build_pacemaker_root
 from benchmarks.pacemaker.operations import BOOT_S
-from benchmarks.pacemaker.table import PACEMAKER, ROWS, THIS, Cell, Result, format_figures, print_table
+from benchmarks.pacemaker.table import PACEMAKER, ROWS, THIS, Cell, Result, compare, format_figures, format_table
 from benchmarks.pacemaker.trials import TRIALS, Run
+from hacore.admin.cli.json_output import JsonOutput
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from tests.support.clusters.process_cluster import ROOT
@@ -101,15 +103,24 @@ class Benchmark:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = make_parser(__doc__)
     usual = [name for name, trial in TRIALS.items() if not trial.needs_own_cluster]
     parser.add_argument("--systems", nargs="+", choices=NAMES, default=NAMES, help="default: both")
     parser.add_argument("--rows", nargs="+", choices=TRIALS, default=usual, help="default: all but crowd")
-    parser.add_argument("--runs", type=int, default=10, help="of each fault, per system; default: 10")
-    parser.add_argument("--jobs", type=int, default=2, help="clusters at once, in rows that allow it; default: 2")
-    options = parser.parse_args()
-    if min(options.runs, options.jobs) < 1:
-        parser.error("--runs and --jobs must be at least 1")
+    parser.add_argument("--runs", type=parse_count, default=10, help="of each fault, per system; default: 10")
+    parser.add_argument(
+        "--jobs", type=parse_count, default=2, help="clusters at once, in rows that allow it; default: 2"
+    )
+    return run_benchmark(parser, measure_all)
+
+
+def parse_count(text: str) -> int:
+    if int(text) < 1:
+        raise ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
+def measure_all(options: Namespace, output: JsonOutput) -> int:
     cells = [
         (name, system)
         for name, trial in TRIALS.items()
@@ -124,11 +135,12 @@ def main() -> int:
         benchmark.measure_all(cells, options.jobs)
     finally:  # an interrupted run shows what it has measured
         rows = [row for row in ROWS if row.trial in options.rows]
-        has_missed = print_table(rows, benchmark.results, NAMES)
+        comparison = output.answer = compare(rows, benchmark.results, NAMES)
+        print(format_table(comparison))
     if benchmark.has_double_run:
         return DOUBLE_RUN_EXIT_CODE
     has_failed = any(result.problem for (_, system), result in benchmark.results.items() if system == THIS)
-    return MISSED_EXIT_CODE if has_failed or has_missed else 0
+    return MISSED_EXIT_CODE if has_failed or comparison.has_missed_target else 0
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ Exit code: 1 if a target is missed or a trial fails. Run it as root on an idle m
 
 from __future__ import annotations
 
-import argparse
 import compileall
 import json
 import os
@@ -18,14 +17,27 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+from argparse import Namespace
 from collections import defaultdict
 from itertools import product
 from pathlib import Path
 
 from benchmarks.builds import LAST_RELEASE, export_build
+from benchmarks.command_line import make_parser, run_benchmark
 from benchmarks.pacemaker import operations
 from benchmarks.pacemaker.clusters import build_pacemaker_root
-from benchmarks.pacemaker.table import OLD, PACEMAKER, SPEED_ROWS, THIS, Cell, Result, format_figures, print_table
+from benchmarks.pacemaker.table import (
+    OLD,
+    PACEMAKER,
+    SPEED_ROWS,
+    THIS,
+    Cell,
+    Result,
+    compare,
+    format_figures,
+    format_table,
+)
+from hacore.admin.cli.json_output import JsonOutput
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.processes import read_output
 
@@ -71,12 +83,16 @@ def measure(cell: Cell, revision: str) -> dict[str, float]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = make_parser(__doc__)
     parser.add_argument("--old", metavar="REVISION", default=LAST_RELEASE, help="default: %(default)s")
     parser.add_argument("--systems", nargs="+", choices=(THIS, OLD, PACEMAKER), help="default: all")
     parser.add_argument("--rows", nargs="+", choices=TRIALS, default=TRIALS, help="full: status, drain and start")
     parser.add_argument("--runs", type=int, default=1, help="of each row and system, for a median; default: 1")
-    options, results = parser.parse_args(), defaultdict[Cell, Result](Result)
+    return run_benchmark(parser, measure_all)
+
+
+def measure_all(options: Namespace, output: JsonOutput) -> int:
+    results = defaultdict[Cell, Result](Result)
     names = {THIS: "this build", OLD: options.old, PACEMAKER: "Pacemaker"}
     cells = [
         (trial, system)
@@ -98,8 +114,9 @@ def main() -> int:
                 print(f"{', '.join(cell)}: {format_figures(figures)}", file=sys.stderr)
     finally:  # an interrupted run shows what it has measured
         rows = [row for row in SPEED_ROWS if row.trial in options.rows]
-        has_missed = print_table(rows, results, names)
-    return int(has_missed or any(result.problem for result in results.values()))
+        comparison = output.answer = compare(rows, results, names)
+        print(format_table(comparison))
+    return int(comparison.has_missed_target or any(result.problem for result in results.values()))
 
 
 if __name__ == "__main__":

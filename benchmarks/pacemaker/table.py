@@ -7,8 +7,10 @@ from dataclasses import dataclass, field
 from statistics import median
 from typing import NamedTuple, TypeAlias
 
+from msgspec import Struct
+
 THIS, OLD, PACEMAKER = "this", "old", "pacemaker"
-MISSED = "**missed**"
+_VERDICTS = {True: "met", False: "**missed**", None: ""}
 
 
 @dataclass
@@ -31,7 +33,7 @@ class Verdict(NamedTuple):
     """How this build compares with a row's target."""
 
     target: str = ""
-    ratio: str = ""
+    ratio: float | None = None
     is_met: bool | None = None
     """None if the row has no target, or if a figure of another system is missing."""
 
@@ -103,7 +105,7 @@ class FigureRow:
             return Verdict(target, is_met=False if THIS in scores else None)
         if not baseline:
             return Verdict(target)
-        return Verdict(target, _format_number(own / baseline), own / baseline <= self.limit)
+        return Verdict(target, own / baseline, own / baseline <= self.limit)
 
 
 Row: TypeAlias = FaultRow | FigureRow
@@ -138,26 +140,67 @@ SPEED_ROWS = (
 )
 
 
-def print_table(rows: Iterable[Row], results: Mapping[Cell, Result], names: Mapping[str, str]) -> bool:
-    """Print the rows, and those that Pacemaker wins. Return whether a target is missed.
+class Measurement(Struct, frozen=True):
+    """One system in one row."""
 
-    ``names`` has the heading of each system.
-    """
-    lines = [["", *names.values(), "ratio", "target, at most", "result"], ["---"] * (len(names) + 4)]
-    texts, is_lost = {True: "met", False: MISSED, None: ""}, {}
+    score: float | None
+    """Less is better. None if the result is incomplete."""
+    runs: list[dict[str, float]]
+    problem: str
+    text: str
+
+
+class RowReport(Struct, frozen=True):
+    """One row, with the fields of its :class:`Verdict`."""
+
+    trial: str
+    title: str
+    systems: dict[str, Measurement]
+    target: str
+    ratio: float | None
+    is_met: bool | None
+    pacemaker_wins: bool | None
+    """None if the score of Pacemaker or of this build is missing."""
+
+
+class Comparison(Struct, frozen=True):
+    """The answer of --json."""
+
+    names: Mapping[str, str]
+    """The heading of each system."""
+    rows: list[RowReport]
+
+    @property
+    def has_missed_target(self) -> bool:
+        return any(row.is_met is False for row in self.rows)
+
+
+def compare(rows: Iterable[Row], results: Mapping[Cell, Result], names: Mapping[str, str]) -> Comparison:
+    """Judge each row by the results of the systems that are named."""
+    comparison = Comparison(names, [])
     for row in rows:
-        cells, scores = dict.fromkeys(names, "-"), {}
+        systems = {}
         for system in names:
             if result := results.get((row.trial, system)):
-                cells[system] = "; ".join(filter(None, [row.describe(result) if result.runs else "", result.problem]))
-                scores[system] = row.score(result)
-        target, ratio, is_met = row.judge(scores, names)
-        lines.append([row.title, *cells.values(), ratio, target, texts[is_met]])
+                text = "; ".join(filter(None, [row.describe(result) if result.runs else "", result.problem]))
+                systems[system] = Measurement(row.score(result), result.runs, result.problem, text)
+        scores = {system: measurement.score for system, measurement in systems.items()}
         own, other = map(scores.get, (THIS, PACEMAKER))
-        if own is not None and other is not None:
-            is_lost[row.title] = other < own
-    for line in lines:
-        print(f"| {' | '.join(line)} |")
-    if is_lost:
-        print(f"\nRows that Pacemaker wins: {'; '.join(filter(is_lost.get, is_lost)) or 'none'}.")
-    return any(MISSED in line for line in lines)
+        wins = None if own is None or other is None else other < own
+        comparison.rows.append(RowReport(row.trial, row.title, systems, *row.judge(scores, names), wins))
+    return comparison
+
+
+def format_table(comparison: Comparison) -> str:
+    """Return the rows in Markdown, and those that Pacemaker wins."""
+    names = comparison.names
+    table = [["", *names.values(), "ratio", "target, at most", "result"], ["---"] * (len(names) + 4)]
+    for row in comparison.rows:
+        cells = [row.systems[system].text if system in row.systems else "-" for system in names]
+        ratio = "" if row.ratio is None else _format_number(row.ratio)
+        table.append([row.title, *cells, ratio, row.target, _VERDICTS[row.is_met]])
+    lines = [f"| {' | '.join(cells)} |" for cells in table]
+    if any(row.pacemaker_wins is not None for row in comparison.rows):
+        won = "; ".join(row.title for row in comparison.rows if row.pacemaker_wins) or "none"
+        lines += "", f"Rows that Pacemaker wins: {won}."
+    return "\n".join(lines)

@@ -1,14 +1,14 @@
 """The comparison with Pacemaker measures all three systems, and ends at a double run."""
 
-import re
 import subprocess
 import sys
 
+import msgspec
 import pytest
 
 from benchmarks.pacemaker.__main__ import DOUBLE_RUN_EXIT_CODE, MISSED_EXIT_CODE, main
 from benchmarks.pacemaker.clusters import PACEMAKER_ROOT
-from benchmarks.pacemaker.table import MISSED
+from benchmarks.pacemaker.table import THIS, Comparison
 from benchmarks.pacemaker.trials import TRIALS, Figures, Run, Trial
 from hacore_lab.local import overlap_detector
 from tests.support.clusters.process_cluster import ROOT
@@ -26,10 +26,12 @@ pytestmark = [needs_etcd, needs_namespaces, pytest.mark.slow, pytest.mark.timed,
     [("benchmarks.pacemaker", "failover", 2), ("benchmarks.pacemaker.speed", "move", 3)],
 )
 def test_each_system_is_measured(module: str, row: str, system_count: int) -> None:
-    run = try_command(sys.executable, "-m", module, "--rows", row, "--runs", "1", cwd=ROOT)
-    times = re.findall(r"\| [\d.]+ s (?=\|)", run.stdout)  # a cell with a problem does not match
-    assert len(times) == system_count, run.stdout + run.stderr
-    assert run.returncode == (MISSED_EXIT_CODE if MISSED in run.stdout else 0)
+    run = try_command(sys.executable, "-m", module, "--rows", row, "--runs", "1", "--json", cwd=ROOT)
+    comparison = msgspec.json.decode(run.stdout, type=Comparison)
+    (measured,) = comparison.rows
+    scores = [system.score for system in measured.systems.values() if system.score is not None]
+    assert len(scores) == system_count, run.stdout + run.stderr
+    assert run.returncode == (MISSED_EXIT_CODE if comparison.has_missed_target else 0)
 
 
 def test_start_and_failover_of_many_services_reset_no_healthy_node() -> None:
@@ -46,9 +48,8 @@ def test_double_run_ends_the_benchmark(monkeypatch: pytest.MonkeyPatch, capsys: 
         return {"interrupted": 0}
 
     monkeypatch.setitem(TRIALS, "network", Trial(start_second_copy))
-    monkeypatch.setattr(sys, "argv", ["", "--systems", "this", "--rows", "network", "pause", "--jobs", "1"])
+    monkeypatch.setattr(sys, "argv", ["", "--systems", "this", "--rows", "network", "pause", "--jobs", "1", "--json"])
     assert main() == DOUBLE_RUN_EXIT_CODE
-    assert capsys.readouterr().out.splitlines()[2:] == [
-        "| whole network out for 8 s | 0 of 1; proc:service1 ran twice | - |  | 0 | **missed** |",
-        "| one node paused for 3 s | - | - |  | 0 |  |",
-    ]
+    network, pause = msgspec.json.decode(capsys.readouterr().out, type=Comparison).rows
+    assert (network.systems[THIS].problem, network.is_met) == ("proc:service1 ran twice", False)
+    assert (pause.systems, pause.is_met) == ({}, None)

@@ -142,7 +142,7 @@ class JsonOutput:
     def finish(self, error: ErrorReport | None) -> None:
         """Print the answer with the error. A bare error has one line, because a stream may have been expected."""
         self._diversion.close()
-        answer = to_builtins(self.answer)
+        answer = to_builtins(self.answer) if self.is_requested else None
         if answer is None:
             if error and (self.is_requested or self._is_typed):
                 click.echo(json.dumps({"error": to_builtins(error)}))
@@ -179,8 +179,7 @@ def is_json() -> bool:
 
 def set_answer(answer: object) -> None:
     """Set the document that --json prints when the command has ended. Does nothing without that option."""
-    if is_json():
-        _get_output().answer = answer
+    _get_output().answer = answer
 
 
 def print_json_line(entry: object) -> None:

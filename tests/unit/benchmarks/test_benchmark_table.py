@@ -2,12 +2,12 @@
 
 import pytest
 
-from benchmarks.pacemaker.table import OLD, PACEMAKER, ROWS, SPEED_ROWS, THIS, Result, print_table
+from benchmarks.pacemaker.table import OLD, PACEMAKER, ROWS, SPEED_ROWS, THIS, Result, compare, format_table
 
 NAMES = {THIS: "new", OLD: "abc", PACEMAKER: "Pacemaker"}
 BY_TRIAL = {row.trial: row for row in (*ROWS, *SPEED_ROWS)}
 GOOD = {"interrupted": 0.0, "time_s": 20.0}
-WINS_NONE = "\n\nRows that Pacemaker wins: none."
+BAD = {"interrupted": 2.0, "time_s": 22.0}
 
 
 def measure(figure: str, *values: float) -> Result:
@@ -19,32 +19,47 @@ OLD_GROWTH = {OLD: measure("multiple", 3)}
 
 
 @pytest.mark.parametrize(
-    ("trial", "own", "others", "ending"),
+    ("trial", "own", "others", "ratio", "is_met", "pacemaker_wins"),
     [
-        ("failover", measure("time_s", 1, 99, 17), RIVAL, f"| 20 s | 0.85 | 0.85 × Pacemaker | met |{WINS_NONE}"),
-        ("failover", measure("time_s", 1, 99, 17.1), RIVAL, f"| 0.855 | 0.85 × Pacemaker | **missed** |{WINS_NONE}"),
-        ("failover", measure("time_s", 1), {}, "| 1 s | - | - |  | 0.85 × Pacemaker |  |"),
-        ("growth", measure("multiple", 1.25), OLD_GROWTH, "| 1.25 | 1.25 | met |"),
-        ("growth", measure("multiple", 1.26), OLD_GROWTH, "| 1.26 | 1.25 | **missed** |"),
-        ("memory", measure("pss", 123.4), {OLD: measure("pss", 1234)}, "| 1230 MiB | - | 0.1 | 0.65 × abc | met |"),
-        ("loss", Result([GOOD, GOOD]), {}, "| 0 of 2; failover 20 s | - | - |  | 0 | met |"),
-        (
-            "loss",
-            Result([GOOD, {"interrupted": 2, "time_s": 22}]),
-            {PACEMAKER: Result([GOOD])},
-            "| 1 of 2; failover 21 s | - | 0 of 1; failover 20 s |  | 0 | **missed** |\n\n"
-            "Rows that Pacemaker wins: power loss of the leader, 5 % packet loss.",
-        ),
+        ("failover", measure("time_s", 1, 99, 17), RIVAL, 0.85, True, False),
+        ("failover", measure("time_s", 1, 99, 17.1), RIVAL, 0.855, False, False),
+        ("failover", measure("time_s", 1), {}, None, None, None),
+        ("growth", measure("multiple", 1.25), OLD_GROWTH, 1.25, True, None),
+        ("growth", measure("multiple", 1.26), OLD_GROWTH, 1.26, False, None),
+        ("memory", measure("pss", 123.4), {OLD: measure("pss", 1234)}, 0.1, True, None),
+        ("loss", Result([GOOD, GOOD]), {}, None, True, None),
+        ("loss", Result([GOOD, BAD]), {PACEMAKER: Result([GOOD])}, None, False, True),
     ],
 )
 def test_row_has_its_ratio_and_verdict(
-    capsys: pytest.CaptureFixture[str], trial: str, own: Result, others: dict[str, Result], ending: str
+    *, trial: str, own: Result, others: dict[str, Result], ratio: float, is_met: bool, pacemaker_wins: bool
 ) -> None:
     results = {(trial, system): result for system, result in {THIS: own, **others}.items()}
-    assert print_table([BY_TRIAL[trial]], results, NAMES) == ("missed" in ending)
-    output = capsys.readouterr().out
-    assert output.startswith("|  | new | abc | Pacemaker | ratio | target, at most | result |\n| --- |")
-    assert output.endswith(f"{ending}\n")
+    comparison = compare([BY_TRIAL[trial]], results, NAMES)
+    (row,) = comparison.rows
+    assert row.ratio == pytest.approx(ratio)
+    assert (row.is_met, row.pacemaker_wins) == (is_met, pacemaker_wins)
+    assert comparison.has_missed_target == (is_met is False)
+
+
+def test_table_has_each_row() -> None:
+    results = {
+        ("failover", THIS): measure("time_s", 17),
+        ("failover", PACEMAKER): measure("time_s", 20),
+        ("loss", THIS): Result([GOOD, BAD]),
+        ("loss", PACEMAKER): Result([GOOD]),
+        ("memory", OLD): measure("pss", 1234),
+    }
+    rows = [BY_TRIAL[trial] for trial in ("failover", "loss", "memory")]
+    assert format_table(compare(rows, results, NAMES)).splitlines() == [
+        "|  | new | abc | Pacemaker | ratio | target, at most | result |",
+        "| --- | --- | --- | --- | --- | --- | --- |",
+        "| median failover | 17 s | - | 20 s | 0.85 | 0.85 × Pacemaker | met |",
+        f"| {rows[1].title} | 1 of 2; failover 21 s | - | 0 of 1; failover 20 s |  | 0 | **missed** |",
+        f"| {rows[2].title} | - | 1230 MiB | - |  | 0.65 × abc |  |",
+        "",
+        f"Rows that Pacemaker wins: {rows[1].title}.",
+    ]
 
 
 @pytest.mark.parametrize("trial", ["failover", "loss"])
@@ -56,9 +71,8 @@ def test_row_has_its_ratio_and_verdict(
         (Result([], "timed out"), "timed out"),
     ],
 )
-def test_incomplete_result_misses_the_target(
-    capsys: pytest.CaptureFixture[str], trial: str, result: Result, text: str
-) -> None:
+def test_incomplete_result_misses_the_target(trial: str, result: Result, text: str) -> None:
     results = {(trial, THIS): result, ("failover", PACEMAKER): measure("time_s", 100)}
-    assert print_table([BY_TRIAL[trial]], results, NAMES)
-    assert text in capsys.readouterr().out
+    (row,) = compare([BY_TRIAL[trial]], results, NAMES).rows
+    assert row.is_met is False
+    assert text in row.systems[THIS].text

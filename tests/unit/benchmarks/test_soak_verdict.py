@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from benchmarks.soak import judge, summarise
+from benchmarks.soak import Figure, format_report, judge, summarise
 
 MEMORY, TRACES = "node1 LRM: MiB", "node1 state/trace/: MiB"
 
@@ -30,8 +30,12 @@ def test_verdict(name: str, value_at: Callable[[int], float], verdict: str) -> N
 
 
 def test_growth_or_a_problem_fails_the_soak() -> None:
-    assert summarise([{TRACES: minute} for minute in range(10)], [])[1]
-    assert not summarise([{MEMORY: 1}], ["a move has failed"])[1]
-    table, has_passed = summarise([{MEMORY: minute} for minute in range(10)], [])
-    assert not has_passed
-    assert table.splitlines()[2:] == [f"| {MEMORY} | 0 | 3 | 6 | 9 | grows |", "", f"FAILED: {MEMORY} keeps growing"]
+    assert summarise([{TRACES: minute} for minute in range(10)], []).failures == []
+    assert summarise([{MEMORY: 1}], ["a move has failed"]).failures == ["a move has failed"]
+    report = summarise([{MEMORY: minute} for minute in range(10)], [])
+    assert report.figures == {MEMORY: Figure([0, 3, 6, 9], "grows")}
+    assert format_report(report).splitlines()[2:] == [
+        f"| {MEMORY} | 0 | 3 | 6 | 9 | grows |",
+        "",
+        f"FAILED: {MEMORY} keeps growing",
+    ]
