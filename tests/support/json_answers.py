@@ -4,8 +4,9 @@ import json
 from typing import TypeVar
 
 import msgspec
-from click.testing import Result
+from click.testing import CliRunner, Result
 
+from hacore.admin.cli import main
 from hacore.admin.cli.json_output import ErrorAnswer, ErrorKind, ErrorReport
 
 T = TypeVar("T")
@@ -19,6 +20,11 @@ def decode_answer(result: Result, kind: type[T], exit_code: int = 0) -> T:
     assert result.exit_code == exit_code, result.output
     assert json.loads(result.stdout).get("error", {"exit_code": 0})["exit_code"] == exit_code
     return msgspec.json.decode(result.stdout, type=kind)
+
+
+def ask(kind: type[T], exit_code: int, *words: object) -> T:
+    """Run a command that needs no cluster with --json, and return its answer."""
+    return decode_answer(CliRunner().invoke(main, [*map(str, words), "--json"]), kind, exit_code)
 
 
 def decode_error(result: Result) -> ErrorReport:

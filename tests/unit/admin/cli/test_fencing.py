@@ -7,9 +7,11 @@ from unittest.mock import patch
 
 import pytest
 
+from hacore.admin.cli.plan_commands import ConfigurationChange
 from hacore.core.documents.schema import PAIR_KEY, SETTINGS, STATUS
 from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
 from tests.support.fence_agent import write_fence_agent
+from tests.support.json_answers import decode_answer
 from tests.support.needs import needs
 from tests.unit.admin.cli.fake_cluster import FakeCluster, run_hacore
 from tests.unit.admin.cli.installed_agents import agents
@@ -46,6 +48,13 @@ def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
     cluster.run_ok("node device node1 --remove")
     cluster.run_ok("node device node2 --remove --level 1")
     assert cluster.value(SETTINGS) == {"shutdown_policy": "freeze"}
+
+
+def test_change_of_a_device_has_its_difference(cluster: FakeCluster) -> None:
+    for words, action in ((BMC, "add"), ("--remove", "remove")):
+        answer = decode_answer(cluster.run(f"node device node1 {words} --json"), ConfigurationChange)
+        (difference,) = answer.differences
+        assert (answer.changed, difference.action, difference.section) == (True, action, "fence_devices")
 
 
 def test_pair_is_warned_until_a_device_covers_a_crash(cluster: FakeCluster, agents: Path) -> None:

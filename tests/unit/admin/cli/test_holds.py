@@ -5,8 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.cli.service_commands import Dismissal
 from hacore.core.documents.schema import STATUS
 from hacore.services.engines import ListedContainer
+from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_report, resource
 from tests.unit.admin.cli.transcript import compare_with_golden
 
@@ -178,6 +180,11 @@ def test_stopped_service_cannot_declare_what_it_has_left(warned: FakeCluster) ->
     assert f"end {MOUNT} by hand" in warned.run_refused(f"set {DB} --holds {MOUNT}")
     warned.run_ok(f"set {DB} --holds mount:/srv")
     warned.run_ok(f"set {WEB} --holds {MOUNT}")
+
+
+def test_dismissal_reports_its_services(warned: FakeCluster) -> None:
+    answer = decode_answer(warned.run(f"node dismiss {MOUNT} --json"), Dismissal)
+    assert (answer.changed, answer.services) == (True, [DB, WEB])
 
 
 def test_dismissal_needs_a_warning_and_outlasts_a_cluster_file(warned: FakeCluster) -> None:

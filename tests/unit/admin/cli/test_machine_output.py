@@ -4,10 +4,12 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.cli.setup_commands import Watchdogs
 from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.watchdogs import watchdog_info
-from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, make_record, resource
+from tests.support.json_answers import decode_answer
+from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, make_record, resource, run_hacore
 from tests.unit.admin.cli.transcript import compare_with_golden
 
 DATE = (r"\d{4}-\d\d-\d\d( \d\d:\d\d)?", "DATE")
@@ -53,6 +55,7 @@ def test_node_watchdog(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None
     (directory / CONFIG_NAME).write_text('[watchdog]\ndevice = "auto"\n')
     with compare_with_golden("node watchdog", directory) as transcript:
         transcript.run("node watchdog")
+        assert decode_answer(run_hacore(directory, "node watchdog --json"), Watchdogs, exit_code=1).devices == []
         transcript.note("after modprobe softdog")
         (directory / "dev/watchdog0").touch()
         for name, value in {"identity": "Software Watchdog", "state": "inactive", "timeout": 60, "nowayout": 0}.items():
@@ -60,6 +63,8 @@ def test_node_watchdog(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None
         transcript.run("node watchdog")
         transcript.run("node watchdog --reset --timeout 10s", stdin="n\n")
         transcript.run_each("node watchdog", "DIR/dev/watchdog0", "--test --timeout 0")
+    answer = decode_answer(run_hacore(directory, "node watchdog --json"), Watchdogs)
+    assert [(device.path, device.timeout_s) for device in answer.devices] == [(answer.uses, 60)]
 
 
 def test_cluster_create_backup_and_restore(directory: Path) -> None:

@@ -5,11 +5,13 @@ from itertools import count
 import pytest
 from msgspec.structs import replace
 
+from hacore.admin.cli.results import Change
 from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
 from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, dump, lrm_key, machine_key
 from hacore.core.protocol.locks import SWITCHED_OFF, Lock, agent_lock_key, heartbeat_key
 from hacore.node.runtime.joining import identify_machine
+from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, make_record, make_stored_rule, resource
 
 REMAINING = ["node1", "node2"]
@@ -132,7 +134,8 @@ def test_replacement_inherits_only_from_its_own_hardware(
     monkeypatch.setattr("hacore.admin.api.members.POLL_INTERVAL_S", 0)
     monkeypatch.setattr("hacore.node.runtime.joining.now_s", count(0, 100).__next__)
     cluster.put(machine_key("node3"), dump(replace(own, instance="earlier", firmware_id=old_firmware)))
-    cluster.run_ok("node add node3 --replace --yes")
+    answers = [decode_answer(cluster.run("node add node3 --replace --yes --json"), Change) for _ in range(2)]
+    assert [answer.changed for answer in answers] == [True, False]
     assert list_remains(cluster) == remains
 
 

@@ -10,9 +10,11 @@ import pytest
 import uvicorn
 
 from hacore.admin.api.notifications import URLS_FILE
+from hacore.admin.cli.results import Change
 from hacore.core.documents.schema import UPDATE
 from hacore.node.config.machine import CONFIG_NAME, state_path
 from hacore.services.proc import ProcessDriver
+from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_record
 from tests.unit.admin.cli.transcript import ERROR_ONLY, compare_with_golden
 
@@ -65,6 +67,8 @@ def test_notify(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
             (cluster.directory / URLS_FILE).write_text(line)
             shell.note(f"{URLS_FILE} contains `{line}`.")
             shell.run("cluster notify --test")
+    assert decode_answer(cluster.run("cluster notify --test --json"), Change).changed
+    assert not decode_answer(cluster.run("cluster notify --json"), Change).changed, "there is no event"
 
 
 def test_update(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

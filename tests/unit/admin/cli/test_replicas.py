@@ -2,8 +2,10 @@
 
 import pytest
 
+from hacore.admin.cli.results import Change
 from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.core.protocol.requests import JSON
+from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import NODES, ONLINE, RESOURCES, STATUS, FakeCluster, make_record, make_report
 from tests.unit.admin.cli.transcript import compare_with_golden
 
@@ -92,7 +94,7 @@ def test_damaged_record_is_repaired_by_naming_a_node(degraded: FakeCluster) -> N
     status = degraded.run_json("status")
     assert [part["repair"] for part in status["invalid"]] == [f"hacore node accept-loss {NAME} NODE"]
     assert not any(replica["is_current"] for replica in status["replicas"])
-    degraded.run_ok(f"{ACCEPT} node1 --yes")
+    assert decode_answer(degraded.run(f"{ACCEPT} node1 --yes --json"), Change).changed
     assert degraded.value(KEY) == {"current": ["node1"]}
 
 
@@ -116,3 +118,9 @@ def test_accept_loss_and_claim(degraded: FakeCluster) -> None:
         shell.run(f"{ACCEPT} node1 --yes")
     with compare_with_golden("node claim", degraded.directory) as shell:
         shell.run_each(f"node claim {NAME} --node", "node1", "node2")
+
+
+def test_repeated_claim_changes_nothing(degraded: FakeCluster) -> None:
+    degraded.put(KEY, {"current": NODES[:2]})
+    answers = [decode_answer(degraded.run(f"node claim {NAME} --node node1 --json"), Change) for _ in range(2)]
+    assert [answer.changed for answer in answers] == [True, False]

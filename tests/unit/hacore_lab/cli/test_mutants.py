@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from hacore_lab.cli.protocol_commands import MutantReport
 from model_check.mutants import required
 from model_check.mutants.required import RequiredKill
 from model_check.mutants.runner import check_required
+from tests.support.json_answers import ask
 from tests.unit.admin.cli.fake_cluster import run_without_cluster
 
 
@@ -19,12 +21,16 @@ def test_listed_mutant_must_exist_and_violate_its_property(monkeypatch: pytest.M
         RequiredKill("lrm.active.no_quorum: left out", "OneMaster", "suspect"),
     )
     monkeypatch.setattr(required, "REQUIRED_KILLS", kills)
-    output = run_without_cluster(1, "protocol", "mutants")
-    assert "service.fence.none: left out\n  missing" in output
-    assert "service.fence.fenced: without FENCED\n  killed: SingleOwner is broken" in output
-    assert "service.fence.fenced: left out\n  survived" in output
-    assert "lrm.active.no_quorum: left out\n  survived" in output, "it violates only another property"
-    assert "3 of 4 mutants" in output
+    mutants = ask(MutantReport, 1, "protocol", "mutants").mutants
+    verdicts = {}
+    for mutant in mutants:
+        verdicts[mutant.mutant] = mutant.is_killed, bool(mutant.steps), mutant.reason.split()[0].strip(":")
+    assert verdicts == {
+        kills[0].mutant: (False, False, "missing"),
+        kills[1].mutant: (True, True, "killed"),
+        kills[2].mutant: (False, False, "survived"),
+        kills[3].mutant: (False, False, "survived"),  # it violates only another property
+    }
 
 
 @pytest.mark.slow

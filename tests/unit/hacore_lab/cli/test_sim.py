@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorAnswer, ErrorKind
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore_lab.cli import sim_commands
+from hacore_lab.cli.sim_commands import CampaignReport, ScenarioReport
 from hacore_lab.sim import scenario_runner
 from hacore_lab.sim.faults.campaign import Campaign
 from hacore_lab.sim.faults.fault_injection import FaultInjector
 from model_check.background import background_pool
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import write_scenario
+from tests.support.json_answers import ask
 from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import run_without_cluster
 
@@ -30,7 +32,9 @@ def test_documented_example_runs(tmp_path: Path) -> None:
     text = (ROOT / "docs" / "simulation.md").read_text()
     path = tmp_path / "failover.json"
     path.write_text(text.partition("```json\n")[2].partition("```")[0])
-    run(0, "run", path)
+    report = ask(ScenarioReport, 0, "sim", "run", path)
+    assert report.failure is None
+    assert "service_recovered" in {event["event"] for event in report.events}
 
 
 @pytest.mark.slow
@@ -44,8 +48,8 @@ def test_scenario_with_a_failing_node_check(tmp_path: Path) -> None:
     }
     path = tmp_path / "gateway.json"
     path.write_text(json.dumps(scenario))
-    output = run(0, "run", path)
-    assert "sid=vm:1 how=migrate target=n2" in output
+    events = ask(ScenarioReport, 0, "sim", "run", path).events
+    assert ("vm:1", "migrate", "n2") in [tuple(map(event.get, ("sid", "how", "target"))) for event in events]
 
 
 def test_seed_determines_the_run(tmp_path: Path) -> None:
@@ -57,14 +61,19 @@ def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: 
     monkeypatch.setitem(TABLES, "service", RECOVER_WITHOUT_FENCE)
     output = run(12, "run", write_scenario(tmp_path, ("network node2 off",)))
     assert "The last log lines:\n" in output
-    assert "SAFETY VIOLATION: " in output.splitlines()[-1]
+    failure = ask(ScenarioReport, 12, "sim", "run", write_scenario(tmp_path, ("network node2 off",))).failure
+    assert failure
+    assert failure.kind == "safety"
+    assert output.splitlines()[-1].endswith(failure.text)
 
 
 def test_missing_convergence_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(TABLES, "service", TABLES["service"].replace_rows({"service.started.stop": ()}))
     monkeypatch.setattr(scenario_runner, "CONVERGENCE_TIMEOUT_S", 5.0)
-    output = run(13, "run", write_scenario(tmp_path, ("service ct:2 disabled",)))
-    assert "ct:2 should be disabled, is started" in output.splitlines()[-1]
+    failure = ask(ScenarioReport, 13, "sim", "run", write_scenario(tmp_path, ("service ct:2 disabled",))).failure
+    assert failure
+    assert failure.kind == "liveness"
+    assert "ct:2 should be disabled, is started" in failure.text
 
 
 @pytest.mark.parametrize(
@@ -81,6 +90,7 @@ def test_invalid_scenario_is_reported_in_one_line(tmp_path: Path, overrides: Any
     output = run(2, "run", write_scenario(tmp_path, **overrides))
     assert message in output
     assert output.count("\n") == 1
+    assert ask(ErrorAnswer, 2, "sim", "run", write_scenario(tmp_path, **overrides)).error.kind is ErrorKind.USAGE
 
 
 # ---------------------------------------------------------------------------------------------------------- faults
@@ -96,17 +106,16 @@ def test_kinds_of_faults_can_be_selected(tmp_path: Path) -> None:
 
 
 def test_idle_time_is_reported_separately() -> None:
-    output = run(0, "faults", "--seed", "1", "--minutes", "30")
-    [(hours, idle_hours)] = re.findall(r"([\d.]+) cluster-hours simulated, ([\d.]+) of them idle", output)
-    assert 0.4 < float(idle_hours) < float(hours) < 0.6
+    report = ask(CampaignReport, 0, "sim", "faults", "--seed", "1", "--minutes", "30")
+    assert 0.4 * 3600 < report.idle_s < report.simulated_s < 0.6 * 3600
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_eight_nights_with_faults() -> None:
     """Twelve hours each, always the same seeds. `make faults` runs more, and longer ones."""
-    output = run(0, "faults", "--seeds", "8", "--minutes", "720")
-    assert "0 of 8 seeds failed; 96." in output
+    report = ask(CampaignReport, 0, "sim", "faults", "--seeds", "8", "--minutes", "720")
+    assert (report.seeds, report.failures, report.simulated_s // 3600) == (8, [], 96)
 
 
 @pytest.mark.thorough
@@ -131,10 +140,9 @@ def test_failing_seed_is_reported_with_its_log(kind: str, code: int, monkeypatch
 
     monkeypatch.setattr(FaultInjector, "start_faults", fail)
     monkeypatch.setattr(FaultInjector, "find_problem", lambda _: "injected" if kind == "liveness" else "")
-    output = run(code, "faults", "--minutes", "0.05")
-    assert f"seed 0: {kind}: " in output
-    assert "n1/crm#" in output
-    assert output.splitlines()[-1].startswith("1 of 1 seeds failed")
+    report = ask(CampaignReport, code, "sim", "faults", "--minutes", "0.05")
+    assert [(failure.seed, failure.kind) for failure in report.failures] == [(0, kind)]
+    assert any("n1/crm#" in line for line in report.details)
 
 
 @pytest.mark.thorough
@@ -167,8 +175,8 @@ def test_faults_find_a_changed_row(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(CHANGED_TABLE_SOURCE)
     args = ("faults", "--nodes", 2, "--services", 2, "--kind", "cut", "--tables", path)
-    output = run(12, *args, "--seed", 2)
-    assert "seed 2: safety: FenceBeforeRecover: " in output
+    (failure,) = ask(CampaignReport, 12, "sim", *args, "--seed", 2).failures
+    assert (failure.seed, failure.kind, failure.name) == (2, "safety", "FenceBeforeRecover")
     run(0, *args[:-2], "--seed", 2)
     path.write_text("lrm = 1")
     assert "contains no tables" in run(1, *args)
