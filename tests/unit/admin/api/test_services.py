@@ -184,7 +184,7 @@ def test_warning_of_a_target_without_prerequisites(api: Cluster, cluster: FakeCl
     cluster.put(PREREQUISITES_REPORT.key("node2"), {WEB: "no image"})
     assert api.plan().move(WEB, "node2").doubtful_starts == {WEB: "the start on node2 may fail: no image"}
     assert api.plan().move(WEB, "node3").doubtful_starts == {}
-    assert "the start on node2 may fail" in cluster.run("plan node-down node1").stdout
+    assert WEB in cluster.read_json("plan node-down node1")["doubtful_starts"]
     assert codes(api.move(WEB, "node2")) == ["start_may_fail"]
     cluster.put(COMMANDS, {})
     assert codes(api.drain("node1")) == ["start_may_fail"]

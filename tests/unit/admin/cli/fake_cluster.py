@@ -21,6 +21,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.admin.cli import main
+from hacore.admin.cli.plan_commands import ConfigurationChange
 from hacore.core.documents.node_reports import PRESENCE_REPORT
 from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, LrmStatus, dump, lrm_key, status_of
 from hacore.core.manager.round_state import NodeObservations
@@ -28,6 +29,7 @@ from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, Committed, Snapshot
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.cluster_operator import Operator
+from tests.support.json_answers import decode_answer
 from tests.unit.core.manager.cluster_state import decide
 
 NODES = ["node1", "node2", "node3"]
@@ -167,9 +169,13 @@ class FakeCluster:
         """Run a command that must succeed, and return what it prints."""
         return self.run_expecting(0, *words).stdout
 
-    def apply(self, text: str, options: str = "") -> str:
-        """Apply a file with this text, which must succeed, and return the output."""
-        return self.run_ok(f"apply {options}", self.write_file(text))
+    def apply(self, text: str, options: str = "") -> ConfigurationChange:
+        """Apply a file with this text, which must succeed, and return the answer."""
+        return self.change(f"apply {options}", self.write_file(text))
+
+    def change(self, *words: str) -> ConfigurationChange:
+        """Run a command that changes the configuration, which must succeed, and return its answer."""
+        return decode_answer(self.run(*words, "--json"), ConfigurationChange)
 
     def apply_refused(self, text: str, options: str = "") -> str:
         return self.run_refused(f"apply {options}", self.write_file(text))

@@ -12,6 +12,7 @@ from hypothesis import given
 from hacore.admin.api.setup import CommonSettings
 from hacore.admin.api.setup.backup import make_documents, read_backup
 from hacore.admin.api.store_access import connect_store, read_unchecked
+from hacore.admin.cli.recovery_commands import BackupContent
 from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.node_reports import read_current, record_key
 from hacore.core.documents.schema import SECRET_KEY
@@ -23,6 +24,7 @@ from hacore.node.runtime.generation_watch import list_lost_machines
 from hacore.node.runtime.member_host import run_steps
 from hacore_lab.local.sqlite import SqliteBackend
 from tests.support.damaged_input import damage_json
+from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import run_hacore
 
 TWO_NODES = "cluster create --node=a=192.0.2.1 --node=b=192.0.2.2"
@@ -72,7 +74,7 @@ def test_restored_store_has_the_configuration_but_no_old_state(old: Path, tmp_pa
 )
 def test_damaged_or_foreign_file_changes_nothing(old: Path, damage: Callable[[bytes], bytes], error: str) -> None:
     saved, new = old.with_name("saved"), old.with_name("new")
-    assert "has the nodes a, b" in run_hacore(new, f"cluster restore {saved} --check").stdout
+    assert decode_answer(run_hacore(new, f"cluster restore {saved} --check --json"), BackupContent).nodes == ["a", "b"]
     saved.write_bytes(damage(saved.read_bytes()))
     answer = run_hacore(new, f"cluster restore {saved} --yes")
     assert (answer.exit_code, error in answer.stderr, new.exists()) == (1, True, False)

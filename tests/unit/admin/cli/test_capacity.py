@@ -34,8 +34,8 @@ def test_sizes_are_checked_and_reach_the_plan_of_an_export(full: FakeCluster) ->
 
 def test_commands_name_the_service_that_does_not_fit(full: FakeCluster) -> None:
     with full.run_master():
-        assert f"would have no node: {SHORTAGE}" in full.run("plan node-down node1").stdout
-        assert f"cannot leave node1: {SHORTAGE}" in full.run("node drain node1 --dry-run").stdout
+        assert SHORTAGE in full.read_json("plan node-down node1")["reasons"]["proc:node1"]
+        assert SHORTAGE in full.read_json("node drain node1 --dry-run")["plan"]["stranded"]["proc:node1"]
         assert SHORTAGE in full.run_refused("move proc:node1 node2")
         assert SHORTAGE in full.run("node drain node1").output
         full.settle()

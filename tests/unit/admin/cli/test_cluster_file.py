@@ -10,10 +10,12 @@ import jsonschema
 import pytest
 
 from hacore.admin.api.cluster_file import read_cluster_file
+from hacore.admin.cli.service_commands import ServiceAddition
 from hacore.core.documents.schema import RULES, dump, resources_of
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore
+from tests.support.json_answers import decode_answer
 from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster, resource
 from tests.unit.admin.cli.installed_agents import agents
@@ -44,12 +46,12 @@ def list_nodes(cluster: FakeCluster) -> dict[str, str]:
 
 def test_file_is_applied_in_one_transaction_and_only_once(cluster: FakeCluster) -> None:
     before = cluster.snapshot().revision
-    assert cluster.apply(ALL).endswith("6 changes applied\n")
+    assert len(cluster.apply(ALL).differences) == 6
     seen = cluster.snapshot()
     assert {seen[key].revision for key in (RESOURCES, RULES, SETTINGS)} == {before + 1}
     assert seen.revision == before + 2, "the second transaction records the change in the history"
-    assert cluster.apply(ALL, "--prune") == "no changes\n"
-    assert cluster.run_json("apply", cluster.write_file(ALL))["changed"] is False
+    assert not cluster.apply(ALL, "--prune").changed
+    assert not cluster.apply(ALL).changed
     assert cluster.snapshot() == seen
 
 
@@ -60,7 +62,7 @@ def test_move_changes_neither_the_export_nor_a_later_apply(cluster: FakeCluster)
         exported = cluster.run_ok("export")
         assert list_nodes(cluster) == {"proc:web": "node2"}
         cluster.run_ok("move proc:web node3 --timeout 60")
-    assert cluster.apply(text) == "no changes\n"
+    assert not cluster.apply(text).changed
     assert (list_nodes(cluster), cluster.run_ok("export")) == ({"proc:web": "node3"}, exported)
 
 
@@ -69,7 +71,7 @@ def test_export_recreates_the_configuration(cluster: FakeCluster, tmp_path: Path
     cluster.apply(ALL + second + DEVICE.replace("10.0.0.1", "10.0.0.3"))
     assert [len(level) for level in cluster.value(SETTINGS)["fencing"]["node1"]] == [2, 1]
     exported = cluster.run_ok("export")
-    assert cluster.apply(exported, "--prune") == "no changes\n"
+    assert not cluster.apply(exported, "--prune").changed
     (tmp_path / "other").mkdir()
     other = FakeCluster(tmp_path / "other")
     other.apply(exported)
@@ -211,14 +213,14 @@ def test_output_of_export(cluster: FakeCluster) -> None:
     with compare_with_golden("export", cluster.directory) as shell:
         shell.run_each("export", "", "proc:app", "unit:postgresql --json", "proc:ap")
     with cluster.assert_unchanged():
-        assert json.loads(cluster.apply(cluster.run_ok("export"), "--prune --json"))["changed"] is False
+        assert not cluster.apply(cluster.run_ok("export"), "--prune").changed
 
 
 def test_only_a_service_whose_start_has_changed_is_restarted(cluster: FakeCluster) -> None:
     with cluster.run_master():
         cluster.apply(WEB + DB, "--timeout 60")
     changed = WEB.replace('"web"', '"web2"') + DB + "stop_timeout = 5\n"
-    assert json.loads(cluster.apply(changed, "--restart now --json"))["warnings"] == []
+    assert cluster.apply(changed, "--restart now").warnings == []
     versions = {sid: (new.version, new.restart_version) for sid, new in resources_of(cluster.snapshot()).items()}
     assert versions == {"proc:web": (1, 1), "proc:db": (0, 0)}
 
@@ -264,7 +266,7 @@ def test_rule_keeps_its_service_from_being_pruned(cluster: FakeCluster) -> None:
 
 def test_node_counts_when_a_service_is_managed_again(cluster: FakeCluster) -> None:
     cluster.apply(WEB + 'state = "unmanaged"')
-    assert "will run on node3" in cluster.apply(WEB + 'node = "node3"')
+    assert cluster.apply(WEB + 'node = "node3"').plan["nodes"] == {"proc:web": "node3"}
     assert list_nodes(cluster) == {"proc:web": "node3"}
 
 
@@ -272,7 +274,7 @@ def test_only_prune_removes_and_never_a_running_service(cluster: FakeCluster) ->
     with cluster.run_master():
         cluster.apply(ALL)
         cluster.run_ok("start proc:db --timeout 60")
-        assert cluster.apply(WEB) == "no changes\n"
+        assert not cluster.apply(WEB).changed
         assert "proc:db is not in the file, and may be running" in cluster.apply_refused(WEB, "--prune")
         cluster.run_ok("stop proc:db --timeout 60")
     cluster.apply(WEB, "--prune")
@@ -297,13 +299,19 @@ def test_service_that_starts_during_the_apply_is_not_pruned(
 
 def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster) -> None:
     text = WEB + 'environment = { A = "5ecret", B = { file = "/b" } }\n'
-    outputs = [cluster.apply(text, options) for options in ("--dry-run --json", "--dry-run", "")]
-    outputs += [cluster.apply(text.replace("5ecret", "5ecret2")), cluster.run_ok("export")]
+    outputs = [
+        cluster.run_ok(f"apply {options}", cluster.write_file(text))
+        for options in ("--dry-run --json", "--dry-run", "")
+    ]
+    outputs += [
+        cluster.run_ok("apply", cluster.write_file(text.replace("5ecret", "5ecret2"))),
+        cluster.run_ok("export"),
+    ]
     assert all("***" in output and "5ecret" not in output for output in outputs)
     place = 'services."proc:web".environment.A'
     assert f"{place} is masked;" in cluster.run("export").stderr
     assert cluster.apply_refused(outputs[-1]).startswith(f"{place}: *** stands for")
-    assert cluster.apply(cluster.run_ok("export --secrets")) == "no changes\n"
+    assert not cluster.apply(cluster.run_ok("export --secrets")).changed
     assert "***" in cluster.run_refused("set proc:web --set 'environment.A=***'")
     masked = cluster.run_ok("cluster document resources")
     assert "***" in cluster.run_refused("cluster document resources --set", masked)
@@ -316,7 +324,7 @@ CHECK_RULE = '[rules.up]\nservices = ["proc:web"]\n'
 def test_secrets_in_checks_are_masked(cluster: FakeCluster, check: str) -> None:
     group = '[services."group:g"]\nmembers = ["proc:db"]\ndb.command = "db"\n'
     text = f"{WEB}health.{check}\n{group}db.health.{check}\n{CHECK_RULE}check.{check}\n"
-    outputs = [cluster.apply(text)]
+    outputs = [cluster.run_ok("apply", cluster.write_file(text))]
     outputs += [cluster.run_ok(words) for words in ("export --json", "export proc:web", "export")]
     assert all("***" in output and "5ecret" not in output for output in outputs)
     assert (
@@ -325,19 +333,26 @@ def test_secrets_in_checks_are_masked(cluster: FakeCluster, check: str) -> None:
         )
         == 3
     )
-    assert cluster.apply(cluster.run_ok("export --secrets")) == "no changes\n"
+    assert not cluster.apply(cluster.run_ok("export --secrets")).changed
 
 
 def test_new_rule_shows_no_secret_and_takes_no_mask(cluster: FakeCluster) -> None:
     cluster.apply(WEB, "--no-wait")
     assert "5ecret" not in cluster.run_ok("cluster rule a proc:web --check-command 'probe --token 5ecret'")
+    for line in (
+        "cluster rule b proc:web --check-command 'probe --token 5ecret'",
+        "add proc:new --command 'serve --token 5ecret' --set environment.KEY=5ecret --dry-run",
+        "set proc:web --set environment.KEY=5ecret --dry-run",
+        "cluster rule b --remove",
+    ):
+        assert "5ecret" not in cluster.run_ok(line, "--json"), line
     assert "*** stands for" in cluster.run_refused("cluster rule b proc:web --check-command '***'")
 
 
 def test_export_of_checks_without_secrets_can_be_applied(cluster: FakeCluster) -> None:
     text = f'{WEB}health.http = "http://localhost/?full=1"\n{CHECK_RULE}check.command = "ping -c 1 192.0.2.1"\n'
     cluster.apply(text)
-    assert cluster.apply(cluster.run_ok("export")) == "no changes\n"
+    assert not cluster.apply(cluster.run_ok("export")).changed
 
 
 SCHEMA_ERRORS = {
@@ -412,7 +427,7 @@ def test_files_of_the_guide_survive_failures(cluster: FakeCluster) -> None:
     docs = ROOT / "docs"
     in_guide = (docs / "howto/cluster-file.md").read_text().partition("```toml")[2].partition("```")[0]
     for text in (in_guide, (docs / "examples/ansible/cluster.toml").read_text()):
-        assert "\n2 of 2 " in cluster.run_ok("plan failures", cluster.write_file(text))
+        assert len(cluster.run_json("plan failures", cluster.write_file(text))["protected"]) == 2
 
 
 def test_unreadable_service_is_neither_left_out_nor_added_again(cluster: FakeCluster) -> None:
@@ -437,7 +452,7 @@ def test_first_nodes_follow_the_rules(cluster: FakeCluster) -> None:
 def test_add_chooses_the_online_node_with_the_least_load(cluster: FakeCluster) -> None:
     cluster.configure("proc:a")
     with cluster.run_master(online=["node1", "node3"]):
-        assert cluster.run_ok("add proc:b --command b").startswith("Added proc:b on node3")
+        assert decode_answer(cluster.run("add proc:b --command b --json"), ServiceAddition).node == "node3"
 
 
 def test_service_that_still_has_a_record_returns_to_its_node(cluster: FakeCluster) -> None:
@@ -483,4 +498,4 @@ def test_failures_of_nodes(cluster: FakeCluster, text: str, count: int, losses: 
 
 def test_previews_state_what_they_have_not_checked(cluster: FakeCluster) -> None:
     text = f'{NODES}[services."group:a"]\nmembers = ["ocf:b"]\nb.agent = "missing:Agent"\n'
-    assert "not checked: whether each node has" in cluster.apply(text, "--dry-run")
+    assert "not checked: whether each node has" in cluster.run_ok("apply --dry-run", cluster.write_file(text))

@@ -3,8 +3,10 @@
 import json
 from typing import Any
 
+import msgspec
 import pytest
 
+from hacore.admin.api.drill import DrillReport
 from hacore.core.documents.schema import STATIC_STATS, lrm_key, resources_of, status_of
 from tests.unit.admin.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
@@ -38,9 +40,10 @@ def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
     with cluster.run_master():
         cluster.run_ok(f"start {WEB} --timeout 9")
     with cluster.run_master(online=NODES[:2]):
-        result = cluster.run_expecting(1, f"drill {WEB} --yes")
-    assert "node3 cannot be tried: node3 is not online" in result.stdout
-    assert "move to node2: running" in result.stdout
+        result = cluster.run_expecting(1, f"drill {WEB} --yes --json")
+    (report,) = msgspec.json.decode(result.stdout, type=list[DrillReport])
+    assert list(report.unavailable) == ["node3"]
+    assert [(move.node, move.problem) for move in report.moves] == [("node2", ""), ("node1", "")]
 
 
 @pytest.mark.parametrize(

@@ -5,13 +5,14 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+import msgspec
 import pytest
 
-from hacore.admin.cli.plan_commands import ConfigurationChange
+from hacore.admin.api.node_queries import DeviceStatus
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import PAIR_KEY, SETTINGS, STATUS
 from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
 from tests.support.fence_agent import write_fence_agent
-from tests.support.json_answers import decode_answer
 from tests.support.needs import needs
 from tests.unit.admin.cli.fake_cluster import FakeCluster, run_hacore
 from tests.unit.admin.cli.installed_agents import agents
@@ -43,7 +44,7 @@ def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
         "node2": [[{"agent": "fence_pdu", "parameters": {"port": "a=b"}}]],
     }
     assert cluster.run_json("node device") == stored_devices(cluster)
-    assert cluster.run_ok("node device node1 --remove --level 1") == "removed level 1 of node1\n"
+    assert cluster.change("node device node1 --remove --level 1").changed
     assert stored_devices(cluster)["node1"] == [both]
     cluster.run_ok("node device node1 --remove")
     cluster.run_ok("node device node2 --remove --level 1")
@@ -52,18 +53,18 @@ def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
 
 def test_change_of_a_device_has_its_difference(cluster: FakeCluster) -> None:
     for words, action in ((BMC, "add"), ("--remove", "remove")):
-        answer = decode_answer(cluster.run(f"node device node1 {words} --json"), ConfigurationChange)
+        answer = cluster.change(f"node device node1 {words}")
         (difference,) = answer.differences
         assert (answer.changed, difference.action, difference.section) == (True, action, "fence_devices")
 
 
 def test_pair_is_warned_until_a_device_covers_a_crash(cluster: FakeCluster, agents: Path) -> None:
-    warning = "the fence devices of node1 cover no crash"
     write_fence_agent(agents / "fence_redfish", "exit 1", ["ip"])
-    assert warning not in cluster.run(f"node device node1 {BMC}").output
+    assert cluster.change(f"node device node1 {BMC}").warnings == []
     cluster.put(PAIR_KEY, True)
-    assert warning in cluster.run(f"node device node1 {PDU}").output
-    assert warning not in cluster.run("node device node1 fence_redfish --set ip=10.0.0.12").output
+    (warning,) = cluster.change(f"node device node1 {PDU}").warnings
+    assert (warning.code, warning.subject) == (WarningCode.PAIR_WITHOUT_FENCE_DEVICE, "node1")
+    assert cluster.change("node device node1 fence_redfish --set ip=10.0.0.12").warnings == []
 
 
 @pytest.mark.parametrize("node", ["node1", "node2"])
@@ -93,13 +94,13 @@ def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path, m
     for name, script in (("on", "echo Status: ON"), ("off", "echo Status: OFF; exit 2"), ("deaf", "exec sleep 1000")):
         write_fence_agent(agents / f"fence_{name}", script)
         cluster.run_ok("node device", "node1" if name == "deaf" else "node2", f"fence_{name}")
-    assert [" ".join(line.split()[:4]) for line in cluster.run_ok("node device node2").splitlines()] == [
-        "level 1 fence_on on",
-        "level 2 fence_off off",
-    ]
+    answers = msgspec.convert(cluster.run_json("node device node2"), list[DeviceStatus])
+    states = [(answer.level, answer.agent, answer.state) for answer in answers]
+    assert states == [(1, "fence_on", "on"), (2, "fence_off", "off")]
     result = cluster.run_expecting(1, "node device node1 --timeout 0.1 --json")
-    assert '"state": "unknown"' in result.stdout
-    assert "fence_deaf status timed out" in result.stdout
+    (deaf,) = msgspec.json.decode(result.stdout, type=list[DeviceStatus])
+    assert deaf.state == "unknown"
+    assert "timed out" in deaf.problem
 
 
 def test_device_that_reports_a_running_node_off_has_a_problem(cluster: FakeCluster, agents: Path) -> None:

@@ -62,7 +62,8 @@ def test_imported_file_can_be_applied(cluster: FakeCluster) -> None:
     status = history("n1", db=UP, web=UP) + history("n2", mail=UP, cache=UP)
     Path("cib.xml").write_text(re.sub(r'"n(\d)"', r'"node\1"', make_cib(resources, constraints, status=status)))
     Path("cluster.toml").write_text(cluster.run("import", "cib.xml").stdout)
-    assert "2 of 3 services" in cluster.run_ok("plan", "failures", "cluster.toml")
+    protection = cluster.run_json("plan", "failures", "cluster.toml")
+    assert (len(protection["protected"]), len(protection["stopped"] + protection["unmanaged"])) == (2, 1)
     plan = json.loads(cluster.run_ok("apply", "cluster.toml", "--dry-run", "--json"))["plan"]
     assert plan["nodes"] == {"group:shop": "node1", "unit:mail": "node2"}
 

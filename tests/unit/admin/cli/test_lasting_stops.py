@@ -31,7 +31,7 @@ def ordered(cluster: FakeCluster) -> FakeCluster:
 @pytest.mark.parametrize("state", ["stopped", "unmanaged"])
 @pytest.mark.parametrize("command", [f"restart {APP}", f"set {APP} --command other --restart now"])
 def test_restart_is_refused_without_the_strict_predecessor(ordered: FakeCluster, state: str, command: str) -> None:
-    assert "would restart" in ordered.run_ok(f"{command} --dry-run")
+    assert ordered.change(f"{command} --dry-run").restarts == [APP]
     settle(ordered, f"set {FIRST} --state {state}")
     assert BLOCKED in ordered.run_refused(command)
     assert BLOCKED in ordered.run_refused(f"{command} --dry-run")
@@ -105,7 +105,7 @@ def test_move_is_refused_while_a_mount_hangs(ordered: FakeCluster, command: str,
     refusal = ordered.run_refused(command)
     assert f"{victim} would stay down" in refusal
     assert "`hacore cluster set exempt_mounts=/mnt/backup`" in refusal
-    assert "would stay down" in ordered.run(f"{command} --dry-run").output
+    assert victim in ordered.read_json(f"{command} --dry-run")["plan"]["stranded"]
     ordered.run_ok("cluster set exempt_mounts=/mnt/backup")
     ordered.run_ok(command)
 

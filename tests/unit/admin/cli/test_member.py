@@ -75,7 +75,7 @@ def check_export_is_applicable(cluster: FakeCluster) -> None:
     assert "node3" not in exported
     with cluster.assert_unchanged():
         cluster.apply(exported, "--prune")
-    assert "will be protected" in cluster.run("plan failures", cluster.write_file(exported)).stdout
+    assert "protected" in cluster.read_json("plan failures", cluster.write_file(exported))
 
 
 def test_removal_drops_drain_defect_and_device_but_keeps_what_safety_needs(cluster: FakeCluster) -> None:

@@ -190,7 +190,7 @@ def test_corrected_command_is_not_blamed_for_the_old_failure(cluster: FakeCluste
     for _ in range(5):
         cluster.run_round({"started": "failed"}, problems=make_problem(WEB, "./ngnix: not found"))
     assert "not found" in cluster.run(f"set {WEB} --comment", "web server").output
-    assert cluster.run(f"set {WEB} --command ./nginx").output == f"changed {WEB}\n"
+    assert cluster.change(f"set {WEB} --command ./nginx").warnings == []
 
 
 def test_help_of_resume_names_the_failed_move(cluster: FakeCluster) -> None:

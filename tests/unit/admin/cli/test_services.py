@@ -5,7 +5,9 @@ from typing import Any
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
 from hacore.services.local_host import StartedConfigs
+from tests.support.json_answers import decode_error
 from tests.unit.admin.cli.fake_cluster import MEMBERS, RESOURCES, FakeCluster, make_record, resource
 
 ADD = "add proc:new --node node1 --command 'exec ./new'"
@@ -104,7 +106,7 @@ def test_second_service_for_the_same_thing_is_refused(
 def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:
     config = {"command": "exec ./a", "directory": "/srv", "environment": {"A": "b"}, "stop_timeout_s": 1}
     cluster.put(RESOURCES, {"proc:a": {"node": "node2", "max_restart": 5, "comment": "c", "config": config}})
-    assert cluster.run_ok("set proc:a --state stopped") == "changed proc:a\n"
+    assert cluster.change("set proc:a --state stopped").changed
     cluster.run_ok("set proc:a --command 'exec ./b' --stop-timeout 7 --no-failback")
     assert cluster.resources["proc:a"] == {
         "version": 1,
@@ -245,7 +247,7 @@ def test_remove_with_stop_waits_for_a_stop_in_progress(cluster: FakeCluster) -> 
     cluster.put("resources", {"proc:a": resource("node1", "stopped")})
     put_record(cluster, "proc:a", "request_stop")
     assert "is between two states; wait" in cluster.run_refused("remove proc:a --leave-running")
-    assert "not done after 0 s" in cluster.run("remove proc:a --stop --timeout 0").stderr
+    assert decode_error(cluster.run("remove proc:a --stop --timeout 0 --json")).kind is ErrorKind.TIMEOUT
     assert cluster.resources["proc:a"]["state"] == "disabled"
 
 
