@@ -9,7 +9,7 @@ from hacore.core.documents.schema import MEMBERS, PAIR_KEY, STATUS, LrmStatus, S
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.departure import CLAIM_KEY, can_leave, is_peer_leaving, leave_pair
 from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY
-from hacore.core.membership.machine_requests import Pause
+from hacore.core.membership.machine_requests import CallStore, Pause
 from hacore.core.protocol.locks import DEPARTED, Lock, agent_lock_key, heartbeat_key
 from tests.unit.core.membership.scripted_machine import (
     LOG_FILE,
@@ -90,6 +90,18 @@ def test_only_one_of_two_simultaneous_claims_succeeds(machine: ScriptedMachine) 
     machine.run(leave_pair(Takeover()))
     assert machine.effects == [COMMIT_CLAIM]
     assert machine.get(CLAIM_KEY) == "b"
+
+
+def test_last_voter_stays_if_the_peer_has_left_just_before_the_read(machine: ScriptedMachine) -> None:
+    call_store = machine.answers[CallStore]
+
+    def answer_after_the_departure(request: CallStore[Any]) -> object:
+        machine.members = [OWN]
+        return call_store(request)
+
+    machine.answers[CallStore] = answer_after_the_departure
+    machine.run(leave_pair(Takeover()))
+    assert machine.effects == []
 
 
 def test_claim_is_repeated_until_the_store_confirms_it(machine: ScriptedMachine) -> None:

@@ -11,9 +11,11 @@ from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
     DECISION_FILE,
     GENERATION_FILE,
+    HOLD_FILE,
     OUTDATED_DIRECTORY,
     OUTDATED_FILE,
     SETTINGS_FILE,
+    UNIT_FILE,
 )
 from hacore.core.membership.machine_requests import TakeoverCause, WriteFile
 from tests.unit.core.membership.scripted_machine import (
@@ -192,6 +194,22 @@ def test_disposable_data_replaces_the_last_copy(machine: ScriptedMachine) -> Non
     assert machine.files[f"{OUTDATED_DIRECTORY}/member/wal"] == "old"
 
 
+def test_unit_obeys_the_hold_the_mark_and_the_decision(machine: ScriptedMachine) -> None:
+    machine.run(etcd_member.install_unit_settings())
+    unit, service = (section.splitlines() for section in machine.files[UNIT_FILE].split("[Service]"))
+    assert {f"ConditionPathExists=!{HOLD_FILE}", f"ConditionPathExists=!{OUTDATED_FILE}"} <= {*unit}
+    assert f"EnvironmentFile=-{DECISION_FILE}" in service
+
+
+def test_decision_forces_the_member_out_of_reach_of_daemons_and_peers(machine: ScriptedMachine) -> None:
+    machine.run(etcd_member.record_decision(may_be_old=True, generation=7))
+    assert {
+        "ETCD_FORCE_NEW_CLUSTER=true",
+        f"ETCD_LISTEN_CLIENT_URLS=https://{A}:2381",
+        "ETCD_PEER_TRUSTED_CA_FILE=",
+    } <= {*machine.files[DECISION_FILE].splitlines()}
+
+
 def test_member_is_held_before_its_stop(machine: ScriptedMachine) -> None:
     machine.run(etcd_member.hold_member())
     assert machine.effects == ["WriteFile hacore-etcd-held", "stop etcd"]
@@ -210,7 +228,6 @@ def test_decision_is_read_as_it_was_recorded(machine: ScriptedMachine, may_be_ol
     assert machine.run(etcd_member.read_cause()) == TakeoverCause()
     machine.run(etcd_member.record_decision(may_be_old=may_be_old, generation=generation, fault="hung", finding="off"))
     assert machine.effects == ["WriteFile takeover", "sync /etc/etcd"]
-    assert f"ETCD_LISTEN_CLIENT_URLS=https://{A}:2381\n" in machine.files[DECISION_FILE]
     assert machine.run(etcd_member.may_be_old()) == may_be_old
     assert machine.run(etcd_member.read_new_generation()) == generation
     assert machine.run(etcd_member.read_cause()) == TakeoverCause(TIME_OF_DAY_S, "hung", "off")

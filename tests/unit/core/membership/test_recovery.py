@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.generation import GENERATION_KEY, MICROSECONDS, Generation
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RULES, SETTINGS, STATUS, dump
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, SETTINGS, STATUS, dump
 from hacore.core.documents.shape import WITHDRAWN
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
@@ -101,6 +101,13 @@ def test_services_and_replicas_are_kept_only_by_a_current_member(survivor: Survi
     assert bool(survivor.get(REPLICA)["current"]) == is_current
     assert survivor.generation == TIME_OF_DAY_S * MICROSECONDS
     assert CURRENT_FILE in survivor.files
+
+
+def test_new_generation_is_higher_than_any_that_was_met_even_if_the_clock_is_behind(survivor: Survivor) -> None:
+    met = round(2 * TIME_OF_DAY_S * MICROSECONDS)
+    survivor.generation = met
+    survivor.recover()
+    assert survivor.get(GENERATION_KEY)["number"] > met
 
 
 def test_recovery_of_a_larger_cluster_runs_no_round_after_its_end(survivor: Survivor) -> None:
@@ -259,8 +266,9 @@ def test_node_stops_before_its_address_changes(survivor: Survivor) -> None:
 
 
 def test_backup_has_the_configuration_and_no_current_replica(survivor: Survivor) -> None:
-    survivor.put({SETTINGS: {}, STATUS: {}})
-    assert recovery.select_documents(survivor.snapshot) == {SETTINGS: {}, REPLICA: {"current": []}}
+    configuration: dict[str, Any] = {SETTINGS: {}, RESOURCES: {}, RULES: {}}
+    survivor.put(configuration | {STATUS: {}})
+    assert recovery.select_documents(survivor.snapshot) == configuration | {REPLICA: {"current": []}}
 
 
 BACKUP: dict[str, Any] = {MEMBERS: ["a"], RULES: {}, GENERATION_KEY: dump(Generation(7))}

@@ -59,6 +59,13 @@ def test_third_machine_gets_no_vote_while_another_may_take_over(
     assert f"PromoteLearner {C}" not in machine.effects
 
 
+def test_node_that_has_lost_its_vote_need_not_withdraw(machine: ScriptedMachine) -> None:
+    machine.put({PAIR_KEY: {WITHDRAWN: ["a"]}, ETCD_KEY: THREE_URLS})
+    machine.members = [OWN]
+    machine.run(shape_changes.settle_pair(ENDPOINTS))
+    assert machine.get(PAIR_KEY) is None
+
+
 def test_pair_has_not_ended_until_the_store_confirms_that(machine: ScriptedMachine) -> None:
     machine.put({PAIR_KEY: {WITHDRAWN: ["a", "b"]}, ETCD_KEY: THREE_URLS})
     machine.failing = {COMMIT_PAIR}

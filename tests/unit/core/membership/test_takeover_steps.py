@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from hacore.core.daemons.takeover import PairObservation, PairSettings, Takeover
 from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, Settings
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, Disarm, Settings, Status
 from hacore.core.documents.shape import ETCD_KEY, WITHDRAWN
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory
@@ -95,6 +95,14 @@ def test_member_that_confirms_a_call_is_noted_once(daemon: Daemon) -> None:
     daemon.run_round()
     assert [write.path for write in daemon.list_asked(WriteFile)] == [WORKED_FILE]
     assert daemon.reports == []
+
+
+def test_note_shows_that_the_cluster_is_paused(daemon: Daemon) -> None:
+    daemon.put({STATUS: Status(disarm=Disarm("freeze", "disarmed"))})
+    daemon.run_round()
+    noted = daemon.run(read_note())
+    assert noted
+    assert not noted.is_armed
 
 
 def test_member_that_does_not_list_its_voters_is_not_current(daemon: Daemon) -> None:

@@ -3,13 +3,14 @@
 import pytest
 
 from hacore.core.errors import OperationFailedError
+from hacore.core.membership.machine_requests import Systemctl
 from hacore.core.membership.unit_control import start_unit, stop_unit
 from tests.unit.core.membership.scripted_machine import ScriptedMachine
 
 
 def test_unit_that_stops_in_time_is_not_killed(machine: ScriptedMachine) -> None:
     machine.run(stop_unit("etcd", 3))
-    assert machine.effects == ["stop etcd"]
+    assert machine.asked == [Systemctl(("stop", "etcd"), 3)]
 
 
 def test_stop_that_hangs_is_killed_and_must_then_succeed(machine: ScriptedMachine) -> None:
