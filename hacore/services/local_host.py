@@ -14,6 +14,7 @@ from urllib.parse import unquote
 import msgspec
 from msgspec import Struct
 
+from hacore.core.documents.disk_names import UnstableName
 from hacore.core.evidence.observations import Observations, PackageActivity, PendingWrites
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error
 from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
@@ -28,6 +29,7 @@ from hacore.services.execution import pause
 from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
 from hacore.services.service_processes import read_record, service_file, write_service_file
+from hacore.services.stable_names import is_among, list_names_in_use
 
 
 class _Record(Struct):
@@ -204,6 +206,11 @@ class LocalHost(ServiceHost):
 
     def get_driver(self, sid: str) -> ServiceDriver:
         return registry.find_driver(sid)(self.home, self.node, self.emit)
+
+    def is_disk_in_use(self, found: UnstableName, name: str) -> bool:
+        with suppress(OSError):
+            return is_among(name, list_names_in_use(found))
+        return False
 
     def list_server_ports(self) -> ServerPorts:
         with suppress(OSError):  # the answers of servers then count as writes

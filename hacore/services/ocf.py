@@ -22,7 +22,6 @@ from functools import partial
 from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
-from posixpath import normpath
 from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta, field
@@ -68,10 +67,7 @@ from hacore.services.held_resources import (
 )
 from hacore.services.service_processes import ServiceProcesses
 from hacore.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
-
-_DISK_TAG = re.compile(r"(?:--)?(-L|-U|(?:part)?(?:label|uuid)(?=[= ]))[= ]*[\"']?(.+?)[\"']?", re.IGNORECASE)
-_MAPPED_VOLUME = re.compile(r"/dev/mapper/((?:[^-]|--)+)-((?:[^-]|--)+)")
-"""The device mapper joins volume group and volume with a hyphen, and doubles the hyphens in their names."""
+from hacore.services.stable_names import name_disk, name_path
 
 
 def _name_address(text: str) -> str:
@@ -81,22 +77,8 @@ def _name_address(text: str) -> str:
         return text.lower()
 
 
-def _name_path(text: str) -> str:
-    return normpath(re.sub("^/+", "/", text))
-
-
-def _name_disk(text: str) -> str:
-    if tag := _DISK_TAG.fullmatch(text):
-        kind = {"-L": "label", "-U": "uuid"}.get(tag[1], tag[1].lower())
-        text = f"/dev/disk/by-{kind}/{tag[2]}"
-    path = _name_path(text)
-    if volume := _MAPPED_VOLUME.fullmatch(path):
-        return f"/dev/{volume[1]}/{volume[2]}".replace("--", "-")
-    return path.lower() if re.match("/dev/disk/by-(part)?uuid/", path) else path
-
-
 def _name_volume_group(text: str) -> str:
-    return f"the volume group {_name_path(text).removeprefix('/dev/')}"
+    return f"the volume group {name_path(text).removeprefix('/dev/')}"
 
 
 _PARAMETERS_OF_ANY_AGENT: Mapping[str, Callable[[str], str]] = {
@@ -105,28 +87,28 @@ _PARAMETERS_OF_ANY_AGENT: Mapping[str, Callable[[str], str]] = {
     "drbd_resource": "the DRBD resource {}".format,
 }
 _PARAMETERS: Mapping[str, Mapping[str, Callable[[str], str]]] = {
-    "Filesystem": {"device": _name_disk},
+    "Filesystem": {"device": name_disk},
     "IPaddr": {"ip": _name_address},
     "IPaddr2": {"ip": _name_address},
     "IPv6addr": {"ipv6addr": _name_address},
     "Raid1": {"raiddev": "the array {}".format},
-    "VirtualDomain": {"config": _name_path},
-    "Xen": {"xmfile": _name_path},
+    "VirtualDomain": {"config": name_path},
+    "Xen": {"xmfile": name_path},
     "ZFS": {"pool": "the pool {}".format},
-    "crypt": {"encrypted_dev": _name_disk},
+    "crypt": {"encrypted_dev": name_disk},
     "docker": {"name": "the container {}".format},
-    "docker-compose": {"dirpath": _name_path},
-    "iSCSILogicalUnit": {"path": _name_disk},
+    "docker-compose": {"dirpath": name_path},
+    "iSCSILogicalUnit": {"path": name_disk},
     "iSCSITarget": {"iqn": str.lower},
     "lxc": {"container": "the LXC container {}".format},
-    "mariadb": {"datadir": _name_path},
+    "mariadb": {"datadir": name_path},
     "mdraid": {"md_dev": "the array {}".format},
-    "mysql": {"datadir": _name_path},
-    "nfsserver": {"nfs_shared_infodir": _name_path},
-    "nvmet-namespace": {"backing_path": _name_disk},
+    "mysql": {"datadir": name_path},
+    "nfsserver": {"nfs_shared_infodir": name_path},
+    "nvmet-namespace": {"backing_path": name_disk},
     "nvmet-subsystem": {"nqn": str},
     "oracle": {"sid": "the Oracle instance {}".format},
-    "pgsql": {"pgdata": _name_path},
+    "pgsql": {"pgdata": name_path},
     "podman": {"name": "the container {}".format},
 }
 """By agent, of any provider, because operators copy agents to change them: how to spell each exclusive parameter."""
@@ -157,8 +139,8 @@ def _can_mount_twice(parameters: Mapping[str, str]) -> bool:
     """Whether Filesystem mounts neither a disk nor an image, but a file server, a directory or memory."""
     device = parameters.get("device", "")
     is_bind = not {"bind", "rbind"}.isdisjoint(parameters.get("options", "").split(","))
-    is_share = device.startswith("//") and not _name_path(device).startswith("/dev/")
-    return is_bind or is_share or not _name_disk(device).startswith("/")
+    is_share = device.startswith("//") and not name_path(device).startswith("/dev/")
+    return is_bind or is_share or not name_disk(device).startswith("/")
 
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"

@@ -209,6 +209,11 @@ EXAMPLES = {
     WarningCode.MOVE_INTERRUPTED: Example(
         record={"failed_target": "node2", "was_stopped_for_move": True}, status={"failures": {"node2": {WEB: 1}}}
     ),
+    WarningCode.UNSTABLE_DISK_NAME: Example(
+        config={
+            "config": {"members": ["ocf:a"], "a": {"agent": "heartbeat:sfex", "parameters": {"device": "/dev/sdb"}}}
+        }
+    ),
     WarningCode.START_MAY_FAIL: Example({"prerequisites/node2": {WEB: "no image"}}),
 }
 LAST_TO_RUN = {agent_lock_key("node1"): {"owner": "node1", "token": 1, "peers": ["node1"]}}

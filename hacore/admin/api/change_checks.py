@@ -16,6 +16,7 @@ from hacore.admin.api.arguments import (
     require_member,
 )
 from hacore.admin.api.configuration import Revision
+from hacore.admin.api.disk_name_checks import refuse_unstable_names
 from hacore.admin.api.file_text import NO_FILE, Mistakes
 from hacore.admin.api.file_words import NODE_RULES, show_rule
 from hacore.admin.api.holds import check_holds, refuse_second_holder
@@ -216,6 +217,7 @@ class ChangeChecks:
 
         old, new, is_new = revision.old.services.get(sid), revision.services[sid], sid in revision.newly_managed
         with self._mistakes.at("services", sid):
+            refuse_unstable_names(self._directory, revision, sid)
             check_definitions(sid, new, old)
             check_holds(sid, new)
             for address in list_new_addresses(sid, old, new):

@@ -163,6 +163,8 @@ class Revision(Configuration):
         super().__init__(edited or snapshot)
         self.snapshot, self.old = snapshot, Configuration(snapshot)
         self.warnings: tuple[Condition, ...] = ()
+        self.placed: set[str] = set()
+        """The new services whose node the operator has left open."""
         self._cleanup: dict[str, JSON] = {}
         """The writes to other documents that belong to the change."""
 
@@ -184,7 +186,8 @@ class Revision(Configuration):
 
     def place_services(self) -> None:
         """Choose a node for each service that has none, by the new rules and settings."""
-        if not all(resource.node for resource in self.services.values()):
+        self.placed = {sid for sid, resource in self.services.items() if not resource.node}
+        if self.placed:
             self.services = assign_first_nodes(with_documents(self.snapshot, self.to_documents()), self.services)
 
     @cached_property

@@ -189,7 +189,11 @@ def _merge_file(
         if wanted.node:
             with mistakes.at("services", sid, "node"):
                 require_member(new.snapshot, wanted.node)
-        resource = _merge_service(old.services[sid], wanted, restart=restart) if sid in old.services else wanted
+        resource = wanted
+        if stored := old.services.get(sid):
+            resource = _merge_service(stored, wanted)
+            with mistakes.at("services", sid):
+                resource = update_version(new.before, sid, stored, resource, restart=restart)
         if restart and is_outdated(new.before, sid, resource):  # also by an earlier change
             resource = replace(resource, restart_version=resource.version)
         new.services[sid] = resource
@@ -199,7 +203,7 @@ def _merge_file(
     _check_pruned(new, mistakes)
 
 
-def _merge_service(old: Resource, wanted: Resource, *, restart: bool) -> Resource:
+def _merge_service(old: Resource, wanted: Resource) -> Resource:
     new = replace(old, **{key: getattr(wanted, key) for key in _SERVICE_FIELDS})
     # A file cannot tell these apart, so they are no changes.
     if (old.state, new.state) == ("disabled", "stopped"):
@@ -208,7 +212,7 @@ def _merge_service(old: Resource, wanted: Resource, *, restart: bool) -> Resourc
         new = replace(new, config=old.config)
     if old.state == "ignored" and new.state != "ignored" and wanted.node:  # it comes under management, like a new one
         new = replace(new, node=wanted.node)
-    return update_version(old, new, restart=restart)
+    return new
 
 
 def _check_pruned(new: Revision, mistakes: Mistakes) -> None:

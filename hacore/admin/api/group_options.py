@@ -14,13 +14,11 @@ from typing import Any
 
 from hacore.admin.api.service_options import TYPE_SETTINGS, ServiceOptions
 from hacore.admin.api.store_access import describe_service
+from hacore.core.documents.disk_names import is_unstable
 from hacore.core.errors import ArgumentError, InvalidInputError
-from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.requests import JSON
 from hacore.linux.netlink import list_all_addresses
-from hacore.services.execution.helper_process import run
-
-BLKID_TIMEOUT_S = 10.0
+from hacore.services.stable_names import read_file_system
 
 
 def add_group_members(
@@ -100,18 +98,9 @@ def _define_disk(member: str, text: str, given: Mapping[str, JSON]) -> JSON:
     if not device or directory == "/":
         raise ArgumentError(f"'{text}' is not DEVICE:/DIRECTORY, such as /dev/disk/by-label/shop:/srv/shop")
     key = f"{member}.parameters.fstype"
-    if not (fstype := given.get(key) or _find_file_system(member, device)):
+    fstype = given.get(key) or read_file_system(device).get("TYPE", "")
+    if not (fstype or is_unstable(device)):  # an unstable name is refused later, with better advice
         problem = f"blkid finds no file system on {device} on this machine"
         raise InvalidInputError(f"{problem}; check the device, or add --set {key}=TYPE")
     parameters = {"device": device, "directory": directory, "fstype": fstype}
     return {"agent": "heartbeat:Filesystem", "parameters": parameters, "check_level": 20}
-
-
-def _find_file_system(member: str, device: str) -> str:
-    """Return the type of the file system; "" if it is unknown, or the device has other content, such as LVM's."""
-    try:
-        result = run(member, ("/sbin/blkid", "--probe", "--output", "export", "--", device), BLKID_TIMEOUT_S)
-    except ServiceError:
-        return ""
-    tags = dict(line.partition("=")[::2] for line in result.output.splitlines())
-    return tags.get("TYPE", "") if tags.get("USAGE") == "filesystem" else ""

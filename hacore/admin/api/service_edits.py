@@ -159,7 +159,7 @@ class ServiceEditor(StoreConnection):
 
         def edit(new: Revision) -> None:
             current = get_configured(new.services, sid)
-            wanted = update_version(current, apply_options(sid, current, options), restart=restart)
+            wanted = update_version(new.before, sid, current, apply_options(sid, current, options), restart=restart)
             if skip_search and _needs_admission(new.before, sid, options):
                 wanted = replace(wanted, searched_version=wanted.version)
             new.services[sid] = wanted

@@ -10,7 +10,9 @@ from typing import Any, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
+from hacore.admin.api.disk_name_checks import adopt_corrections
 from hacore.admin.api.file_words import OWN_RULES, list_type_fields
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.schema import (
@@ -133,9 +135,13 @@ def count_change(resource: Resource, *, restart: bool) -> Resource:
     return replace(resource, version=version, restart_version=restart_version)
 
 
-def update_version(old: Resource, new: Resource, *, restart: bool) -> Resource:
-    """Return ``new``, with the next version if a changed setting takes effect only at a start."""
-    if not changed_start_settings(old.config, new.config):
+def update_version(view: ClusterView, sid: str, old: Resource, new: Resource, *, restart: bool) -> Resource:
+    """Return ``new``, with the next version if a changed setting takes effect only at a start.
+
+    A stable name for a disk that the service uses already is no such change. Raises RefusedError.
+    """
+    corrected = adopt_corrections(view, sid, old.config, new.config, restart=restart)
+    if not changed_start_settings(corrected, new.config):
         return new
     new = count_change(new, restart=restart)
     added = old.added_versions | {part: new.version for part in new.part_ids() if part not in old.part_ids()}

@@ -220,6 +220,8 @@ class WarningCode(StrEnum):
     """The service runs with an old configuration."""
     BLOCKS_MAINTENANCE = "blocks_maintenance", "service", "obstacle"
     """The service has not left a node that is being drained."""
+    UNSTABLE_DISK_NAME = "unstable_disk_name", "service", "warning"
+    """The service has a name such as /dev/sdb, which can be another disk on another node, or after a boot."""
     NODES_UNCHECKED = "nodes_unchecked", "service", "advice"
     """`add`, `change`: some nodes are not online, so the service may run there unnoticed."""
     LOCAL_DATA = "local_data", "service", "advice"

@@ -13,11 +13,13 @@ from hacore.admin.explain.cluster_view import ClusterView, ReplicaStatus, Second
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Conditions, WarningCode, format_age, join_texts
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, STORED_SERVICE_WORDS, find_node_state, is_stopped_for_reboot
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNOBSERVED, is_ready
+from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.documents.node_reports import (
     HANGS_REPORT,
     PREREQUISITES_REPORT,
     describe_defects,
     describe_doubtful_start,
+    read_stable_names,
     sizes_of,
 )
 from hacore.core.documents.schema import UNREADABLE, ServiceRecord, join_names
@@ -28,6 +30,7 @@ from hacore.core.manager.start_order import STOPPING_STATES, describe_requiremen
 
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
+STABLE_NAMES = "a name in /dev/disk/by-id or /dev/disk/by-uuid, or that of the DRBD, LVM or multipath device"
 _REPAIR_ADVICE = "if that lasts, repair {node}, or power it off and run `hacore node fence {node} --already-off`"
 
 
@@ -54,6 +57,22 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
     yield from _check_health(sid, service)
     yield from _check_departure(view, sid, service)
     yield from _check_request(view, sid, service)
+    yield from _check_disk_names(view, sid)
+
+
+def _check_disk_names(view: ClusterView, sid: str) -> Conditions:
+    """Yield the unstable names that an earlier release has stored."""
+    resource, record = view.resources.get(sid), view.manager.services.get(sid)
+    if resource is None:
+        return
+    for found in list_unstable_names(sid, resource.config):
+        remedy = f"replace it with `hacore edit`, by {STABLE_NAMES}"
+        if record and (names := read_stable_names(view.snapshot, record, found.name)):
+            setting = shlex.quote(f"{found.key}={found.value.replace(found.name, names[0], 1)}")
+            command = f"hacore set {sid} --set {setting}"
+            remedy = f"to keep the disk that it uses on {record.node}, without a restart, run `{command}`"
+        problem = f"{sid} could destroy the data of another disk at its next start"
+        yield WarningCode.UNSTABLE_DISK_NAME(sid, problem, remedy, cause=found.describe())
 
 
 def _check_sparing(view: ClusterView, sid: str) -> Conditions:

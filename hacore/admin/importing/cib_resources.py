@@ -8,6 +8,7 @@ from collections import defaultdict
 from itertools import pairwise
 
 from hacore.admin.api.agent_meta_data import PROMOTABLE_AGENTS, check_parameters, needs_pacemaker
+from hacore.admin.api.disk_name_checks import advise_by_this_machine
 from hacore.admin.api.reserved_addresses import ADVICE, list_local_addresses, list_taken_addresses
 from hacore.admin.api.service_configs import validate
 from hacore.admin.importing.cib_document import INFINITY, CibElement, NamedValues, UntranslatableError
@@ -18,6 +19,7 @@ from hacore.admin.importing.cib_model import (
     CibRelation,
     Primitive,
 )
+from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.operations.driver import ServiceError
 from hacore.services.drbd import MODULE_STATUS
 
@@ -220,6 +222,9 @@ def _validate(primitive: Primitive, checked: set[tuple[str, ...]]) -> None:
     except ServiceError as problem:
         reason = str(problem).removeprefix(f"{sid}: ")
         raise UntranslatableError("invalid", reason, "correct a copy of the CIB, and import that") from None
+    for found in list_unstable_names(sid, config):
+        advice = f"correct it in Pacemaker or in a copy of the CIB, and import again; {advise_by_this_machine(found)}"
+        raise UntranslatableError("invalid", found.describe(), advice)
     for address in list_taken_addresses(sid, config):
         if role := list_local_addresses().get(address):
             raise UntranslatableError("invalid", f"its address is {role}", ADVICE)

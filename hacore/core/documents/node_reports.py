@@ -180,6 +180,8 @@ AUTHORITY_REPORT = NodeReport[bool | None]("authority/", bool)
 AddressRole: TypeAlias = Literal["own", "gateway"]
 ADDRESSES_REPORT = NodeReport("addresses/", dict[str, AddressRole])
 """The IP addresses that the node needs for itself, so that no service may take them."""
+DISK_NAMES_REPORT = NodeReport("disknames/", dict[str, dict[str, list[str]]])
+"""By request id of a running service, and by its unstable name of a disk: that disk's stable names, the best first."""
 PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str])
 """By service: what the node lacks for a start, or why the check has had no result."""
 LOAD_REPORT = NodeReport[LoadReport | None]("stats/nodes/", LoadReport)
@@ -203,6 +205,7 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     SOFTDOG_REPORT,
     AUTHORITY_REPORT,
     ADDRESSES_REPORT,
+    DISK_NAMES_REPORT,
     LOAD_REPORT,
     REPLICAS_REPORT,
     LOST_MACHINES_REPORT,
@@ -370,6 +373,13 @@ def list_working_levels(snapshot: Snapshot, node: str) -> list[list[FenceDevice]
     reports = (DEVICES_REPORT.read(snapshot, member).get(node, ()) for member in members_of(snapshot))
     failing = {number for errors in reports for number, error in enumerate(errors) if error}
     return [level for number, level in enumerate(settings_of(snapshot).fencing.get(node, ())) if number not in failing]
+
+
+def read_stable_names(snapshot: Snapshot, record: ServiceRecord | None, name: str) -> list[str]:
+    """Return the stable names of the disk that a running service uses as ``name``; none if they are unknown."""
+    if record is None or not record.running:
+        return []
+    return DISK_NAMES_REPORT.read_since_boot(snapshot, record.node).get(record.request_id, {}).get(name, [])
 
 
 def describe_hang(subject: str) -> str:

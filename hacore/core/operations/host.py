@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import TypeAlias
 
+from hacore.core.documents.disk_names import UnstableName
 from hacore.core.evidence.observations import Observations, PackageActivity
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError
 from hacore.core.operations.footprints import SideEffectHost
@@ -128,6 +129,10 @@ class ServiceHost(ABC):
     @abstractmethod
     def report_problem(self, sid: str, problem: Exception) -> None:
         """Show operators an error that is part of an answer."""
+
+    def is_disk_in_use(self, _found: UnstableName, _name: str, /) -> bool:
+        """Whether the name is known to mean the disk that a service which runs here uses by that unstable name."""
+        return False
 
     def list_server_ports(self) -> ServerPorts:
         """Return the ports that listen. Unsent data on their connections is an answer to a client, and no write."""

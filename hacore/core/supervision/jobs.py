@@ -12,6 +12,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
+from hacore.core.documents.disk_names import apply_corrections, list_corrections
 from hacore.core.evidence.health import find_detection_s
 from hacore.core.evidence.observations import Leftover, Report
 from hacore.core.evidence.side_effects import list_unexplained
@@ -167,11 +168,21 @@ class JobOperations:
         """Whether the changed configuration describes all that runs, so that it can replace the recorded one.
 
         That holds after a restart by hand, and if a start continues with the only members that were changed.
+        It also holds if only the names of disks were corrected.
         """
+        if found.state == "running" and self._is_only_renamed(supervisor.service.config):
+            return True
         present = [select_settings(part.part) for part in supervisor.parts if part.last_seen.state != "stopped"]
         if not present:
             return self._find_states(self._job.config) == {"running"}
         return found.is_repairable and present == self._list_settings()[: len(present)]
+
+    def _is_only_renamed(self, started: Config) -> bool:
+        """Whether the current configuration differs only by stable names for the disks that the service uses."""
+        corrections = list_corrections(self._sid, started, self._job.config)
+        if not (corrections and self._is_current(apply_corrections(started, corrections))):
+            return False
+        return all(self._host.is_disk_in_use(found, name) for found, name in corrections.items())
 
     def _conclude(self, supervisor: Supervisor) -> Observation:
         """Return the state for the worker's table. Raises :class:`ServiceError` if it is unknown."""

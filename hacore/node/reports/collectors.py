@@ -19,10 +19,12 @@ from pathlib import Path
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.disk_names import UnstableName, list_unstable_names
 from hacore.core.documents.node_reports import (
     ADDRESSES_REPORT,
     AUTHORITY_REPORT,
     DEVICES_REPORT,
+    DISK_NAMES_REPORT,
     DISK_REPORT,
     LOAD_REPORT,
     MOUNTS_REPORT,
@@ -59,6 +61,7 @@ from hacore.node.stores import Store, StoreError
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost, open_service
 from hacore.services.pending_writes import find_hanging_mounts
+from hacore.services.stable_names import list_names_in_use
 
 T = TypeVar("T")
 
@@ -399,3 +402,38 @@ class DeviceCollector(Collector[dict[str, list[str]]]):
             if any(by_level := ["; ".join(filter(None, level)) for level in errors]):
                 report[target] = by_level
         return report
+
+
+DiskNames: TypeAlias = dict[str, dict[str, list[str]]]
+
+
+class DiskNameCollector(Collector[DiskNames]):
+    """Publishes the stable names of the disks that this node's services use by an unstable one.
+
+    A command on another node cannot find them, because that name may mean another disk there.
+    """
+
+    report = DISK_NAMES_REPORT
+    interval_s = 30.0
+
+    def is_needed(self, duties: NodeDuties, published: DiskNames | None) -> bool:
+        return bool(published or _find_unstable_names(duties))
+
+    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
+        return duties is not collected and _find_unstable_names(collected) != _find_unstable_names(duties)
+
+    def collect(self, duties: NodeDuties) -> DiskNames:
+        return {
+            request_id: {found.name: list_names_in_use(found) for found in names}
+            for request_id, names in _find_unstable_names(duties).items()
+        }
+
+
+def _find_unstable_names(duties: NodeDuties) -> dict[str, list[UnstableName]]:
+    """Return the unstable names of the services that run on this node, by request id."""
+    found = {}
+    for sid, record in duties.local_records:
+        resource = duties.resources.get(sid)
+        if resource and record.running and (names := list_unstable_names(sid, resource.config)):
+            found[record.request_id] = names
+    return found

@@ -39,6 +39,7 @@ from hacore.node.reports.collectors import (
     Collector,
     DeviceCollector,
     DiskCollector,
+    DiskNameCollector,
     LoadCollector,
     PrerequisiteCollector,
     ReportPublisher,
@@ -90,6 +91,7 @@ class LrmHost(DaemonHost[Lrm]):
         collectors: list[Collector[Any]] = [
             self.disk,
             DeviceCollector(home),
+            DiskNameCollector(),
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             self.replicas,
             PrerequisiteCollector(home),

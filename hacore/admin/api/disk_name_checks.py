@@ -1,0 +1,74 @@
+"""Refuses new names of disks that can differ between nodes or boots, and verifies the correction of stored ones."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from hacore.admin.api.configuration import Revision
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.service_conditions import STABLE_NAMES
+from hacore.core.documents.disk_names import UnstableName, apply_corrections, list_corrections, list_unstable_names
+from hacore.core.documents.node_reports import read_stable_names
+from hacore.core.errors import RefusedError
+from hacore.core.protocol.requests import JSON
+from hacore.node.config.machine import load_config
+
+
+def refuse_unstable_names(directory: Path, revision: Revision, sid: str) -> None:
+    """Raise RefusedError if the service gets an unstable name. One that it has already blocks no change."""
+    old = revision.old.services.get(sid)
+    stored = {found.name for found in list_unstable_names(sid, old.config)} if old else set()
+    for found in list_unstable_names(sid, revision.services[sid].config):
+        if found.name not in stored:
+            raise RefusedError(
+                f"{sid} is refused, because {found.describe()}; {_advise(directory, revision, sid, found)}"
+            )
+
+
+def _advise(directory: Path, revision: Revision, sid: str, found: UnstableName) -> str:
+    """Return which name to use. This machine's disks count only if the service is not known to use another's."""
+    config, node = load_config(directory), revision.services[sid].node
+    record = revision.before.manager.services.get(sid)
+    if record and record.running:
+        current = found.find_replacement(revision.old.services[sid].config)
+        for name in read_stable_names(revision.snapshot, record, current):
+            return f"the disk that it uses on {record.node} is {name}"
+    is_pinned = bool(record and record.running) or (sid not in revision.old.services and sid not in revision.placed)
+    if is_pinned and node != config.node and not config.is_local:
+        return f"use {STABLE_NAMES}; `lsblk -o +UUID` on {node} shows the disks there"
+    return advise_by_this_machine(found)
+
+
+def advise_by_this_machine(found: UnstableName) -> str:
+    """Return which name to use: by the mount of the service's directory, or else by the disk that has the name now."""
+    from hacore.services.stable_names import list_names_in_use, list_names_of_device
+
+    if found.directory and (mounted := list_names_in_use(found)):
+        return f"use {mounted[0]}, which is mounted on {found.directory} on this machine"
+    if present := list_names_of_device(found):
+        return f"if you mean the disk that has this name on this machine now, use {present[0]}"
+    return f"use {STABLE_NAMES}"
+
+
+def adopt_corrections(
+    view: ClusterView, sid: str, old: Mapping[str, JSON], new: Mapping[str, JSON], *, restart: bool
+) -> dict[str, JSON]:
+    """Return the old configuration with those new names that the service's node has reported for its disks.
+
+    Raises RefusedError if a new name is not among them, unless the service is to ``restart`` with another disk.
+    """
+    record, verified = view.manager.services.get(sid), {}
+    for found, name in list_corrections(sid, old, new).items():
+        from hacore.services.stable_names import is_among
+
+        names = read_stable_names(view.snapshot, record, found.name)
+        if is_among(name, names):
+            verified[found] = name
+        elif record and names and not restart:
+            # The name may have been read on another node, where it belongs to the disk of another service.
+            raise RefusedError(
+                f"{sid} uses {names[0]} on {record.node}, and {name} is no known name of that disk; use the former, "
+                "or add --restart now to change the disk"
+            )
+    return apply_corrections(old, verified)

@@ -1,0 +1,123 @@
+"""Finds the names of disks in a configuration that can mean another disk on another node, or after a boot.
+
+A standby once found its disks in another order. So a service that moved there mounted the /dev/sdb of another service,
+and one ext4 was mounted read-write on two nodes.
+
+Only the text of a name counts here, so that all nodes agree. :mod:`hacore.services.stable_names` examines a machine.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from msgspec import Struct
+
+from hacore.core.protocol.requests import JSON
+
+_DISK_PARAMETERS = {
+    "AoEtarget": ("device",),
+    "Filesystem": ("device", "options"),  # options such as logdev= name further disks
+    "crypt": ("encrypted_dev",),
+    "iSCSILogicalUnit": ("path",),
+    "nvmet-namespace": ("backing_path",),
+    "scsi2reservation": ("sharedisk",),
+    "sfex": ("device",),
+}
+"""By OCF agent, of any provider: the parameters that name an existing disk. The agents of RAID arrays are missing,
+because their parameter is the name that they give to an array."""
+_UNSTABLE_PATH = re.compile(
+    r"""/dev/(
+        (sd|vd|xvd|hd|dasd|ubd|rssd|scini|emcpower)[a-z]+\d*
+        | (dm-|md|md_d|md/d?|loop|loop/|mapper/loop|nbd|rbd|rnbd|ublkb|zd|bcache|mmcblk|ram|zram|sr|sg)\d+(p\d+)?
+        | (nvme\d+(c\d+)?n\d+|pmem[\d.]+s?|cciss/c\d+d\d+)(p\d+)?
+        | (block|bsg|disk/by-(path|diskseq|loop-inode|loop-ref))/.+
+    )""",
+    re.VERBOSE,
+)
+"""The names that follow from the order in which disks appear, or from the slot of their controller.
+
+Those of DRBD, LVM and multipath are not among them. No UUID could replace them, because the disks below have it, too.
+"""
+
+
+def is_unstable(name: str) -> bool:
+    """Whether the name of a disk can differ between nodes or boots."""
+    steps: list[str] = []
+    for step in name.strip().split("/"):
+        if step == "..":
+            steps = steps[:-1]
+        elif step not in {"", "."}:
+            steps.append(step)
+    return name.strip().startswith("/") and bool(_UNSTABLE_PATH.fullmatch("/" + "/".join(steps)))
+
+
+class UnstableName(Struct, frozen=True):
+    """The ``name`` of a disk, in the ``value`` of one parameter of an OCF agent."""
+
+    name: str
+    path: tuple[str, ...]
+    """The keys that lead to the parameter in the service's configuration."""
+    value: str
+    directory: str
+    """Where the service mounts the disk; "" if it uses the disk otherwise."""
+
+    @property
+    def key(self) -> str:
+        """The parameter, as ``--set`` names it."""
+        return ".".join(self.path)
+
+    def describe(self) -> str:
+        """Return the problem, as a clause."""
+        return f"{self.name} can be another disk on another node, or after a boot"
+
+    def find_replacement(self, config: Mapping[str, JSON]) -> str:
+        """Return the name that another configuration of the service has in its place; "" if it has none."""
+        value: JSON = config
+        for key in self.path:
+            value = value.get(key) if isinstance(value, dict) else None
+        before, _, after = self.value.partition(self.name)
+        match = re.fullmatch(f"{re.escape(before)}(.+){re.escape(after)}", value) if isinstance(value, str) else None
+        return match[1] if match else ""
+
+
+def list_unstable_names(sid: str, config: Mapping[str, JSON]) -> list[UnstableName]:
+    """Return the unstable names of a service or its members. Accepts any configuration."""
+    if sid.startswith("ocf:"):
+        return list(_find_in_part(config))
+    members = config.get("members")
+    if not isinstance(members, list):
+        return []
+    sections = [member.removeprefix("ocf:") for member in map(str, members) if member.startswith("ocf:")]
+    return [found for section in sections for found in _find_in_part(config.get(section), section)]
+
+
+def _find_in_part(config: JSON, *section: str) -> Iterator[UnstableName]:
+    if not (isinstance(config, Mapping) and isinstance(parameters := config.get("parameters"), Mapping)):
+        return
+    agent = str(config.get("agent")).rpartition(":")[2]
+    for parameter in _DISK_PARAMETERS.get(agent, ()):
+        value = str(parameters.get(parameter, ""))
+        names = re.findall("=([^,]+)", value) if parameter == "options" else [value]
+        is_mounted = (agent, parameter) == ("Filesystem", "device")
+        directory = str(parameters.get("directory", "")) if is_mounted else ""
+        for name in filter(is_unstable, names):
+            yield UnstableName(name, (*section, "parameters", parameter), value, directory)
+
+
+def list_corrections(sid: str, old: Mapping[str, JSON], new: Mapping[str, JSON]) -> dict[UnstableName, str]:
+    """Return the unstable names that the new configuration replaces by stable ones, each with its replacement."""
+    replacements = {found: found.find_replacement(new) for found in list_unstable_names(sid, old)}
+    return {found: name for found, name in replacements.items() if name and not is_unstable(name)}
+
+
+def apply_corrections(config: Mapping[str, JSON], corrections: Mapping[UnstableName, str]) -> dict[str, JSON]:
+    """Return a copy of the configuration in which these names are replaced."""
+
+    def put(table: Mapping[str, JSON], path: tuple[str, ...], value: str) -> dict[str, JSON]:
+        return {**table, path[0]: put(table[path[0]], path[1:], value) if path[1:] else value}
+
+    corrected = dict(config)
+    for found, name in corrections.items():
+        corrected = put(corrected, found.path, found.value.replace(found.name, name, 1))
+    return corrected

@@ -1,0 +1,148 @@
+"""Finds the names that a disk of this machine has on every node, to replace one such as /dev/sdb."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+from posixpath import normpath
+
+from hacore.core.documents.disk_names import UnstableName, is_unstable
+from hacore.core.operations.driver import ServiceError
+from hacore.linux import procfs, shared_storage
+from hacore.linux.file_access import read_attribute
+from hacore.services.execution.helper_process import run
+
+DEV = Path("/dev")
+BLKID_TIMEOUT_S = 10.0
+_LINKS_BY_DEVICE = ("disk/by-id/md-uuid-*", "disk/by-id/wwn-*", "disk/by-id/*", "md/*", "zvol/**/*", "rbd/**/*")
+_LINKS_BY_CONTENT = ("disk/by-uuid/*", "disk/by-partuuid/*", "disk/by-label/*", "disk/by-partlabel/*")
+_DISK_TAG = re.compile(r"(?:--)?(-L|-U|(?:part)?(?:label|uuid)(?=[= ]))[= ]*[\"']?(.+?)[\"']?", re.IGNORECASE)
+_MAPPED_VOLUME = re.compile(r"/dev/mapper/((?:[^-]|--)+)-((?:[^-]|--)+)")
+"""The device mapper joins volume group and volume with a hyphen, and doubles the hyphens in their names."""
+
+
+def name_path(text: str) -> str:
+    """Return one spelling for all those of a path."""
+    return normpath(re.sub("^/+", "/", text))
+
+
+def name_disk(text: str) -> str:
+    """Return one spelling for all those of a disk's name."""
+    if tag := _DISK_TAG.fullmatch(text):
+        kind = {"-L": "label", "-U": "uuid"}.get(tag[1], tag[1].lower())
+        text = f"/dev/disk/by-{kind}/{tag[2]}"
+    path = name_path(text)
+    if volume := _MAPPED_VOLUME.fullmatch(path):
+        return f"/dev/{volume[1]}/{volume[2]}".replace("--", "-")
+    return path.lower() if re.match("/dev/disk/by-(part)?uuid/", path) else path
+
+
+def list_names_in_use(found: UnstableName) -> list[str]:
+    """Return the stable names of the disk that a service which runs here uses, the best first. Raises OSError.
+
+    For a file system, that is the disk of its mount, whatever the unstable name means by now.
+    """
+    if not found.directory:
+        return list_names_of_device(found)
+    point = os.path.realpath(found.directory)
+    mounts = [mount for mount in procfs.read_own_mounts() if mount.point == point]
+    if not mounts:
+        return []
+    number, source = mounts[-1].device, mounts[-1].source
+    if number.startswith("0:"):  # btrfs has a device number of its own
+        number = _read_number(source)
+    return _list_names(number, source, is_file_system=True)
+
+
+def list_names_of_device(found: UnstableName) -> list[str]:
+    """Return the stable names of the disk that has this name here and now, the best first."""
+    path = found.name.strip()
+    return _list_names(_read_number(path), path, is_file_system=bool(found.directory))
+
+
+def is_among(name: str, names: Collection[str]) -> bool:
+    """Whether the name is one of these in any spelling, such as ``-U 12ab`` for ``/dev/disk/by-uuid/12ab``."""
+    return name_disk(name.strip()) in map(name_disk, names)
+
+
+def read_file_system(device: str) -> dict[str, str]:
+    """Return blkid's tags, such as TYPE; none if that fails, or if the device has other content, such as LVM's."""
+    try:
+        result = run(device, ("/sbin/blkid", "--probe", "--output", "export", "--", device), BLKID_TIMEOUT_S)
+    except ServiceError:
+        return {}
+    tags = dict(line.partition("=")[::2] for line in result.output.splitlines())
+    return tags if tags.get("USAGE") == "filesystem" else {}
+
+
+def _list_names(number: str, path: str, *, is_file_system: bool) -> list[str]:
+    """Return the stable names of the device MAJOR:MINOR, which may be at ``path``."""
+    if not number:
+        return []
+    device = (shared_storage.SYSFS / "dev/block" / number).resolve()
+    by_device = list(_find_links(number, _LINKS_BY_DEVICE))
+    # A UUID or a label would also match the other paths of a multipath map, the disk below DRBD, or half of a mirror.
+    if holders := _list_holders(device):
+        if not any(map(_has_same_content, holders)):
+            return by_device
+        return [name for holder in device.glob("holders/*") for name in _name_layer(holder.resolve())]
+    by_content = list(_find_links(number, _LINKS_BY_CONTENT))
+    if layer := _name_layer(device):
+        names = [*layer, *by_device, *by_content]
+    elif device.name.startswith("md") or not is_file_system:  # the content of an exported disk belongs to its client
+        names = [*by_device, *by_content] if by_device else []
+    elif any(link.startswith(f"{DEV}/disk/by-uuid/") for link in by_content):
+        names = [*by_content, *by_device]
+    else:  # without udev's link, mount searches for the UUID itself
+        names = [*_ask_for_uuid(number, path, f"{DEV}/{device.name}"), *by_content, *by_device]
+    own_links = _find_links(number, ("*",))  # those of an operator's udev rules
+    return list(dict.fromkeys([*names, *own_links]))
+
+
+def _list_holders(device: Path) -> list[Path]:
+    """Return the devices that are built on this one, or on the disk of which it is a partition."""
+    disks = [device, device.parent] if (device / "partition").exists() else [device]
+    return [holder.resolve() for disk in disks for holder in disk.glob("holders/*")]
+
+
+def _has_same_content(holder: Path) -> bool:
+    """Whether it is a device of DRBD or a multipath map, so that the disk below must never be used directly."""
+    return holder.name.startswith("drbd") or read_attribute(holder / "dm/uuid").startswith("mpath-")
+
+
+def _name_layer(device: Path) -> list[str]:
+    """Return the name that DRBD, LVM or multipath have given to the device, if any."""
+    if device.name.startswith("drbd"):
+        return [f"/dev/{device.name}"]
+    name = read_attribute(device / "dm/name")
+    return [f"/dev/mapper/{name}"] if name and not is_unstable(f"/dev/mapper/{name}") else []
+
+
+def _ask_for_uuid(number: str, *paths: str) -> list[str]:
+    """Return the UUID of the device's file system, in a form that each version of the agent Filesystem accepts."""
+    for path in paths:
+        if _read_number(path) == number and (uuid := read_file_system(path).get("UUID")):
+            return [f"--uuid={uuid}"]
+    return []
+
+
+def _find_links(number: str, patterns: Collection[str]) -> Iterator[str]:
+    """Yield the stable paths below /dev that match a pattern, and lead to the device."""
+    for pattern in patterns:
+        for link in sorted(DEV.glob(pattern)):
+            is_kernel_name = link.parent == DEV and not link.is_symlink()
+            if not (is_kernel_name or is_unstable(f"/dev/{link.relative_to(DEV)}")) and _read_number(link) == number:
+                yield str(link)
+
+
+def _read_number(path: str | Path) -> str:
+    """Return MAJOR:MINOR of a block device; "" for anything else."""
+    with suppress(OSError, ValueError):
+        about = Path(path).stat()
+        if stat.S_ISBLK(about.st_mode):
+            return f"{os.major(about.st_rdev)}:{os.minor(about.st_rdev)}"
+    return ""

@@ -1,0 +1,132 @@
+"""A name such as /dev/sdb is refused if it is new. A stored one is a warning, and is corrected without a restart."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore import Cluster
+from hacore.core.documents.node_reports import DISK_NAMES_REPORT
+from hacore.core.documents.schema import RESOURCES
+from hacore.core.errors import RefusedError
+from tests.support.cibs import list_refused, make_cib, primitive, translate
+from tests.support.needs import needs
+from tests.unit.admin.cli.fake_cluster import FakeCluster
+
+SID, DEVICE = "group:db", "disk.parameters.device"
+UNSTABLE, STABLE, OTHER = "/dev/sdx", "/dev/disk/by-uuid/12ab", "/dev/disk/by-uuid/34cd"
+REFUSAL = "can be another disk on another node, or after a boot"
+
+
+@pytest.fixture(autouse=True)
+def without_agents(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("OCF_ROOT", str(tmp_path))
+
+
+def make_config(device: str) -> dict[str, Any]:
+    disk = {"agent": "heartbeat:Filesystem", "parameters": {"device": device, "directory": "/srv/db", "fstype": "ext4"}}
+    return {"members": ["ocf:disk", "proc:db"], "disk": disk, "db": {"command": "exec sleep 9"}}
+
+
+@pytest.fixture
+def stored(cluster: FakeCluster) -> FakeCluster:
+    """Return a cluster whose service runs on node2 with an unstable name, for which that node has reported others."""
+    cluster.put(RESOURCES, {SID: {"node": "node2", "config": make_config(UNSTABLE)}})
+    cluster.settle(rounds=8)
+    names = {UNSTABLE: [STABLE, "/dev/disk/by-id/SHARED"]}
+    cluster.put(DISK_NAMES_REPORT.key("node2"), {cluster.records[SID]["request_id"]: names})
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        f"proc:a --command db --disk {UNSTABLE}:/srv/a",
+        f"proc:a --command db --disk /dev/shop/a:/srv/a --set a-disk.parameters.fstype=xfs --disk {UNSTABLE}:/srv/b",
+        f"ocf:a --set agent=heartbeat:Filesystem --set parameters.device={UNSTABLE}",
+        f"ocf:a --set agent=heartbeat:iSCSILogicalUnit --set parameters.path={UNSTABLE} --state unmanaged",
+        f"group:a --members ocf:b --set b.agent=heartbeat:crypt --set b.parameters.encrypted_dev={UNSTABLE} --dry-run",
+    ],
+)
+def test_add_refuses_an_unstable_name(cluster: FakeCluster, words: str) -> None:
+    assert f"{UNSTABLE} {REFUSAL}; use a name in /dev/disk/by-id" in cluster.run_refused(f"add {words}")
+
+
+@pytest.mark.parametrize(
+    "name", ["/dev/disk/by-id/SHARED", "UUID=12ab", "/dev/vg/lv", "/dev/mapper/mpatha", "/dev/drbd0"]
+)
+def test_add_accepts_a_stable_name(cluster: FakeCluster, name: str) -> None:
+    cluster.run_ok(f"add proc:a --command db --disk {name}:/srv/a --set a-disk.parameters.fstype=xfs")
+
+
+def test_each_way_to_change_a_service_refuses_a_new_name(stored: FakeCluster, tmp_path: Path) -> None:
+    expected = f"/dev/sdy {REFUSAL}; the disk that it uses on node2 is {STABLE}"
+    assert expected in stored.run_refused(f"set {SID} --set {DEVICE}=/dev/sdy")
+    exported = stored.run_ok("export")
+    assert expected in stored.apply_refused(exported.replace(UNSTABLE, "/dev/sdy"))
+    (tmp_path / "original.toml").write_text(exported)
+    edited = Path(stored.write_file(exported.replace(UNSTABLE, "/dev/sdy")))
+    with Cluster.open(stored.directory) as api, stored.assert_unchanged():
+        with pytest.raises(RefusedError, match=expected):
+            api.apply_edits(tmp_path / "original.toml", edited)
+        with pytest.raises(RefusedError, match=expected):
+            api.change(SID, settings={DEVICE: "/dev/sdy"})
+
+
+def test_import_refuses_an_unstable_name() -> None:
+    disk = primitive("fs", "ocf:heartbeat:Filesystem", device=UNSTABLE, directory="/srv/db", fstype="ext4")
+    result = translate(make_cib(disk))
+    assert (result.services, len(list_refused(result))) == ({}, 1)
+    assert any(REFUSAL in remark.text for remark in result.list_tasks())
+
+
+def test_stored_name_blocks_nothing(stored: FakeCluster) -> None:
+    exported = stored.run_ok("export")
+    with stored.assert_unchanged():
+        stored.apply(exported, "--prune")
+    stored.run_ok("plan failures", stored.write_file(exported))
+    stored.run_ok(f"set {SID} --set disk.parameters.options=noatime")
+    stored.run_ok(f"set {SID} --state unmanaged")
+    stored.run_ok(f"set {SID} --state started")
+
+
+def test_status_advises_the_name_that_the_node_of_the_service_has_reported(stored: FakeCluster) -> None:
+    assert f"hacore set {SID} --set {DEVICE}={STABLE}" in stored.list_warnings("unstable_disk_name")[SID]
+    stored.put(DISK_NAMES_REPORT.key("node2"), {"an earlier request": {UNSTABLE: [OTHER]}})
+    stored.put(DISK_NAMES_REPORT.key("node1"), {stored.records[SID]["request_id"]: {UNSTABLE: [OTHER]}})
+    assert OTHER not in stored.list_warnings("unstable_disk_name")[SID]
+
+
+@pytest.mark.parametrize("name", [STABLE, "/dev/disk/by-id/SHARED", "UUID=12AB", "-U 12ab"])
+@pytest.mark.parametrize("command", ["set", "apply"])
+def test_correction_needs_no_restart(stored: FakeCluster, command: str, name: str) -> None:
+    if command == "set":
+        stored.run_ok(f"set {SID} --restart now --no-check --set", f"{DEVICE}={name}")
+    else:
+        stored.apply(stored.run_ok("export").replace(UNSTABLE, name), "--restart now")
+    assert stored.resources[SID] == {"node": "node2", "config": make_config(name)}
+    assert not stored.list_warnings("unstable_disk_name")
+
+
+@needs("/usr/lib/ocf/resource.d/heartbeat/Filesystem")
+def test_correction_to_another_disk_takes_a_restart(stored: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("OCF_ROOT")  # no restart is requested without the agent
+    expected = f"{SID} uses {STABLE} on node2, and {OTHER} is no known name of that disk"
+    assert expected in stored.run_refused(f"set {SID} --set {DEVICE}={OTHER}")
+    changed = stored.run_ok("export").replace(UNSTABLE, OTHER)
+    assert expected in stored.apply_refused(changed)
+    stored.apply(changed, "--restart now")
+    assert stored.resources[SID]["restart_version"] == 1
+
+
+def test_correction_that_no_node_confirms_is_an_ordinary_change(stored: FakeCluster) -> None:
+    stored.put(DISK_NAMES_REPORT.key("node2"), None)
+    stored.apply(stored.run_ok("export").replace(UNSTABLE, STABLE))
+    assert stored.resources[SID]["version"] == 1
+
+
+def test_correction_hides_no_other_change(stored: FakeCluster) -> None:
+    stored.apply(stored.run_ok("export").replace(UNSTABLE, STABLE).replace("sleep 9", "sleep 8"))
+    assert stored.resources[SID]["version"] == 1
