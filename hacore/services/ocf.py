@@ -67,7 +67,7 @@ from hacore.services.held_resources import (
 )
 from hacore.services.service_processes import ServiceProcesses
 from hacore.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
-from hacore.services.stable_names import name_disk, name_path
+from hacore.services.stable_names import name_disk, name_path, spell_for_agent
 
 
 def _name_address(text: str) -> str:
@@ -367,10 +367,13 @@ class _Resource:
 
     def read_parameters(self) -> dict[str, str]:
         """Return the parameters as the agent gets them, with the secrets that are in files on this node."""
-        return {
+        parameters = {
             name: read_text(self.sid, value) if isinstance(value, dict) else _spell(value)
             for name, value in OcfSettings.get(self.sid, self.config, "parameters").items()
         }
+        if self.program.name == "Filesystem" and "device" in parameters:
+            parameters["device"] = spell_for_agent(parameters["device"])
+        return parameters
 
     def list_workloads(self) -> list[str]:
         """Return the container, Compose project or guest that the parameters name, of an agent of any provider."""

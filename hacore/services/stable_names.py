@@ -31,14 +31,34 @@ def name_path(text: str) -> str:
 
 
 def name_disk(text: str) -> str:
-    """Return one spelling for all those of a disk's name."""
-    if tag := _DISK_TAG.fullmatch(text):
-        kind = {"-L": "label", "-U": "uuid"}.get(tag[1], tag[1].lower())
-        text = f"/dev/disk/by-{kind}/{tag[2]}"
-    path = name_path(text)
+    """Return one spelling for all those of a disk's name. The case of a UUID does not count."""
+    path = _find_path(text)
+    return path.lower() if re.match("/dev/disk/by-(part)?uuid/", path) else path
+
+
+def _find_path(name: str) -> str:
+    """Return the path for the name of a disk: that of udev's link for a UUID or a label, /dev/VG/LV for a volume."""
+    if tag := _parse_tag(name):
+        name = f"/dev/disk/by-{tag[0]}/{tag[1]}"
+    path = name_path(name)
     if volume := _MAPPED_VOLUME.fullmatch(path):
         return f"/dev/{volume[1]}/{volume[2]}".replace("--", "-")
-    return path.lower() if re.match("/dev/disk/by-(part)?uuid/", path) else path
+    return path
+
+
+def _parse_tag(name: str) -> tuple[str, str] | None:
+    """Return kind and value of a name such as ``UUID=12ab`` or ``-L shop``; None for any other name."""
+    if tag := _DISK_TAG.fullmatch(name):
+        return {"-L": "label", "-U": "uuid"}.get(tag[1], tag[1].lower()), tag[2]
+    return None
+
+
+def spell_for_agent(name: str) -> str:
+    """Return the name as the agent Filesystem needs it, which takes ``UUID=12ab`` for a path that does not exist."""
+    tag = _parse_tag(name)
+    if not tag or name.startswith("-"):
+        return name
+    return _find_path(name) if tag[0].startswith("part") else f"--{tag[0]}={tag[1]}"
 
 
 def list_names_in_use(found: UnstableName) -> list[str]:
@@ -66,17 +86,23 @@ def list_names_of_device(found: UnstableName) -> list[str]:
 
 def is_among(name: str, names: Collection[str]) -> bool:
     """Whether the name is one of these in any spelling, such as ``-U 12ab`` for ``/dev/disk/by-uuid/12ab``."""
-    return name_disk(name.strip()) in map(name_disk, names)
+    return _find_path(name.strip()) in map(_find_path, names)
 
 
 def read_file_system(device: str) -> dict[str, str]:
     """Return blkid's tags, such as TYPE; none if that fails, or if the device has other content, such as LVM's."""
-    try:
-        result = run(device, ("/sbin/blkid", "--probe", "--output", "export", "--", device), BLKID_TIMEOUT_S)
-    except ServiceError:
-        return {}
-    tags = dict(line.partition("=")[::2] for line in result.output.splitlines())
+    if tag := _parse_tag(device):
+        device = _run_blkid("--list-one", "--output", "device", "--match-token", f"{tag[0].upper()}={tag[1]}").strip()
+    output = _run_blkid("--probe", "--output", "export", "--", device)
+    tags = dict(line.partition("=")[::2] for line in output.splitlines())
     return tags if tags.get("USAGE") == "filesystem" else {}
+
+
+def _run_blkid(*arguments: str) -> str:
+    try:
+        return run("blkid", ("/sbin/blkid", *arguments), BLKID_TIMEOUT_S).output
+    except ServiceError:
+        return ""
 
 
 def _list_names(number: str, path: str, *, is_file_system: bool) -> list[str]:
@@ -123,7 +149,7 @@ def _name_layer(device: Path) -> list[str]:
 
 
 def _ask_for_uuid(number: str, *paths: str) -> list[str]:
-    """Return the UUID of the device's file system, in a form that each version of the agent Filesystem accepts."""
+    """Return the UUID of the device's file system, in a form that nodes with 0.3.0 can mount, too."""
     for path in paths:
         if _read_number(path) == number and (uuid := read_file_system(path).get("UUID")):
             return [f"--uuid={uuid}"]

@@ -4,8 +4,6 @@ import shlex
 from contextlib import closing
 from pathlib import Path
 
-import pytest
-
 from hacore.core.documents.schema import MEMBERS, RESOURCES, Resource, dump, lrm_of
 from hacore.linux import procfs
 from hacore.services.local_host import StartedConfigs
@@ -25,7 +23,6 @@ def list_mount_ids(directory: Path) -> list[str]:
 
 
 @needs("/usr/lib/ocf/resource.d/heartbeat/Filesystem", "mkfs.ext4", "fuser", "/sbin/blkid", "/dev/loop-control")
-@pytest.mark.slow
 @in_own_namespaces
 def test_correction_of_a_stored_name_leaves_the_service_running(tmp_path: Path) -> None:
     directory, starts = tmp_path / "mnt", tmp_path / "starts"

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import pytest
 
@@ -16,6 +17,7 @@ from hacore.services import ocf
 from hacore.services.footprint import find_held
 from hacore.services.held_resources import MountCheck, explain_failed_unmount
 from hacore.services.service_processes import ServiceProcesses
+from hacore.services.stable_names import read_file_system
 from hacore_lab.testing import ServiceBrokenError
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs
@@ -268,3 +270,15 @@ def test_lost_disk_is_held_by_a_copy_although_it_is_also_mounted_elsewhere(tmp_p
         run_shell(f"umount {tmp_path}")
         holder = MountCheck().find_holder("ocf:disk", parameters)
     assert f"in the mount namespace of process {copy.pid} " in holder
+
+
+@needs_mount_agent
+@pytest.mark.parametrize("tag", ["UUID", "LABEL"])
+def test_disk_may_be_named_as_in_fstab(machine: MountMachine, disk: str, tag: str) -> None:
+    run_command("tune2fs", "-L", uuid4().hex[:16], disk)
+    name = f"{tag}={read_file_system(disk)[tag]}"
+    assert read_file_system(name)["TYPE"] == "ext4"
+    service = machine.mount(name)
+    assert Path("/proc/fs/ext4", Path(disk).name).exists()
+    service.stop()
+    assert not Path("/proc/fs/ext4", Path(disk).name).exists()

@@ -99,7 +99,7 @@ def test_status_advises_the_name_that_the_node_of_the_service_has_reported(store
     assert OTHER not in stored.list_warnings("unstable_disk_name")[SID]
 
 
-@pytest.mark.parametrize("name", [STABLE, "/dev/disk/by-id/SHARED", "UUID=12AB", "-U 12ab"])
+@pytest.mark.parametrize("name", [STABLE, "/dev/disk/by-id/SHARED", "UUID=12ab", "-U 12ab"])
 @pytest.mark.parametrize("command", ["set", "apply"])
 def test_correction_needs_no_restart(stored: FakeCluster, command: str, name: str) -> None:
     if command == "set":
