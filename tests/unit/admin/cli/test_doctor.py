@@ -135,7 +135,7 @@ def break_lvm(host: HealthyHost) -> None:
 WARNING_CASES: dict[str, tuple[str, Change]] = {
     "untested watchdog": ("watchdog_untested", lambda host: host.change_watchdog(tested=None)),
     "virtual machine": ("watchdog_pauses", HealthyHost.become_virtual),
-    "array that udev assembles": ("autostart_found", lambda host: add_disk(host, "/dev/md0")),
+    "array that udev assembles": ("autostart_found", lambda host: add_disk(host, "/dev/md/shared")),
     "LVM that does not answer": ("autostart_found", break_lvm),
     "softdog": ("watchdog_softdog", lambda host: host.change_watchdog(warning="softdog is not a hardware watchdog")),
     "unit disabled": ("unit_inactive", printing(hacore="UnitFileState=disabled")),
