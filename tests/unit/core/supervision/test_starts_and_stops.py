@@ -347,6 +347,30 @@ def test_service_that_was_restarted_by_hand_with_its_change_is_adopted(node: Scr
     assert (node.answer("watch"), node.changes, node.started.read(node.sid)) == ("success", "", node.config)
 
 
+@pytest.mark.parametrize(
+    ("parameters", "shown", "is_taken"),
+    [
+        ({"device": "UUID=own"}, RUNS, True),
+        ({"device": "UUID=other"}, RUNS, False),
+        ({"device": "UUID=own", "options": "ro"}, RUNS, False),
+        ({"device": "UUID=own"}, BROKEN, False),
+    ],
+)
+def test_only_a_stable_name_for_the_disk_in_use_replaces_the_record(
+    monkeypatch: pytest.MonkeyPatch, parameters: dict[str, str], shown: Observations, is_taken: bool
+) -> None:
+    node = ScriptedNode()
+    monkeypatch.setattr(node, "is_disk_in_use", lambda _, name: name == "UUID=own", raising=False)
+    started = node.config = {"agent": "heartbeat:Filesystem", "parameters": {"device": "/dev/sdb"}}
+    node.launch()
+    node.config = {**started, "parameters": parameters}
+    node.shown["db"] = shown
+    node.make_fail("stop db")  # a stop would remove the record
+    node.run("watch")
+    assert node.started.read(node.sid) == (node.config if is_taken else started)
+    assert bool(node.changes) == (shown is BROKEN)
+
+
 def test_new_member_that_runs_is_stopped_in_its_place(shop: ScriptedNode) -> None:
     shop.config, shop.shown["cache"] = {"members": ["disk", "cache", "db", "app", "idle"]}, RUNS
     assert shop.work("watch") == ("success", "")
