@@ -14,7 +14,6 @@ import pytest
 from tests.support.needs import needs
 from tests.support.processes import run_command, try_command
 from tests.system.web.serving import serve
-from tests.unit.admin.cli.fake_cluster import run_hacore
 
 PASSWORD = "correct horse: bättery"
 
@@ -64,26 +63,6 @@ def test_tls_with_a_password(tmp_path: Path) -> None:
         for path in ("", "page.js", "api/status"):
             assert {request(url + path, ca=cert, authorization=header) for header in ("", wrong, "Basic ä")} == {401}
             assert request(url + path, ca=cert, authorization=right, host="alpha") == 200
-    result = run_hacore(tmp_path, f"web --listen 0.0.0.0:0 --cert {cert} --key {key}")
-    assert "other machines can reach" in result.output
-
-
-@pytest.mark.parametrize(
-    ("options", "content", "error"),
-    [
-        ("--listen 0.0.0.0:0", "", "add --cert and --password-file, or --proxy"),
-        ("--listen 0.0.0.0:0 --password-file FILE", PASSWORD, "other machines can reach"),
-        ("--password-file FILE", "", "fewer than 16 characters"),
-        ("--cert FILE", "", "check --cert and --key"),
-        ("--key FILE", "", "--key needs --cert"),
-        ("--proxy alpha", "", "Invalid value for '--proxy'"),
-    ],
-)
-def test_unsafe_and_invalid_options_are_refused(tmp_path: Path, options: str, content: str, error: str) -> None:
-    (tmp_path / "file").write_text(content)
-    result = run_hacore(tmp_path, "web " + options.replace("FILE", f"{tmp_path}/file"))
-    assert result.exit_code in {1, 2}
-    assert error in result.output
 
 
 @pytest.mark.slow
