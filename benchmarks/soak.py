@@ -23,6 +23,7 @@ from argparse import Namespace
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from fnmatch import fnmatch
+from functools import partial
 from operator import attrgetter
 from pathlib import Path
 
@@ -37,6 +38,7 @@ from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import read_file, read_process
 from hacore.node.trace.writer import MAX_FILE_BYTES
+from tests.support.cluster_operator import CommandError
 from tests.support.clusters.process_cluster import ROOT
 
 MIB = 1024 * 1024
@@ -169,13 +171,17 @@ class Soak:
     def work(self, number: int) -> None:
         """Move the mover, and add and remove a service with a new name."""
         sid, node = f"proc:new{number}", self._cluster.nodes[(number + 1) % 3]
-        for words in (
-            ("move", "proc:mover", node),
-            ("add", sid, "--node", node, "--no-shared-storage", "--command", "echo started; exec sleep infinity"),
-            ("remove", sid, "--stop"),
+        operator = self._cluster.operator
+        command = "echo started; exec sleep infinity"
+        for change in (
+            partial(operator.move, "proc:mover", node),
+            partial(operator.add, sid, node=node, shared_storage=False, command=command),
+            partial(operator.remove, sid, stop=True),
         ):
-            if (answer := self._cluster.run_hacore(*words)).returncode:
-                self.problems.append(f"hacore {' '.join(words)}: {answer.stdout}{answer.stderr}")
+            try:
+                change()
+            except CommandError as error:
+                self.problems.append(str(error))
         time.sleep(PAUSE_S)
 
     def check(self) -> None:

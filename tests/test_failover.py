@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
 from hacore_lab.local.demo import TIMING
+from tests.support.cluster_operator import select_subjects
 from tests.support.clusters.process_cluster import ProcessCluster
 
 
@@ -19,8 +21,8 @@ def test_services_run_elsewhere_after_a_power_loss(tmp_path: Path) -> None:
         assert cluster.status().nodes[node] == "unknown"
         assert cluster.host_status()[node]["power"] == "off"
         assert cluster.master().owner != node
-        assert f"{node} is offline" in cluster.run_hacore("doctor").stdout
-        cluster.run_ok("local", "power", node, "on")
+        assert select_subjects(cluster.operator.doctor(), WarningCode.NODE_OFFLINE) == [node]
+        assert cluster.operator.set_power(node, "on").changed
         cluster.wait_for("the node to boot", lambda: cluster.host_status()[node]["pid"])
         cluster.restart_lrm(node)  # harmless before the LRM runs
         cluster.wait_for("the node to return", cluster.is_settled)

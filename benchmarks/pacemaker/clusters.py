@@ -7,7 +7,7 @@ import shlex
 import subprocess
 import sys
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import cycle
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -20,9 +20,10 @@ from hacore.admin.machine.template import format_config, write_config
 from hacore.node.config.machine import open_store
 from hacore.node.runtime.member_host import load_backend, open_admin
 from hacore_lab.local import overlap_detector
+from tests.support.cluster_operator import Operator
 from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
-from tests.support.processes import compile_library, run_command
+from tests.support.processes import compile_library, run_command, try_command
 
 FILES = Path(__file__).parent
 PACEMAKER_ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "hacore/pacemaker"
@@ -85,19 +86,20 @@ class HacoreCluster(NamespaceCluster):
         return {sid: record.node for sid, record in self.status().services.items()}
 
     def move(self, sid: str, node: str) -> None:
-        self._run("move", sid, node, "--no-wait")
+        Operator(self._run).move(sid, node, no_wait=True)
 
     def drain(self, node: str) -> None:
-        self._run("node", "drain", node, "--no-wait")
+        Operator(self._run).drain(node, no_wait=True)
 
     def show_status(self) -> None:
-        self._run("status")
+        """Print the text, as the command of Pacemaker does."""
+        self._run(["status"]).check_returncode()
 
-    def _run(self, *words: str) -> None:
+    def _run(self, words: Sequence[str]) -> subprocess.CompletedProcess[str]:
         """Run a command in the network of the first node, as with Pacemaker."""
         node = self.nodes[0]
         enter = ["nsenter", "--net", f"--target={self.host_status()[node]['pid']}"]
-        run_command(*enter, *self.hacore_command(node, *words), capture_output=True, timeout=MAX_WAIT_S)
+        return try_command(*enter, *self.hacore_command(node, *words), timeout=MAX_WAIT_S)
 
     def find_leader(self) -> str:
         """Return the node with etcd's leader."""

@@ -63,8 +63,8 @@ def attach_bmcs(cluster: ProcessCluster, address: str = "127.0.0.1") -> Iterator
     with serve_bmcs(*switches.values()):
         for node, switch in switches.items():
             parameters = {**switch.parameters, "ip": address}
-            plain = [f"--set={name}={value}" for name, value in parameters.items() if name != "password"]
-            cluster.run_ok("node", "device", node, "fence_ipmilan", *plain, f"--secret=password={secret}")
+            del parameters["password"]
+            cluster.operator.add_device(node, "fence_ipmilan", secret={"password": secret}, **parameters)
         yield switches
 
 

@@ -10,16 +10,25 @@ import json
 import shlex
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Literal, TypeAlias, TypedDict, TypeVar, Unpack
 
 import msgspec
+import pytest
 
 from hacore.admin.api.drill import DrillReport
 from hacore.admin.api.history import HistoryEntry, HistoryReport
 from hacore.admin.api.node_queries import DeviceStatus, PeerStatus
 from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.api.watchdog_checks import FeedTest
+from hacore.admin.cli.configuration_commands import DocumentPart
+from hacore.admin.cli.json_output import ErrorAnswer, ErrorKind, ErrorReport
+from hacore.admin.cli.plan_commands import Preview
+from hacore.admin.cli.results import Change
+from hacore.admin.cli.setup_commands import NodeUpdate, Watchdogs
+from hacore.admin.cli.status_commands import Finding
+from hacore.admin.cli.timing_commands import TimingReport
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.why import Answer
 from hacore.core.manager.dry_run import Plan
@@ -34,15 +43,41 @@ WHOLE_HISTORY = 100_000
 """More entries than a history keeps."""
 
 
+def _read_error(stdout: str) -> ErrorReport | None:
+    """Return the field ``error`` of an answer; None if the output is no JSON object with that field."""
+    try:
+        return msgspec.json.decode(stdout, type=ErrorAnswer).error
+    except msgspec.DecodeError:
+        return None
+
+
 class CommandError(Exception):
-    """A command was refused, or has failed."""
+    """A command was refused, or has failed. ``kind`` is None if it has printed no error in JSON."""
 
     def __init__(self, arguments: Sequence[str], done: subprocess.CompletedProcess[str], context: str) -> None:
         command = shlex.join(["hacore", *arguments])
         super().__init__(f"`{command}` exited with {done.returncode}\n{done.stdout}{done.stderr}{context}")
+        error = _read_error(done.stdout)
         self.exit_code = done.returncode
-        self.stdout = done.stdout
-        self.message = " ".join(done.stderr.split())
+        self.kind = error.kind if error else None
+        self.message = error.message if error else " ".join(done.stderr.split())
+
+
+@contextmanager
+def expect_error(kind: ErrorKind, *names: str) -> Iterator[None]:
+    """Check that a command in the block fails with this kind of error, and that its message has all these names."""
+    with pytest.raises(CommandError) as raised:
+        yield
+    assert raised.value.kind is kind, raised.value
+    assert [name for name in names if name not in raised.value.message] == [], raised.value
+
+
+def quote(words: str) -> str:
+    """Mark words of hacore that a slow test needs, because no field has their fact.
+
+    tests/project/test_system_tests.py fails as soon as hacore's source lacks them.
+    """
+    return words
 
 
 class Outage(msgspec.Struct, frozen=True):
@@ -103,6 +138,7 @@ class ServiceOptions(Waiting, Rules, total=False):
     health_start_period: float
     health_member: str
     no_healthcheck: bool
+    dry_run: bool
 
 
 class RuleOptions(Rules, total=False):
@@ -147,15 +183,21 @@ def _decode_status(report: dict[str, Any]) -> ClusterStatus:
     return msgspec.convert(report, ClusterStatus)
 
 
-def _has_verdict(output: str) -> bool:
-    """Whether a command that has not exited with 0 has printed its complete answer, which is negative."""
-    answer = json.loads(output or "null")
-    return isinstance(answer, list) or bool(answer and answer["error"]["kind"] == ErrorKind.CHECK_FAILED)
+def _decode_plan(plan: dict[str, Any]) -> Plan:
+    """Reverse ``dump_plan``."""
+    plan["events"] = [{"kind": fields.pop("event"), "fields": fields} for fields in plan["events"]]
+    return msgspec.convert(plan, Plan)
 
 
 def select_subjects(conditions: Sequence[Condition], code: WarningCode) -> list[str]:
     """Return the subjects of the conditions that have this code."""
     return [condition.subject for condition in conditions if condition.code is code]
+
+
+def has_warning(status: ClusterStatus, code: WarningCode, subject: str, *names: str) -> bool:
+    """Whether the status has this warning, and the warning's text has all these names."""
+    texts = [warning.text for warning in status.warnings if (warning.code, warning.subject) == (code, subject)]
+    return any(all(name in text for name in names) for text in texts)
 
 
 class Operator:
@@ -168,19 +210,23 @@ class Operator:
         self._run = run
         self._describe = describe
 
-    def _call(self, *words: str, rest: Sequence[str] = (), answers: Sequence[int] = (0,), **options: object) -> str:
-        """Return the output of a command. ``answers`` are the exit codes with which it may print a complete answer."""
+    def _call(self, *words: str, rest: Sequence[str] = (), is_check: bool = False, **options: object) -> str:
+        """Return the output of a command. With ``is_check``, a negative result is an answer, and no error."""
         arguments = [*words, *_format_options(options), *rest]
         done = self._run(arguments)
-        if done.returncode not in answers or (done.returncode and not _has_verdict(done.stdout)):
-            raise CommandError(arguments, done, self._describe())
-        return done.stdout
+        if done.returncode == 0:
+            return done.stdout
+        error = _read_error(done.stdout)
+        is_negative = error.kind is ErrorKind.CHECK_FAILED if error else done.stdout.startswith("[")
+        if is_check and is_negative:
+            return done.stdout
+        raise CommandError(arguments, done, self._describe())
 
     def _ask(self, kind: type[T], *words: str, **options: Any) -> T:
         return msgspec.json.decode(self._call(*words, json=True, **options), type=kind)
 
-    def _change(self, *words: str, **options: Any) -> None:
-        self._call(*words, **options)
+    def _change(self, *words: str, **options: Any) -> Change:
+        return self._ask(Change, *words, **options)
 
     # ------------------------------------------------------------------------------------------------------ looking
 
@@ -190,8 +236,12 @@ class Operator:
 
     def try_status(self) -> ClusterStatus | None:
         """Return the status; None if the store does not answer, or the command cannot run."""
-        done = self._run(["status", "--json"])
-        return None if done.returncode else _decode_status(json.loads(done.stdout))
+        try:
+            return self.status()
+        except CommandError as error:
+            if error.kind is ErrorKind.INTERNAL:
+                raise
+            return None
 
     def outage(self) -> Outage | None:
         """Return what `status` finds out without the store; None if the store answers."""
@@ -211,9 +261,9 @@ class Operator:
         report = self._ask(HistoryReport, "history", *subject, limit=WHOLE_HISTORY, verbose=verbose)
         return [entry for entry in report.entries if event in {None, entry.event}]
 
-    def doctor(self) -> list[Condition]:
+    def doctor(self) -> list[Finding]:
         """Return the findings, also if one of them is a failure."""
-        return self._ask(list[Condition], "doctor", answers=(0, 1))
+        return self._ask(list[Finding], "doctor", is_check=True)
 
     def export(self, *sid: str, secrets: bool = False) -> dict[str, Any]:
         """Return the tables of the cluster file."""
@@ -221,13 +271,26 @@ class Operator:
 
     def plan_node_down(self, node: str) -> Plan:
         """Return the effects of the node's failure, also if a service would not survive it."""
-        plan = self._ask(dict[str, Any], "plan", "node-down", node, answers=(0, 1))
-        plan["events"] = [{"kind": fields.pop("event"), "fields": fields} for fields in plan["events"]]
-        return msgspec.convert(plan, Plan)
+        return _decode_plan(self._ask(dict[str, Any], "plan", "node-down", node, is_check=True))
+
+    def plan_drain(self, node: str) -> Plan:
+        """Return the effects of `node drain`, also if that could not end."""
+        return _decode_plan(self._ask(Preview, "node", "drain", node, dry_run=True, is_check=True).plan)
+
+    def timing(self, *, preset: str | None = None) -> TimingReport:
+        return self._ask(TimingReport, "cluster", "timing", preset=preset)
+
+    def watchdogs(self) -> Watchdogs:
+        """Return this machine's watchdogs, also if hacore can use none."""
+        return self._ask(Watchdogs, "node", "watchdog", is_check=True)
+
+    def logs(self, sid: str) -> str:
+        """Return the output of a service, which has no JSON form."""
+        return self._call("logs", sid)
 
     def drill(self, *sid: str, timeout: float | None = None) -> list[DrillReport]:
         """Return the reports of a drill, also if it has not passed."""
-        return self._ask(list[DrillReport], "drill", *sid, yes=True, timeout=timeout, answers=(0, 1))
+        return self._ask(list[DrillReport], "drill", *sid, yes=True, timeout=timeout, is_check=True)
 
     def metrics(self) -> dict[str, float]:
         """Return the samples by their name and labels, such as ``hacore_node_online{node="node1"}``."""
@@ -245,30 +308,30 @@ class Operator:
         ip: str | None = None,
         disk: str | None = None,
         **options: Unpack[ServiceOptions],
-    ) -> None:
+    ) -> Change:
         return self._change("add", sid, node=node, ip=ip, disk=disk, **options)
 
     def set(
         self, sid: str, *, restart: Literal["now", "later"] | None = None, **options: Unpack[ServiceOptions]
-    ) -> None:
+    ) -> Change:
         return self._change("set", sid, restart=restart, **options)
 
-    def remove(self, sid: str, *, stop: bool = False, leave_running: bool = False) -> None:
+    def remove(self, sid: str, *, stop: bool = False, leave_running: bool = False) -> Change:
         return self._change("remove", sid, stop=stop, leave_running=leave_running)
 
-    def start(self, sid: str, **waiting: Unpack[Waiting]) -> None:
+    def start(self, sid: str, **waiting: Unpack[Waiting]) -> Change:
         return self._change("start", sid, **waiting)
 
-    def stop(self, sid: str, **waiting: Unpack[Waiting]) -> None:
+    def stop(self, sid: str, **waiting: Unpack[Waiting]) -> Change:
         return self._change("stop", sid, **waiting)
 
-    def restart(self, sid: str, **waiting: Unpack[Waiting]) -> None:
-        return self._change("restart", sid, **waiting)
+    def restart(self, sid: str, *, dry_run: bool = False, **waiting: Unpack[Waiting]) -> Change:
+        return self._change("restart", sid, dry_run=dry_run, **waiting)
 
-    def move(self, sid: str, node: str, *, restart: bool = False, **waiting: Unpack[Waiting]) -> None:
+    def move(self, sid: str, node: str, *, restart: bool = False, **waiting: Unpack[Waiting]) -> Change:
         return self._change("move", sid, node, restart=restart, **waiting)
 
-    def cancel_move(self, sid: str, **waiting: Unpack[Waiting]) -> None:
+    def cancel_move(self, sid: str, **waiting: Unpack[Waiting]) -> Change:
         return self._change("move", sid, cancel=True, **waiting)
 
     def apply(
@@ -278,79 +341,93 @@ class Operator:
         prune: bool = False,
         restart: Literal["now", "later"] | None = None,
         **waiting: Unpack[Waiting],
-    ) -> None:
+    ) -> Change:
         return self._change("apply", str(path), prune=prune, restart=restart, **waiting)
 
-    def add_rule(self, name: str, *sids: str, **options: Unpack[RuleOptions]) -> None:
+    def add_rule(self, name: str, *sids: str, **options: Unpack[RuleOptions]) -> Change:
         return self._change("cluster", "rule", name, *sids, **options)
 
-    def remove_rule(self, name: str) -> None:
+    def remove_rule(self, name: str) -> Change:
         return self._change("cluster", "rule", name, remove=True)
 
     # -------------------------------------------------------------------------------------------------------- nodes
 
-    def drain(self, node: str, **waiting: Unpack[Waiting]) -> None:
+    def drain(self, node: str, **waiting: Unpack[Waiting]) -> Change:
         return self._change("node", "drain", node, **waiting)
 
-    def resume_node(self, node: str, **waiting: Unpack[Waiting]) -> None:
+    def resume_node(self, node: str, **waiting: Unpack[Waiting]) -> Change:
         return self._change("node", "resume", node, **waiting)
 
-    def fence(self, node: str, *, already_off: bool = False, **waiting: Unpack[Waiting]) -> None:
+    def fence(self, node: str, *, already_off: bool = False, **waiting: Unpack[Waiting]) -> Change:
         return self._change("node", "fence", node, already_off=already_off, yes=True, **waiting)
 
-    def update_node(self, node: str, *command: str) -> None:
+    def update_node(self, node: str, *command: str) -> Change:
         return self._change("node", "update", node, rest=["--", *command])
 
-    def update_all_nodes(self, *command: str, via: str | None = None) -> None:
-        return self._change("node", "update", rolling=True, via=via, rest=["--", *command])
+    def update_all_nodes(self, *command: str, via: str | None = None) -> NodeUpdate:
+        return self._ask(NodeUpdate, "node", "update", rolling=True, via=via, rest=["--", *command])
 
-    def clear_update(self, node: str) -> None:
+    def clear_update(self, node: str) -> Change:
         return self._change("node", "update", node, clear=True)
 
-    def add_node(self, node: str, *, replace: bool = False) -> None:
+    def add_node(self, node: str, *, replace: bool = False) -> Change:
         return self._change("node", "add", node, replace=replace, yes=replace)
 
-    def remove_node(self, node: str) -> None:
+    def remove_node(self, node: str) -> Change:
         return self._change("node", "remove", node)
 
-    def add_device(self, node: str, agent: str, **parameters: object) -> None:
-        return self._change("node", "device", node, agent, set=parameters)
+    def add_device(self, node: str, agent: str, *, secret: Mapping[str, object] = {}, **parameters: object) -> Change:
+        return self._change("node", "device", node, agent, set=parameters, secret=secret)
+
+    def feed_watchdog(self, *, timeout: float | None = None) -> FeedTest:
+        """Run `node watchdog --test`."""
+        return self._ask(FeedTest, "node", "watchdog", test=True, timeout=timeout)
+
+    def reset_by_watchdog(self, *, timeout: float | None = None) -> None:
+        """Run `node watchdog --reset`, which returns only with an error."""
+        self._call("node", "watchdog", reset=True, yes=True, timeout=timeout, json=True)
+
+    def set_power(self, node: str, to: Literal["on", "off", "reset"]) -> Change:
+        return self._change("local", "power", node, to)
 
     def query_devices(self, node: str) -> list[DeviceStatus]:
         """Return the answers of the node's fence devices, also if one does not work."""
-        return self._ask(list[DeviceStatus], "node", "device", node, answers=(0, 1))
+        return self._ask(list[DeviceStatus], "node", "device", node, is_check=True)
 
-    def dismiss(self, *names: str) -> None:
+    def dismiss(self, *names: str) -> Change:
         return self._change("node", "dismiss", *names)
 
-    def claim(self, name: str, *, node: str | None = None) -> None:
+    def claim(self, name: str, *, node: str | None = None) -> Change:
         return self._change("node", "claim", name, node=node)
 
-    def accept_loss(self, name: str, node: str) -> None:
+    def accept_loss(self, name: str, node: str) -> Change:
         return self._change("node", "accept-loss", name, node, yes=True)
 
     # -------------------------------------------------------------------------------------------------- the cluster
 
-    def create_cluster(self, *nodes: str, preset: str | None = None, timing: Mapping[str, object] = {}) -> None:
+    def create_cluster(self, *nodes: str, preset: str | None = None, timing: Mapping[str, object] = {}) -> Change:
         return self._change("cluster", "create", node=nodes, preset=preset, set=timing)
 
-    def set_settings(self, settings: Mapping[str, object], **waiting: Unpack[Waiting]) -> None:
+    def set_settings(self, settings: Mapping[str, object], **waiting: Unpack[Waiting]) -> Change:
         return self._change("cluster", "set", *(f"{name}={value}" for name, value in settings.items()), **waiting)
 
-    def pause(self, *, mode: Literal["freeze", "ignore"] | None = None, **waiting: Unpack[Waiting]) -> None:
+    def pause(self, *, mode: Literal["freeze", "ignore"] | None = None, **waiting: Unpack[Waiting]) -> Change:
         return self._change("cluster", "pause", mode=mode, **waiting)
 
-    def resume(self, **waiting: Unpack[Waiting]) -> None:
+    def resume(self, **waiting: Unpack[Waiting]) -> Change:
         return self._change("cluster", "resume", **waiting)
 
-    def shutdown(self, *, cancel: bool = False, timeout: float | None = None) -> None:
+    def shutdown(self, *, cancel: bool = False, timeout: float | None = None) -> Change:
         return self._change("cluster", "shutdown", cancel=cancel, timeout=timeout)
 
-    def read_document(self, key: str, *path: str) -> Any:
-        return json.loads(self._call("cluster", "document", key, *path))
+    def repair_store(self) -> Change:
+        return self._change("cluster", "repair")
 
-    def replace_document(self, key: str, *path: str, value: JSON) -> None:
+    def read_document(self, key: str, *path: str) -> Any:
+        return self._ask(DocumentPart, "cluster", "document", key, *path).value
+
+    def replace_document(self, key: str, *path: str, value: JSON) -> Change:
         return self._change("cluster", "document", key, *path, set=json.dumps(value))
 
-    def delete_document(self, key: str, *path: str) -> None:
+    def delete_document(self, key: str, *path: str) -> Change:
         return self._change("cluster", "document", key, *path, delete=True)

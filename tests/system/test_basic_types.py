@@ -6,7 +6,6 @@ its time only once. Each process of a service holds a lock of the kernel, which 
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -66,7 +65,7 @@ class BasicCluster(TwoNodeCluster[HostMachine]):
                 machine.write_unit(name, "Environment=LAB=/srv/shared", f"ExecStart=/srv/shared/service.sh unit:{name}")
             machine.run_ok("systemctl daemon-reload")
         self.a.write("/root/cluster.toml", CLUSTER_FILE)
-        self.a.run_ok("hacore apply /root/cluster.toml --no-wait")
+        self.a.operator.apply("/root/cluster.toml", no_wait=True)
 
     def list_running(self) -> list[Run]:
         """Return the programs that run now. Fails if one has ever been started while it ran."""
@@ -80,8 +79,9 @@ class BasicCluster(TwoNodeCluster[HostMachine]):
         self.wait_for("the starts", lambda: sorted((run.program, run.node) for run in self.list_running()) == expected)
 
         def is_reported() -> bool:
-            services = json.loads(machine.run("hacore status --json").stdout).get("services", {})
-            return [service["node"] for service in services.values() if service["running"]] == [machine.name] * 4
+            status = machine.operator.try_status()
+            services = status.services.values() if status else ()
+            return [service.node for service in services if service.running] == [machine.name] * 4
 
         self.wait_for("the status", is_reported)
 
@@ -103,10 +103,10 @@ def cluster(shared_cluster: BasicCluster) -> BasicCluster:
 def test_stop_ends_all_processes_of_the_service(cluster: BasicCluster, sid: str) -> None:
     programs = PROGRAMS[3:] if sid == "group:shop" else (sid,)
     others = [run for run in cluster.list_running() if run.program not in programs]
-    cluster.a.run_ok(f"hacore stop {sid} --timeout {MAX_WAIT_S}")
+    cluster.a.operator.stop(sid, timeout=MAX_WAIT_S)
     assert cluster.list_running() == others
     assert int(cluster.a.run_ok("pgrep -cxf 'sleep infinity'")) == len(others), "each program has a helper process"
-    cluster.a.run_ok(f"hacore start {sid} --no-wait")
+    cluster.a.operator.start(sid, no_wait=True)
 
 
 def test_services_run_on_while_the_store_is_away(cluster: BasicCluster) -> None:

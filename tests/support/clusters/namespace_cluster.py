@@ -18,6 +18,7 @@ import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -31,6 +32,7 @@ from hacore.linux.procfs import descendants, read_file, read_process
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores.etcd import EtcdStore
+from tests.support.cluster_operator import CommandError, Operator
 from tests.support.clusters.fake_clocks import NodeClocks
 from tests.support.clusters.process_cluster import ROOT, Machines, ProcessCluster
 from tests.support.etcd.cluster import call_member
@@ -293,10 +295,12 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
     def _try_create(self) -> bool:
         """Create the cluster. That fails until etcd has a leader."""
         names = {field.name: name for name, field in OPERATOR_SETTINGS.items()}
-        settings = (f"--set={names.get(name, name)}={value}" for name, value in self.settings.items())
-        return (
-            self.run_hacore("cluster", "create", *(f"--node={node}" for node in self.nodes), *settings).returncode == 0
-        )
+        timing = {names.get(name, name): value for name, value in self.settings.items()}
+        try:
+            self.operator.create_cluster(*self.nodes, timing=timing)
+        except CommandError:
+            return False
+        return True
 
     # -------------------------------------------------------------------------------------------- operating it
 
@@ -318,8 +322,14 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
             *words,
         ]
 
-    def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
-        return run_captured(self.hacore_command("node1", *words))
+    @property
+    def operator(self) -> Operator:
+        return self.operate("node1")
+
+    def operate(self, node: str) -> Operator:
+        """Return an operator who has the configuration of this node, but is outside of its namespaces."""
+        describe = partial(Machines.format_timeline, self)
+        return Operator(lambda words: run_captured(self.hacore_command(node, *words)), describe)
 
     def timing(self) -> Timing:
         return timing_of(read_settings(self.config_dir("node1")))
@@ -349,7 +359,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         self.settle()
         for sid, node in self.services.items():
             if self.running_services()[sid][0] != node:
-                self.run_ok("move", sid, node, "--timeout", "30")
+                self.operator.move(sid, node, timeout=30)
         self.settle()
         self.wait_for("etcd to be redundant", self.is_etcd_redundant)
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from hacore.admin.api.node_queries import LocalClusterError, call_cluster
 from hacore.admin.api.store_access import update
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.first_documents import create
 from hacore.admin.machine.processes import is_daemon
 from hacore.core.documents.schema import RESOURCES, Resource, Status, lrm_of, resources_of, status_of
@@ -30,7 +31,7 @@ from hacore_lab.local.emulated_cluster import NODE_VARIABLE
 from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.trace_check.checker import check
 from hacore_lab.trace_check.reader import decode_lines
-from tests.support.cluster_operator import Operator
+from tests.support.cluster_operator import Operator, has_warning
 from tests.support.etcd.cluster import read_snapshot
 from tests.support.processes import run_captured, signal_all
 from tests.support.waiting import wait_for
@@ -51,9 +52,11 @@ SECRET = "5ecret-of-a-service"
 Event = dict[str, Any]
 
 
-def run_hacore(directory: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    """Run a hacore command until it exits."""
-    return run_captured(hacore_command(directory, *words), timeout=MAX_WAIT_S, cwd=ROOT)
+def operate(directory: Path, describe: Callable[[], str] = str) -> Operator:
+    """Return an operator who runs each command as a process, with the configuration in this directory."""
+    return Operator(
+        lambda words: run_captured(hacore_command(directory, *words), timeout=MAX_WAIT_S, cwd=ROOT), describe
+    )
 
 
 def hacore_command(directory: Path, *words: str) -> list[str]:
@@ -237,26 +240,12 @@ class ProcessCluster(Machines):
     @property
     def operator(self) -> Operator:
         # The timeline of this class needs the store, which may be the reason why the command has failed.
-        return Operator(lambda arguments: self.run_hacore(*arguments), super().format_timeline)
+        return operate(self.directory, super().format_timeline)
 
-    def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """Run a hacore command until it exits."""
-        return run_hacore(self.directory, *words)
-
-    def run_ok(self, *words: str) -> None:
-        """Run a hacore command, which must succeed."""
-        answer = self.run_hacore(*words)
-        assert answer.returncode == 0, f"{' '.join(words)}: {answer.stdout}{answer.stderr}{self.format_timeline()}"
-
-    def ask(self, *words: str) -> str:
-        """Return the output of a hacore command."""
-        return self.run_hacore(*words).stdout
-
-    def read_status(self) -> Any:
-        return json.loads(self.ask("status", "--json"))
-
-    def wait_for_output(self, text: str, *words: str) -> None:
-        self.wait_for(repr(text), lambda: text in self.ask(*words))
+    def wait_for_warning(self, code: WarningCode, subject: str, *names: str) -> None:
+        """Wait until `hacore status` shows this warning, and the warning's text has all these names."""
+        what = f"the warning {code} about '{subject}' with {names}"
+        self.wait_for(what, lambda: has_warning(self.operator.status(), code, subject, *names))
 
     def wait_for_start(self, *sids: str) -> None:
         self.wait_for(f"the start of {sids}", lambda: all(map(self.is_running, sids)))

@@ -31,7 +31,7 @@ def test_playbook_changes_the_cluster_once(tmp_path: Path) -> None:
     inventory = tmp_path / "inventory.ini"
     inventory.write_text(f"[hacore]\nlocalhost ansible_connection=local ansible_python_interpreter={sys.executable}\n")
     with closing(ProcessCluster(tmp_path)) as cluster:
-        cluster.run_ok("cluster", "document", "resources", "--set", "{}")
+        cluster.operator.replace_document("resources", value={})
         cluster.bring_up()
         assert run_playbook(cluster, inventory, "--check") == 1
         assert cluster.status().services == {}
@@ -40,6 +40,6 @@ def test_playbook_changes_the_cluster_once(tmp_path: Path) -> None:
             "proc:db": True,
             "proc:web": True,
         }
-        cluster.run_ok("move", "proc:web", "node3", "--timeout", "60")
+        cluster.operator.move("proc:web", "node3", timeout=60)
         assert run_playbook(cluster, inventory) == 0
         assert cluster.status().services["proc:web"].node == "node3"

@@ -4,9 +4,13 @@ import shlex
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import MEMBERS, RESOURCES, Resource, dump, lrm_of
 from hacore.linux import procfs
 from hacore.services.local_host import StartedConfigs
+from tests.support.cluster_operator import CommandError
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
@@ -40,8 +44,8 @@ def test_correction_of_a_stored_name_leaves_the_service_running(tmp_path: Path) 
         }
 
         def read_advice() -> str:
-            warnings = cluster.read_status()["warnings"]
-            return "".join(warning["text"] for warning in warnings if warning["code"] == "unstable_disk_name")
+            warning = cluster.operator.warnings(WarningCode.UNSTABLE_DISK_NAME).get(SID)
+            return warning.remedy if warning else ""
 
         def read_started_device() -> str:
             started = StartedConfigs(cluster.home("node1")).read(SID)
@@ -55,17 +59,21 @@ def test_correction_of_a_stored_name_leaves_the_service_running(tmp_path: Path) 
         assert mount_ids
 
         for wrong in (other, f"--uuid={OTHER_UUID}"):
-            refusal = cluster.run_hacore("set", SID, "--set", f"disk.parameters.device={wrong}")
-            assert (refusal.returncode, OWN_UUID in refusal.stderr) == (1, True)
+            with pytest.raises(CommandError) as refusal:
+                cluster.operator.set(SID, set={"disk.parameters.device": wrong})
+            assert (refusal.value.exit_code, OWN_UUID in refusal.value.message) == (1, True)
 
-        cluster.run_ok(*shlex.split(read_advice().split("`")[1])[1:], "--restart", "now")
+        *command, assignment = shlex.split(read_advice().split("`")[1])
+        assert command == ["hacore", "set", SID, "--set"]
+        key, _, value = assignment.partition("=")
+        cluster.operator.set(SID, set={key: value}, restart="now")
         cluster.wait_for("the new start record", lambda: OWN_UUID in read_started_device())
-        assert [warning for warning in cluster.read_status()["warnings"] if warning["subject"] == SID] == []
+        assert [warning for warning in cluster.operator.status().warnings if warning.subject == SID] == []
         assert (list_mount_ids(directory), starts.read_text()) == (mount_ids, "\n")
         assert not lrm_of(cluster.read(), "node1").exits
 
-        cluster.run_ok("stop", SID)
+        cluster.operator.stop(SID)
         assert not list_mount_ids(directory)
-        cluster.run_ok("start", SID)
+        cluster.operator.start(SID)
         assert [mount.source for mount in procfs.read_own_mounts() if mount.point == str(directory)] == [device]
-        cluster.run_ok("stop", SID)
+        cluster.operator.stop(SID)

@@ -49,8 +49,9 @@ def list_starts(cluster: ProcessCluster, sid: str) -> list[str]:
 
 def test_drill_visits_each_node_despite_failback(cluster: ProcessCluster) -> None:
     earlier = len(list_starts(cluster, DB))
-    answer = cluster.run_hacore("drill", WEB, "--yes")
-    assert (answer.returncode, answer.stdout.count("running after a downtime of")) == (0, 3), answer
+    [report] = cluster.operator.drill(WEB)
+    assert report.passed, report
+    assert [move.node for move in report.moves if move.downtime_s is not None] == ["node2", "node3", "node1"]
     assert list_starts(cluster, DB)[earlier:] == ["node2", "node3", "node1"]
 
 

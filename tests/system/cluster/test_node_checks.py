@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
+from tests.support.cluster_operator import expect_error
 from tests.support.clusters.process_cluster import PATIENT_TIMING, SECRET, ProcessCluster
 
 SID = "proc:web"
@@ -28,19 +30,21 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     cluster.wait_for_start(SID)
     (tmp_path / "node2.down").write_text("no route\n")
     command = f"! cat {tmp_path}/$HACORE_NODE_NAME.down 2> /dev/null # {SECRET}"
-    cluster.run_ok("cluster", "rule", "gateway", SID, "--check-command", command, "--check-interval", "0.5")
+    cluster.operator.add_rule("gateway", SID, check_command=command, check_interval=0.5)
     cluster.wait_for("the reports", lambda: read_states() == ["passing", "failing", "passing"])
-    refused = cluster.run_hacore("move", SID, "node2", "--timeout", "60")
-    assert "the check gateway fails on node2: no route" in refused.stdout + refused.stderr
+    with expect_error(ErrorKind.REFUSED, "gateway", "node2", "no route"):
+        cluster.operator.move(SID, "node2", timeout=60)
 
     (tmp_path / "node1.down").write_text("no carrier\n")
     cluster.wait_for("the move", lambda: cluster.is_running(SID) and cluster.status().services[SID].node == "node3")
-    reason = "the check gateway fails on node1: no carrier (exit code 1)"
-    status = cluster.read_status()
-    assert status["nodes"]["node1"]["checks"] == {"gateway": {"state": "failing", "problem": reason}}
-    assert 'hacore_node_check_passing{check="gateway",node="node1"} 0' in cluster.ask("cluster", "metrics")
-    cluster.wait_for("the reason", lambda: reason in cluster.ask("why", SID).partition("It moved")[2])
-    history = cluster.ask("history")
+    operator = cluster.operator
+    ((name, check),) = operator.status().nodes["node1"].checks.items()
+    reason = check.problem or ""
+    assert (name, check.state, "node1: no carrier" in reason) == ("gateway", "failing", True)
+    assert operator.metrics()['hacore_node_check_passing{check="gateway",node="node1"}'] == 0
+    cluster.wait_for("the reason", lambda: any(reason in step.text for step in operator.why(SID).timeline))
+    assert reason in operator.why(SID).text
+    history = "\n".join(entry.text for entry in operator.history())
     assert reason in history
     assert command in history, "it does not look like a secret, so only the traces hide it"
-    assert command in cluster.ask("export")
+    assert operator.export()["rules"]["gateway"]["check"]["command"] == command

@@ -140,7 +140,7 @@ def test_changes_start_the_next_round_at_once(tmp_path: Path) -> None:
     """A migration takes four rounds: of the master, the source LRM, the master again, and the target LRM."""
     with NamespaceCluster(tmp_path, {**PRESETS["fast"], "round_s": 30.0}).run() as cluster:
         began_s = now_s()
-        cluster.run_ok("move", "proc:service1", "node2", "--timeout", "60")
+        cluster.operator.move("proc:service1", "node2", timeout=60)
         assert now_s() - began_s < 15
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.rules import NodeAffinity
 from hacore.core.documents.schema import RULES, Resource, dump
 from hacore.core.documents.unowned import unowned_of
@@ -38,11 +39,12 @@ def test_unrelated_mount_keeps_no_service_down_at_a_drain_of_real_nodes(tmp_path
         cluster.wait_for("the failover", lambda: are_running_on("node2"))
         warned = {sid: cluster.status().services[sid] for sid in SIDS if sid in unowned_of(cluster.read())}
         assert warned
-        assert f"hacore node dismiss mount:{backup}" in cluster.ask("status")
+        warnings = cluster.operator.warnings(WarningCode.SIDE_EFFECT)
+        assert all(f"hacore node dismiss mount:{backup}" in warnings[sid].remedy for sid in warned)
 
-        cluster.run_ok("node", "drain", "node2", "--no-wait")
+        cluster.operator.drain("node2", no_wait=True)
         cluster.wait_for("the drain", lambda: cluster.status().nodes["node2"] == "maintenance")
         cluster.wait_for_start(*SIDS)
         assert {sid: cluster.status().services[sid] for sid in warned} == warned
-        cluster.run_ok("node", "dismiss", f"mount:{backup}")
+        cluster.operator.dismiss(f"mount:{backup}")
         cluster.wait_for("the end of the drain", lambda: are_running_on("node3"))

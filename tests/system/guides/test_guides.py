@@ -51,7 +51,7 @@ def test_virtual_ip(tmp_path: Path) -> None:
 @needs("nginx", "curl")
 def test_web_server(cluster: GuideCluster) -> None:
     assert cluster.follow("web-server.md") == "served by node2\n"
-    assert "group:web is running on node2. It moved from" in cluster.ask("why", "group:web")
+    assert "group:web is running on node2. It moved from" in cluster.operator.why("group:web").text
     cluster.run_on(
         "node2",
         "hacore stop group:web --timeout 60\n"

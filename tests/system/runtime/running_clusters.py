@@ -15,7 +15,7 @@ from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, P
 QUICK_TIMING = {**PATIENT_TIMING, "round_s": 0.3, "monitor_s": 0.5}
 OUTAGE_TIMING = {**TIMING, "watchdog_s": 7.0, "offline_s": 5.0}
 """Leaves a busy machine the time to start daemons."""
-WAIT = f"--timeout={MAX_WAIT_S / 2}"
+WAIT_S = MAX_WAIT_S / 2
 
 
 @contextmanager

@@ -1,6 +1,5 @@
 """A clone of a node of real processes: a copy of the node's state, with access to the same store."""
 
-import json
 import os
 import shutil
 import signal
@@ -11,21 +10,26 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.processes import lock_holder_pid
 from hacore_lab.local.demo import TIMING
 from hacore_lab.local.sqlite import store_path
+from tests.support.cluster_operator import expect_error, quote
 from tests.support.clusters.process_cluster import (
     MAX_WAIT_S,
     ROOT,
     ProcessCluster,
     hacore_command,
     kill_processes,
-    run_hacore,
+    operate,
 )
 from tests.system.runtime.running_clusters import (
     count_events,
     run_cluster,
 )
+
+IS_RUNNING = quote("another machine is running as ") + "node1"
 
 
 @pytest.fixture
@@ -56,13 +60,13 @@ def check_refused(cluster: ProcessCluster, clone: Path) -> None:
         finally:
             node.kill()
         assert trace.stat().st_size == copied, "the daemons of the clone have started"
-        assert "another machine is running as node1" in node.communicate()[1]
+        assert IS_RUNNING in node.communicate()[1]
         assert node.returncode == 1
 
 
 def silence_while_frozen(cluster: ProcessCluster) -> list[int]:
     """Leave node1 as in the middle of a reload: its services run, without lock or heartbeats."""
-    cluster.run_ok("cluster", "pause", "--timeout", "60")
+    cluster.operator.pause(timeout=60)
     daemons = [cluster.daemon_pid("node1", kind) for kind in ("crm", "lrm")]
     for pid in daemons:
         cluster.pause(pid)
@@ -76,12 +80,12 @@ def test_clone_is_refused_and_reported(cluster: ProcessCluster, clone: Path) -> 
     cluster.set_power("node1", "off")
     check_refused(cluster, clone)
     cluster.set_power("node1", "on")
-    cluster.run_ok("cluster", "resume", "--no-wait")
+    cluster.operator.resume(no_wait=True)
     cluster.settle()
-    assert "Another machine has tried to run as node1" in cluster.ask("status")
-    assert 'hacore_refused_machines{node="node1"} 1' in cluster.ask("cluster", "metrics")
-    findings = json.loads(run_hacore(clone, "doctor", "--json").stdout)
-    assert [finding["level"] for finding in findings if finding["code"] == "node_not_registered"] == ["fail"]
+    assert list(cluster.operator.warnings(WarningCode.MACHINE_REFUSED)) == ["node1"]
+    assert cluster.operator.metrics()['hacore_refused_machines{node="node1"}'] == 1
+    findings = operate(clone).doctor()
+    assert [finding.level for finding in findings if finding.code is WarningCode.NODE_NOT_REGISTERED] == ["fail"]
 
 
 def test_repeated_requests_for_a_restart_do_not_kill_the_lrm(cluster: ProcessCluster) -> None:
@@ -98,10 +102,10 @@ def test_repeated_requests_for_a_restart_do_not_kill_the_lrm(cluster: ProcessClu
 
 @pytest.mark.slow
 def test_machine_that_was_wrongly_replaced_writes_nothing_and_ends(cluster: ProcessCluster, clone: Path) -> None:
-    replace = ("node", "add", "node1", "--replace", "--yes")
-    assert "another machine is running as node1" in run_hacore(clone, *replace).stderr
+    with expect_error(ErrorKind.REFUSED, IS_RUNNING):
+        operate(clone).add_node("node1", replace=True)
     daemons = silence_while_frozen(cluster)
-    assert run_hacore(clone, *replace).returncode == 0
+    assert operate(clone).add_node("node1", replace=True).changed
     heartbeat = cluster.read()["heartbeat/node1"]
     for pid in daemons:
         cluster.resume(pid)

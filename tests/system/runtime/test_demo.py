@@ -12,9 +12,11 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.admin.cli import main
+from hacore.node.history.observer import SILENCE
 from hacore_lab.local import demo, overlap_detector
 from hacore_lab.local.demo import NODES, SERVICES, Demo, FaultResult
 from hacore_lab.local.event_feed import narrate
+from tests.support.cluster_operator import quote
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
 from tests.support.protocol_command import run_protocol
 from tests.support.simulated_incidents import ask
@@ -84,7 +86,7 @@ def check_explanations(directory: Path, events: list[Event]) -> None:
     """Check that the history explains the fencings."""
     for number in (1, 2):
         node = node_of(events, number)
-        assert re.search("It was fenced at [^,]*, after it stopped answering at ", ask(directory, node).text)
+        assert re.search(quote("It was fenced") + f" at [^,]*, after it {SILENCE} at ", ask(directory, node).text)
 
 
 def check_story(events: list[Event]) -> None:

@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import RESOURCES, Resource
+from tests.support.cluster_operator import quote
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster
 from tests.system.runtime.worker_node import install_agent
 
@@ -45,11 +47,16 @@ def test_volume_group_is_activated_once_after_a_direct_write(cluster: ProcessClu
     cluster.configure({"ocf:later": volume("node3", "third")})
     cluster.wait_for_start("ocf:later")
     assert (tmp_path / "starts").read_text() == f"{starts}third.later.node3\n"
-    assert "ocf:added is held back: ocf:owner manages the volume group data" in cluster.ask("status")
-    assert "ocf:owner" in cluster.ask("why", "ocf:changed")
+    conflict = cluster.operator.warnings(WarningCode.SERVICE_CONFLICT)["ocf:added"].problem
+    assert ("ocf:owner" in conflict, "data" in conflict.split(), "ocf:added" in cluster.status().held_back) == (
+        True,
+    ) * 3
+    assert "ocf:owner" in cluster.operator.why("ocf:changed").text
 
-    cluster.run_ok("remove", "ocf:owner", "--leave-running")
-    cluster.wait_for("the search", lambda: "already runs on node1" in cluster.status().held_back["ocf:changed"])
+    cluster.operator.remove("ocf:owner", leave_running=True)
+    cluster.wait_for(
+        "the search", lambda: quote("already runs on") + " node1" in cluster.status().held_back["ocf:changed"]
+    )
     (tmp_path / "data.owner.node1").unlink()
     cluster.wait_for("the change to take effect", (tmp_path / "data.changed.node2").exists)
     assert [path.name for path in tmp_path.glob("data.*")] == ["data.changed.node2"]

@@ -44,7 +44,8 @@ def master_rows(cluster: ProcessCluster) -> list[str]:
 def test_ipmi_fencing_recovers_services_before_the_lock_expires(tmp_path: Path) -> None:
     with run_cluster(tmp_path, boot_s=600.0, timing=LONG_WATCHDOG_TIMING) as cluster:
         with attach_bmcs(cluster) as switches:
-            assert " ".join(cluster.ask("node", "device", "node1").split()[:4]) == "level 1 fence_ipmilan on"
+            (device,) = cluster.operator.query_devices("node1")
+            assert (device.level, device.agent, device.state) == (1, "fence_ipmilan", "on")
             node = pause_daemons(cluster)
             cluster.wait_for_failover(node)
         assert "crm.master.take_powered_off_lock" in master_rows(cluster)
@@ -113,7 +114,7 @@ def test_watchdog_resets_the_node_if_the_fence_agent_hangs(tmp_path: Path, monke
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     with run_cluster(tmp_path, boot_s=600.0, timing=TIMING) as cluster:
         for node in cluster.nodes:
-            cluster.run_ok("node", "device", node, "fence_hangs")
+            cluster.operator.add_device(node, "fence_hangs")
         assert set(settings_of(cluster.read()).fencing) == set(cluster.nodes)
         node = pause_daemons(cluster)
         cluster.wait_for_failover(node)

@@ -6,6 +6,8 @@ from contextlib import closing
 from pathlib import Path
 from unittest.mock import patch
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.core.documents.schema import Resource
 from hacore.core.operations.driver import Config
 from hacore.core.protocol.requests import Outcome
@@ -13,6 +15,7 @@ from hacore.linux.procfs import read_file
 from hacore.services import pending_writes
 from hacore.services.execution import helper_process
 from hacore.services.service_processes import ServiceProcesses
+from tests.support.cluster_operator import expect_error, quote
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs_fuse
@@ -89,9 +92,8 @@ def test_watch_leaves_one_process_if_its_request_cannot_be_killed(tmp_path: Path
     wait_until(lambda: not pending_writes.find_hanging_mounts(tmp_path, ()))
 
 
-def list_warnings(cluster: ProcessCluster) -> list[dict[str, str]]:
-    warnings = cluster.read_status()["warnings"]
-    return [warning for warning in warnings if warning["code"] == "mount_hanging"]
+def list_warnings(cluster: ProcessCluster) -> list[Condition]:
+    return list(cluster.operator.warnings(WarningCode.MOUNT_HANGING).values())
 
 
 @in_own_namespaces
@@ -102,14 +104,15 @@ def test_cluster_warns_restarts_and_moves_after_an_exemption(tmp_path: Path) -> 
         cluster.settle()
         server.send_signal(signal.SIGSTOP)
         cluster.wait_for("the warning", lambda: len(list_warnings(cluster)) == len(cluster.nodes))
-        assert f"`hacore cluster set exempt_mounts={tmp_path}/backup`" in list_warnings(cluster)[0]["remedy"]
+        assert f"`hacore cluster set exempt_mounts={tmp_path}/backup`" in list_warnings(cluster)[0].remedy
 
-        assert f"{SID} would stay down" in cluster.run_hacore("move", SID, "node2").stderr
+        with expect_error(ErrorKind.REFUSED, SID + quote(" would stay down")):
+            cluster.operator.move(SID, "node2")
         cluster.kill_until_restart(SID)
-        cluster.run_ok("restart", SID, "--timeout", "120")
+        cluster.operator.restart(SID, timeout=120)
         assert cluster.running_services()[SID][0] == "node1"
 
-        cluster.run_ok("cluster", "set", f"exempt_mounts={tmp_path}/backup/")
+        cluster.operator.set_settings({"exempt_mounts": f"{tmp_path}/backup/"})
         cluster.wait_for("the end of the warning", lambda: not list_warnings(cluster))
-        cluster.run_ok("move", SID, "node2", "--timeout", "120")
+        cluster.operator.move(SID, "node2", timeout=120)
         assert not cluster.list_resets()

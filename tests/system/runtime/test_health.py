@@ -10,8 +10,10 @@ from typing import Any
 import pytest
 
 from hacore.core.daemons.assignments import MAX_PROBES
+from hacore.core.documents.checks import HEALTHY
 from hacore.core.protocol.requests import EXIT_NOTICE, Health
 from hacore.linux import procfs
+from tests.support.cluster_operator import quote
 from tests.support.clusters.process_cluster import SECRET
 from tests.support.waiting import wait_until
 from tests.system.runtime.agent_group import CONFIG, SID, make_group, node
@@ -126,18 +128,28 @@ def test_paused_web_server_is_restarted(tmp_path: Path) -> None:
         port = listener.getsockname()[1]
     pid_file = tmp_path / "pid"
     command = f"echo $$ > {pid_file}; exec {sys.executable} -m http.server {port} --bind 127.0.0.1"
-    check = f"--health-http=http://127.0.0.1:{port}/?{SECRET}", "--health-interval=0.1", "--health-timeout=1"
+    url = f"http://127.0.0.1:{port}/?{SECRET}"
     with run_cluster(tmp_path) as cluster:  # it searches the traces for SECRET
-        cluster.run_ok(
-            "add", "proc:site", "--no-wait", "--node=node1", "--command", command, *check, "--health-retries=2"
+        cluster.operator.add(
+            "proc:site",
+            node="node1",
+            command=command,
+            no_wait=True,
+            health_http=url,
+            health_interval=0.1,
+            health_timeout=1,
+            health_retries=2,
         )
         cluster.wait_for_start("proc:site")
         paused = procfs.read_process(int(pid_file.read_text()))
         assert paused
         os.kill(paused.pid, signal.SIGSTOP)
         cluster.wait_for("the stop", lambda: not procfs.is_alive(paused))
-        cluster.wait_for(
-            "the restart",
-            lambda: (it := cluster.read_status()["services"]["proc:site"])["exits"] and it["health"] == "healthy",
-        )
-        assert "health check failed: timed out after 1 s" in cluster.ask("history", "proc:site")
+
+        def has_recovered() -> bool:
+            service = cluster.operator.status().services["proc:site"]
+            return service.exits > 0 and service.health == HEALTHY
+
+        cluster.wait_for("the restart", has_recovered)
+        reason = quote("health check failed: ") + quote("timed out after ") + "1 s"
+        assert any(reason in entry.text for entry in cluster.operator.history("proc:site"))

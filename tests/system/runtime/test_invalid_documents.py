@@ -48,13 +48,13 @@ def test_invalid_and_newer_documents_end_no_daemon(cluster: ProcessCluster) -> N
     pids, running = [cluster.daemon_pids(node) for node in cluster.nodes], cluster.running_services()
     for key, text in STORED_TEXTS.items():
         add_text(cluster, key, text)
-    cluster.run_ok("add", "proc:later", "--node", "node2", "--command", "exec sleep 1000", "--no-wait")
+    cluster.operator.add("proc:later", node="node2", command="exec sleep 1000", no_wait=True)
     cluster.wait_for_start("proc:later")
     assert [cluster.daemon_pids(node) for node in cluster.nodes] == pids
     assert running.items() <= cluster.running_services().items()
-    answer = cluster.run_hacore("status")
-    assert "hacore cluster document resources proc:bad max_restart --delete" in answer.stdout, answer.stderr
-    cluster.run_ok("cluster", "document", "--delete", "resources", "proc:bad")
+    repairs = [part.repair for part in cluster.operator.status().invalid]
+    assert "hacore cluster document resources proc:bad max_restart --delete" in repairs
+    cluster.operator.delete_document("resources", "proc:bad")
     cluster.set_power("node3", "off")
     cluster.set_power("node3", "on")
     cluster.wait_for("node3 to boot with settings of a newer version", lambda: len(cluster.daemon_pids("node3")) == 3)

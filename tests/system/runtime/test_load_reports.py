@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.node_reports import LOAD_REPORT, LoadReport, load_reports_of
 from hacore.core.documents.schema import RESOURCES, Resource
 from hacore.linux.control_group import find_root
@@ -53,15 +54,13 @@ def test_reported_sizes_limit_a_start_and_reported_usage_causes_one_move(cluster
     cluster.wait_for("the services", lambda: sum(record.running for record in cluster.status().services.values()) == 2)
     written, size = cluster.read()[LOAD_REPORT.key("node1")], read_reports()["node1"].size
     assert (size.maxcpu, size.maxmem) == read_size(find_root())
-    cluster.run_ok(
-        "add", "proc:huge", "--command", "sleep 1000", "--memory", f"{size.maxmem // 1024 + 1}K", "--no-wait"
-    )
-    cluster.wait_for_output("proc:huge cannot start: it needs", "status", "--json")
+    cluster.operator.add("proc:huge", command="sleep 1000", memory=f"{size.maxmem // 1024 + 1}K", no_wait=True)
+    cluster.wait_for_warning(WarningCode.NO_ROOM, "proc:huge")
     assert cluster.read()[LOAD_REPORT.key("node1")] == written
 
-    cluster.run_ok("cluster", "set", "scheduler=dynamic")
+    cluster.operator.set_settings({"scheduler": "dynamic"})
     cluster.wait_for("the usage", lambda: has_measured(1))
-    cluster.run_ok("set", "proc:a", "--no-rebalance")
-    cluster.run_ok("cluster", "set", "rebalance=true")
+    cluster.operator.set("proc:a", rebalance=False)
+    cluster.operator.set_settings({"rebalance": "true"})
     cluster.wait_for("the usage after a move", lambda: has_measured(2))
     assert list(read_reports()["node1"].service_usages) == ["proc:a"]

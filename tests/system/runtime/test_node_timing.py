@@ -1,6 +1,5 @@
 """A cluster of real processes changes its timing without interrupting a service."""
 
-import json
 from pathlib import Path
 
 import pytest
@@ -17,8 +16,8 @@ def test_timing_changes_while_services_run(tmp_path: Path) -> None:
     with run_cluster(tmp_path) as cluster:
         before = cluster.running_services()
         timing = {**settings_of(cluster.read()).timing, "round_s": 1.5, "hardware_s": 12}
-        cluster.run_ok("cluster", "document", SETTINGS, "timing", "--set", json.dumps(timing))
-        cluster.run_ok("cluster", "set", "timing.watchdog_timeout=12s", "--timeout", "80")  # waits for all nodes
+        cluster.operator.replace_document(SETTINGS, "timing", value=timing)
+        cluster.operator.set_settings({"timing.watchdog_timeout": "12s"}, timeout=80)  # waits for all nodes
         cluster.settle()
         assert cluster.running_services() == before, cluster.format_timeline()
         assert cluster.list_resets() == []
@@ -45,5 +44,5 @@ def test_node_that_could_not_start_again_does_not_restart(tmp_path: Path) -> Non
         cluster.wait_for("the error", lambda: CONFIG_NAME in log.read_text())
         config.unlink()
         assert cluster.daemon_pids("node1", "lrm") == lrm
-        cluster.run_ok("cluster", "set", "timing.reboot_timeout=60", "--timeout", "85")
+        cluster.operator.set_settings({"timing.reboot_timeout": 60}, timeout=85)
         assert cluster.running_services() == before

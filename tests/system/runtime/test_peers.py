@@ -1,7 +1,6 @@
 """Messages between nodes on real sockets: who is believed, and what operators see while the store is unavailable."""
 
 import hmac
-import json
 import os
 import signal
 import socket
@@ -20,6 +19,7 @@ from msgspec.structs import asdict, replace
 from hacore.admin.api.node_queries import request_round
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.schema import SECRET_KEY, dump
@@ -42,7 +42,8 @@ from hacore.node.runtime.lease_messages import (
     ping_peers,
 )
 from hacore_lab.local.sqlite import SqliteStore, store_path
-from tests.support.clusters.process_cluster import MAX_WAIT_S, run_hacore
+from tests.support.cluster_operator import Operator
+from tests.support.clusters.process_cluster import MAX_WAIT_S, operate
 from tests.support.damaged_input import damage_json
 from tests.support.waiting import wait_until
 from tests.system.runtime.running_clusters import block_writes, run_cluster
@@ -79,8 +80,9 @@ class Alpha:
     def put(self, key: str, value: object) -> None:
         self.store.transact({}, {key: value})
 
-    def ask(self, *words: str) -> str:
-        return run_hacore(self.home, *words).stdout
+    @property
+    def operator(self) -> Operator:
+        return operate(self.home)
 
     @property
     def endpoint(self) -> Endpoint:
@@ -180,7 +182,7 @@ def test_metrics_show_whether_the_own_crm_answers(alpha: Alpha) -> None:
     wait_until(alpha.load_monitor_copy)
     for node, is_up in (("alpha", 1.0), ("beta", 0.0)):
         (alpha.home / "hacore.toml").write_text(f'node = "{node}"\nstate = "{alpha.home}"')
-        assert f"hacore_node_up {is_up}" in alpha.ask("cluster", "metrics").splitlines()
+        assert alpha.operator.metrics()["hacore_node_up"] == is_up
 
 
 def test_replayed_request_is_ignored_and_a_repeated_one_is_not(alpha: Alpha) -> None:
@@ -243,8 +245,7 @@ def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
 
 def test_key_is_replaced_as_documented(alpha: Alpha) -> None:
     before = alpha.directory.keys.lease
-    result = run_hacore(alpha.home, "cluster", "document", "--delete", SECRET_KEY)
-    assert result.returncode == 0, result.stderr
+    alpha.operator.delete_document(SECRET_KEY)
     wait_until(alpha.refresh)
     assert alpha.directory.keys.lease != before
 
@@ -265,15 +266,14 @@ def test_former_key_reaches_a_lost_machine_but_resets_no_node(alpha: Alpha, tmp_
     alpha.deliver(NOTICE, old_keys)
     assert (received, alpha.deliver(ASK, old_keys)) == ([], ())
     assert not wait_until(alpha.load_monitor_copy).former_keys
-    assert old_keys.lease not in alpha.ask("cluster", "document", SECRET_KEY)
+    assert old_keys.lease not in str(alpha.operator.read_document(SECRET_KEY))
 
 
 def test_doctor_names_the_port_of_a_peer_that_does_not_answer(alpha: Alpha) -> None:
     (alpha.home / "hacore.toml").write_text('node = "alpha"')
     alpha.put(listener_key("beta"), {"addresses": [LOOPBACK], "port": 9})
-    report = alpha.ask("doctor")
-    assert "alpha does not answer" not in report
-    assert "on beta: systemctl status hacore; allow UDP port 9 " in report
+    (finding,) = (finding for finding in alpha.operator.doctor() if finding.code is WarningCode.PEER_UNREACHABLE)
+    assert (finding.subject, "UDP port 9 " in finding.remedy) == ("beta", True)
 
 
 def test_status_asks_the_nodes_if_the_store_does_not_answer(alpha: Alpha) -> None:
@@ -282,10 +282,10 @@ def test_status_asks_the_nodes_if_the_store_does_not_answer(alpha: Alpha) -> Non
     wait_until(lambda: PeerDirectory.load(alpha.home / MONITOR_DIRECTORY).listeners)
     store = '[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9"]'
     (alpha.home / "hacore.toml").write_text(f'node = "alpha"\nstate = "{alpha.home}"\n{store}')
-    result = run_hacore(alpha.home, "status")
-    assert result.returncode == 1
-    assert "alpha yes kept running with the consent of alpha" in " ".join(result.stdout.split())
-    assert json.loads(alpha.ask("status", "--json"))["peers"]["alpha"]["extended_by"] == ["alpha"]
+    outage = alpha.operator.outage()
+    assert outage
+    assert outage.peers["alpha"].addresses
+    assert outage.peers["alpha"].extended_by == ["alpha"]
 
 
 def test_invalid_key_and_address_are_replaced(alpha: Alpha) -> None:
@@ -310,20 +310,16 @@ def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path
         running, secret = cluster.running_services(), PeerDirectory.of(cluster.read()).keys.lease
 
         def is_extended() -> bool:
-            text = cluster.ask("cluster", "metrics")
-            return all(f'hacore_lease_extenders{{node="{node}"}} 3' in text for node in cluster.nodes)
+            metrics = cluster.operator.metrics()
+            return all(metrics.get(f'hacore_lease_extenders{{node="{node}"}}') == 3 for node in cluster.nodes)
 
         with block_writes(cluster):
             cluster.wait_for("extensions", is_extended)
             os.kill(cluster.daemon_pid("node2", "crm"), signal.SIGKILL)
             cluster.wait_for("extensions by the new CRM", is_extended)
-            warnings = cluster.read_status()["warnings"]
-            text = (
-                "node1 cannot reach the store; it keeps its services running, with the consent of node1, node2, node3"
-            )
-            assert any(text in warning["text"] for warning in warnings)
+            assert "node1, node2, node3" in cluster.operator.warnings(WarningCode.LEASE_EXTENDED)["node1"].outlook
         cluster.settle()
         assert cluster.running_services() == running
         assert not cluster.list_resets()
-        assert secret not in cluster.ask("cluster", "document", SECRET_KEY)
+        assert secret not in str(cluster.operator.read_document(SECRET_KEY))
         assert not [file for file in cluster.directory.rglob("trace/*") if secret in file.read_text()]

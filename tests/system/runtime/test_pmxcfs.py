@@ -2,11 +2,14 @@
 
 import subprocess
 import time
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.node.config.directory import read_settings, timing_of
 from hacore_lab.local.emulated_cluster import NODE_VARIABLE
 from hacore_lab.trace_check.checker import check
@@ -17,7 +20,7 @@ from tests.support.clusters.process_cluster import (
     find_processes,
     hacore_command,
     kill_processes,
-    run_hacore,
+    operate,
 )
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
@@ -28,12 +31,20 @@ from tests.support.waiting import wait_for
 @needs_fuse
 def test_service_is_started_relocated_and_recovered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     directory = tmp_path / "cluster"
+    operator = operate(directory)
 
-    def read_status() -> str:
-        return " ".join(run_hacore(directory, "status").stdout.split())
+    def until(what: str, condition: Callable[[ClusterStatus], bool]) -> None:
+        def is_shown() -> bool:
+            status = operator.try_status()
+            return status is not None and condition(status)
 
-    def until(words: str) -> None:
-        wait_for(words, lambda: words in read_status(), 2 * MAX_WAIT_S, interval_s=0.5, describe=read_status)
+        wait_for(what, is_shown, 2 * MAX_WAIT_S, interval_s=0.5, describe=lambda: str(operator.try_status()))
+
+    def until_running(node: str) -> None:
+        def is_running(status: ClusterStatus) -> bool:
+            return (status.service_states["proc:a"], status.services["proc:a"].node) == (ServiceState.RUNNING, node)
+
+        until(f"the start on {node}", is_running)
 
     with pmxcfs_cluster(tmp_path) as pmxcfs:
         pmxcfs.set_environment(monkeypatch.setenv)
@@ -41,14 +52,12 @@ def test_service_is_started_relocated_and_recovered(tmp_path: Path, monkeypatch:
         up = ("local", "up", "--boot", "600", "--set", "round_s=2", "--set", "hardware_s=1", "--set", "offline_s=8")
         site = subprocess.Popen(hacore_command(directory, *up, "--set", "election_s=0"), cwd=ROOT)
         try:
-            until("node1 online node2 online node3 online")
-            added = run_hacore(directory, "add", "proc:a", "--node", "node2", "--command", "exec sleep 1000")
-            assert added.returncode == 0, added.stderr
-            until("proc:a running node2")
-            moved = run_hacore(directory, "move", "proc:a", "node3", "--timeout", "60")
-            assert moved.returncode == 0, moved.stderr
-            run_hacore(directory, "local", "power", "node3", "off")
-            until("proc:a running node1")
+            until("all nodes", lambda status: list(status.node_states.values()) == [NodeState.ONLINE] * 3)
+            operator.add("proc:a", node="node2", command="exec sleep 1000")
+            until_running("node2")
+            operator.move("proc:a", "node3", timeout=60)
+            operator.set_power("node3", "off")
+            until_running("node1")
             site.terminate()
             assert site.wait(MAX_WAIT_S) == 0
             assert find_processes(directory) == []

@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import RESOURCES, Resource
+from tests.support.cluster_operator import quote
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.fake_proxmox import FakeProxmox
 from tests.support.own_namespaces import in_own_namespaces, run_shell
@@ -65,15 +67,15 @@ def test_guest_is_not_taken_from_an_unreachable_node(tmp_path: Path) -> None:
         nodes_with = cluster.proxmox.nodes_with
         cluster.set_power("node3", "off")
         cluster.migrate_in_proxmox("node3")
-        cluster.wait_for(
-            "a reaction",
-            lambda: (
-                nodes_with(SID) != ["node3"] or "node fence node3 --already-off" in cluster.run_hacore("status").stdout
-            ),
-        )
+
+        def asks_for_confirmation() -> bool:
+            remedies = [warning.remedy for warning in cluster.operator.status().warnings]
+            return any("`hacore node fence node3 --already-off`" in remedy for remedy in remedies)
+
+        cluster.wait_for("a reaction", lambda: nodes_with(SID) != ["node3"] or asks_for_confirmation())
         assert nodes_with(SID) == ["node3"]
         cluster.proxmox.write("state.100", "stopped")
-        cluster.run_ok("node", "fence", "node3", "--already-off", "--yes", "--no-wait")
+        cluster.operator.fence("node3", already_off=True, no_wait=True)
         cluster.wait_for("the recovery", lambda: cluster.is_running(SID))
         assert nodes_with(SID) == [cluster.status().services[SID].node] != ["node3"]
 
@@ -85,15 +87,15 @@ def test_guest_is_followed_and_then_moved_and_recovered(tmp_path: Path) -> None:
         cluster.wait_for_record("started", "node3")
         assert cluster.proxmox.calls() == ["qm start 100"]
 
-        cluster.run_ok("set", SID, "--state", "stopped")
+        cluster.operator.set(SID, state="stopped")
         cluster.wait_for_record("stopped", "node3")
         cluster.migrate_in_proxmox("node1")
         cluster.wait_for_record("stopped", "node1")
-        for node, options in (("node3", ["--restart"]), ("node2", [])):
-            cluster.run_ok("move", SID, node, *options)
+        for node, restart in (("node3", True), ("node2", False)):
+            cluster.operator.move(SID, node, restart=restart)
             cluster.wait_for_record("stopped", node)
             assert cluster.proxmox.nodes_with(SID) == [node]
-        cluster.run_ok("set", SID, "--state", "started")
+        cluster.operator.set(SID, state="started")
         cluster.wait_for_record("started", "node2")
         assert cluster.proxmox.nodes_with(SID) == ["node2"]
 
@@ -104,20 +106,26 @@ def test_guest_is_followed_and_then_moved_and_recovered(tmp_path: Path) -> None:
         assert cluster.proxmox.nodes_with(SID) == ["node3"]
 
 
+def find_operation(cluster: ProcessCluster) -> str | None:
+    """Return the operation of Proxmox VE that `hacore status` shows for the guest."""
+    busy = cluster.operator.status().services[SID].busy
+    return busy.operation if busy else None
+
+
 @in_own_namespaces
 def test_backup_is_waited_for_and_its_stale_lock_is_removed(tmp_path: Path) -> None:
     with run_cluster(tmp_path) as cluster:
         proxmox = cluster.proxmox
         with proxmox.run_backup(SID, "stopped"):
-            cluster.wait_for("the lock", lambda: "busy: backup" in cluster.run_hacore("status").stdout)
-            cluster.run_ok("move", SID, "node2", "--no-wait")
-            cluster.wait_for("the wait", lambda: "until its backup has ended" in cluster.run_hacore("status").stdout)
+            cluster.wait_for("the lock", lambda: find_operation(cluster) == "backup")
+            cluster.operator.move(SID, "node2", no_wait=True)
+            cluster.wait_for_warning(WarningCode.WAITS_FOR_OPERATION, SID, "backup")
             assert proxmox.calls() == ["qm start 100"]
         cluster.wait_for_record("started", "node2")
-        assert "Crashes" not in cluster.run_hacore("status", SID).stdout
+        assert cluster.operator.status().services[SID].exits == 0
 
         proxmox.config(SID).write_text("lock: backup\n")
-        cluster.wait_for("the warning", lambda: "qm unlock 100" in cluster.run_hacore("status").stdout)
+        cluster.wait_for_warning(WarningCode.SERVICE_LOCKED, SID, "qm unlock 100")
         cluster.set_power("node2", "off")
         proxmox.write("state.100", "stopped")
         cluster.wait_for("the recovery", lambda: proxmox.state(SID) == "running" and cluster.is_running(SID))
@@ -129,14 +137,14 @@ def test_guest_with_local_disks_moves_only_with_them(tmp_path: Path) -> None:
     with run_cluster(tmp_path) as cluster:
         proxmox = cluster.proxmox
         proxmox.config(SID).write_text("scsi0: local-zfs:vm-100-disk-0\n")
-        for node, options in (("node2", []), ("node3", ["--restart"])):
-            cluster.run_ok("move", SID, node, *options)
+        for node, restart in (("node2", False), ("node3", True)):
+            cluster.operator.move(SID, node, restart=restart)
             cluster.wait_for_record("started", node)
         assert [call.split()[3] for call in proxmox.calls("migrate")] == ["node2", "node3"]
 
         cluster.set_power("node3", "off")
         proxmox.write("state.100", "stopped")
-        cluster.wait_for("the refusal", lambda: "its disks are on node3" in cluster.run_hacore("status").stdout)
+        cluster.wait_for_warning(WarningCode.SERVICE_PROBLEM, SID, quote("its disks are on ") + "node3")
         cluster.set_power("node3", "on")
         cluster.wait_for("the start", lambda: proxmox.state(SID) == "running")
         assert proxmox.nodes_with(SID) == ["node3"]

@@ -13,8 +13,10 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
 from hacore.linux.procfs import descendants
 from hacore_lab.local.demo import SERVICES, TIMING
+from tests.support.cluster_operator import CommandError
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.running_clusters import (
     run_cluster,
@@ -62,11 +64,17 @@ class FaultInjector:
                     self.paused[pid] = time.monotonic() + self.random.uniform(0, 6)
                 print(f"{time.clock_gettime(time.CLOCK_BOOTTIME):.3f} {number.name} {what} {pid}")
 
-    def run_command(self, *words: str) -> None:
-        """Run a random command, which may be refused."""
-        answer = self.cluster.run_hacore(*words)
-        print(*words, answer.stdout, answer.stderr, sep="; ", end="")
-        assert "Traceback" not in answer.stderr, answer.stderr
+    def move_service(self) -> None:
+        """Request a random move. It may be refused, and a paused daemon may block the store."""
+        sid = self.random.choice(sorted(SERVICES))
+        node = self.random.choice(self.cluster.nodes)
+        print(f"move {sid} {node}")
+        try:
+            self.cluster.operator.move(sid, node, no_wait=True)
+        except CommandError as error:
+            if error.kind not in {ErrorKind.REFUSED, ErrorKind.STORE_UNAVAILABLE}:
+                raise
+            print(error.message)
 
     def resume_due(self, now: float) -> None:
         """Resume paused processes that are due and still alive."""
@@ -87,8 +95,8 @@ class FaultInjector:
                     self.signal_victims(signal.SIGSTOP)
                 case "restart":
                     self.cluster.restart_lrm(self.random.choice(self.cluster.nodes))
-                case verb:
-                    self.run_command(verb, self.random.choice(sorted(SERVICES)), self.random.choice(self.cluster.nodes))
+                case "move":
+                    self.move_service()
             time.sleep(self.random.uniform(0, 2.0))
             self.resume_due(time.monotonic())
             assert self.cluster.detector_events("overlap") == [], self.cluster.format_timeline()
@@ -118,7 +126,7 @@ def test_random_kills(cluster: ProcessCluster) -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     "faults",
-    [("kill",), ("kill", "pause"), ("kill", "pause", "restart", "migrate")],
+    [("kill",), ("kill", "pause"), ("kill", "pause", "restart", "move")],
     ids="-".join,
 )
 def test_random_faults_for_long(cluster: ProcessCluster, faults: tuple[str, ...]) -> None:

@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
+from hacore.admin.cli.json_output import ErrorKind
 from hacore.core.documents.node_reports import REPLICAS_REPORT, read_current
 from hacore.core.documents.schema import RESOURCES, Resource
+from tests.support.cluster_operator import expect_error
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.plugins import write_metadata
 from tests.system.runtime.running_clusters import (
@@ -61,7 +63,7 @@ def test_outdated_node_is_used_only_after_its_resynchronisation(cluster: Process
     def wait_for_record(*nodes: str) -> None:
         cluster.wait_for(f"the record {nodes}", lambda: read_current(cluster.read(), NAME) == [*nodes])
 
-    cluster.run_ok("node", "claim", NAME, "--node", "node1")  # without daemons
+    cluster.operator.claim(NAME, node="node1")  # without daemons
     set_device("node1", "resyncing", True, False)
     set_device("node2", "resyncing", False, True, False, 47)
     cluster.bring_up()
@@ -72,9 +74,14 @@ def test_outdated_node_is_used_only_after_its_resynchronisation(cluster: Process
     set_device("node2", "connected", True, True)
     set_device("node1", "connected", True, True)
     wait_for_record("node1", "node2")
-    assert cluster.run_hacore("node", "claim", NAME, "--node", "node2").returncode == 1
+    with expect_error(ErrorKind.REFUSED):
+        cluster.operator.claim(NAME, node="node2")
 
     set_device("node1", "disconnected", True, False)
     wait_for_record("node1")
-    text = f"the replica of {NAME} on node1 is disconnected; current: node1"
-    cluster.wait_for_output(text, "history", "--json")
+
+    def is_recorded() -> bool:
+        texts = [entry.text for entry in cluster.operator.history("node1", event="replica_state")]
+        return any(NAME in text and "disconnected" in text and text.endswith("node1") for text in texts)
+
+    cluster.wait_for("the entry in the history", is_recorded)

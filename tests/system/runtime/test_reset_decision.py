@@ -49,14 +49,11 @@ print(ResetRecord(pathlib.Path(sys.argv[1])).reasons)
 def test_only_nodes_with_undeclared_or_vetoed_services_are_reset(tmp_path: Path) -> None:
     """All nodes lose their leases: node1 has an undeclared service, and storage vetoes a declaration on node2."""
 
-    def add(sid: str, node: str, *options: str) -> None:
-        cluster.run_ok("add", sid, "--node", node, "--command", "sleep 1000", *options)
-
     with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill")) as cluster:
         mount_file_server(tmp_path / "share")
         cluster.settle()
-        add("proc:plain", "node1", "--no-shared-storage")
-        add("proc:writer", "node2", "--if-isolated", "kill")
+        cluster.operator.add("proc:plain", node="node1", command="sleep 1000", shared_storage=False)
+        cluster.operator.add("proc:writer", node="node2", command="sleep 1000", if_isolated="kill")
         record = cluster.directory / "nodes/node3/shared-storage"
         cluster.wait_for("the search for storage", lambda: record.exists() and "/share" in record.read_text())
 
@@ -71,7 +68,7 @@ def test_only_nodes_with_undeclared_or_vetoed_services_are_reset(tmp_path: Path)
 @pytest.mark.timed
 def test_fencing_off_resets_a_node_whose_services_are_declared_safe_to_kill(tmp_path: Path) -> None:
     with run_cluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill") as cluster:
-        cluster.run_ok("node", "fence", "node2", "--yes", "--timeout", "60")
+        cluster.operator.fence("node2", timeout=60)
         assert cluster.list_resets() == ["node2"]
 
 

@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import RESOURCES, Resource
+from tests.support.cluster_operator import quote
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.running_clusters import (
     QUICK_TIMING,
@@ -54,16 +56,20 @@ def test_member_that_starts_at_boot_is_stopped_and_reported(cluster: ProcessClus
     cluster.set_power("node3", "on")
     cluster.wait_for("an attempt to stop the copy", (tmp_path / "stops").exists)
     wait_for_report("stuck")
-    assert "group:shop runs on node3 and CANNOT BE STOPPED: ocf:disk" in cluster.ask("status", "--json")
-    metrics = cluster.ask("cluster", "metrics")
-    assert 'hacore_second_copy_running{node="node3",service="group:shop"} 1' in metrics
-    assert 'hacore_second_copies_total{service="group:shop"} 1' in metrics
+    (copy,) = cluster.operator.status().second_copies
+    assert (copy.service, copy.node, copy.state, copy.may_run) == ("group:shop", "node3", "stuck", True)
+    assert cluster.operator.warnings(WarningCode.SECOND_COPY_RUNNING)["group:shop"].cause.startswith("ocf:disk")
+    metrics = cluster.operator.metrics()
+    assert metrics['hacore_second_copy_running{node="node3",service="group:shop"}'] == 1
+    assert metrics['hacore_second_copies_total{service="group:shop"}'] == 1
 
     (tmp_path / "stop-disk.node3").unlink()
     wait_for_report("stopped")
-    report = cluster.read_status()
-    assert [(copy["node"], copy["may_run"], copy["count"]) for copy in report["second_copies"]] == [("node3", False, 1)]
-    assert "a second copy of ocf:disk in group:shop was stopped on node3" in report["warnings"][0]["text"]
+    status = cluster.operator.status()
+    (copy,) = status.second_copies
+    assert (copy.node, copy.state, copy.may_run, copy.count) == ("node3", "stopped", False, 1)
+    assert copy.members == ["ocf:disk"]
+    assert (status.warnings[0].code, status.warnings[0].subject) == (WarningCode.SECOND_COPY_ENDED, "group:shop")
     assert not (tmp_path / "disk.node3").exists()
     assert set((tmp_path / "stops").read_text().split()) == {"disk.node3"}
     cluster.wait_for("notifications", lambda: (tmp_path / "notified").read_text().count('"second_copy"') == 3)
@@ -71,16 +77,12 @@ def test_member_that_starts_at_boot_is_stopped_and_reported(cluster: ProcessClus
 
 def test_member_of_a_stopped_group_is_stopped_and_reported(cluster: ProcessCluster, tmp_path: Path) -> None:
     cluster.wait_for_start(*SERVICES)
-    cluster.ask("stop", "group:shop")
-    assert cluster.read_status()["second_copies"] == []
+    cluster.operator.stop("group:shop")
+    assert cluster.operator.status().second_copies == []
     (tmp_path / "disk.node1").touch()
-    cluster.wait_for("the warning", lambda: "second_copy_ended" in cluster.ask("status", "--json"))
+    cluster.wait_for_warning(WarningCode.SECOND_COPY_ENDED, "group:shop")
     assert not (tmp_path / "disk.node1").exists()
-    (copy,) = cluster.read_status()["second_copies"]
-    assert (copy["node"], copy["state"], copy["members"], copy["is_on_own_node"]) == (
-        "node1",
-        "stopped",
-        ["ocf:disk"],
-        True,
-    )
-    cluster.wait_for("the history", lambda: "hacore stopped group:shop on node1" in cluster.ask("history"))
+    (copy,) = cluster.operator.status().second_copies
+    assert (copy.node, copy.state, copy.members, copy.is_on_own_node) == ("node1", "stopped", ["ocf:disk"], True)
+    stop = quote("hacore stopped ") + "group:shop on node1"
+    cluster.wait_for("the history", lambda: any(stop in entry.text for entry in cluster.operator.history("group:shop")))

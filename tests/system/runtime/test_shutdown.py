@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.schema import lrm_of
 from hacore_lab.local.sqlite import store_path
@@ -48,13 +49,13 @@ def find_nodes(cluster: ProcessCluster) -> dict[str, str]:
 
 def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(cluster: ProcessCluster) -> None:
     before = find_nodes(cluster)
-    cluster.run_ok("cluster", "pause", "--timeout", "60")
+    cluster.operator.pause(timeout=60)
     shut_down(cluster, "node1")
     cluster.set_power("node1", "on")
     cluster.wait_for("the node", lambda: cluster.status().nodes["node1"] == "online")
-    cluster.run_ok("cluster", "shutdown")
+    cluster.operator.shutdown()
     assert (cluster.running_services(), len(cluster.detector_events("down"))) == ({}, len(before))
-    assert "hacore cluster shutdown --cancel" in cluster.ask("status")
+    assert cluster.operator.warnings(WarningCode.SHUT_DOWN)
     cluster.set_power("node3", "off")
     cluster.set_power("node3", "on")
     cluster.settle()
@@ -64,9 +65,9 @@ def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(
 
 def test_cluster_shutdown_is_explained_and_cancelled(cluster: ProcessCluster) -> None:
     before = find_nodes(cluster)
-    cluster.run_ok("cluster", "shutdown")
-    assert "The cluster is shut down" in cluster.ask("why")
-    cluster.run_ok("cluster", "shutdown", "--cancel")
+    cluster.operator.shutdown()
+    assert WarningCode.SHUT_DOWN in cluster.operator.why().obstacles
+    cluster.operator.shutdown(cancel=True)
     cluster.settle()
     assert find_nodes(cluster) == before
 
@@ -82,7 +83,7 @@ def test_shutdown_during_a_reload_has_the_services_recovered(cluster: ProcessClu
 
 
 def test_shutdown_during_a_reload_stops_the_services_without_the_store(cluster: ProcessCluster) -> None:
-    cluster.run_ok("cluster", "pause", "--timeout", "60")
+    cluster.operator.pause(timeout=60)
     before = set(cluster.daemon_pids("node1"))
     with closing(sqlite3.connect(store_path(cluster.directory), MAX_WAIT_S)) as connection:
         connection.execute("ALTER TABLE documents RENAME TO away")

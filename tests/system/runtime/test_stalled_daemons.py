@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import ServiceState
 from hacore.linux.procfs import descendants
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.process_limit import forbid_new_processes, needs_process_limit
@@ -31,20 +33,20 @@ class InterruptedCluster(ProcessCluster):
         """Check nothing: a round that an exception interrupts neither follows the tables nor can be replayed."""
 
 
-def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning: str) -> None:
+def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning: WarningCode) -> None:
     """Kill the service. It must be shown as unknown, and then run elsewhere, after a reset of only its node."""
 
     def is_shown_as_unknown() -> bool:
-        status = cluster.read_status()
-        warnings = {(it["code"], it["subject"]) for it in status["warnings"]}
-        is_unknown = status["services"][sid]["observed"] == "unknown"
-        return is_unknown and {("report_outdated", sid), (warning, node)} <= warnings
+        status = cluster.operator.status()
+        warnings = {(condition.code, condition.subject) for condition in status.warnings}
+        is_unknown = status.services[sid].observed == "unknown"
+        return is_unknown and {(WarningCode.REPORT_OUTDATED, sid), (warning, node)} <= warnings
 
     node, pid = cluster.running_services()[sid]
     os.kill(pid, signal.SIGKILL)
     cluster.wait_for("the service to be shown as unknown", is_shown_as_unknown)
-    assert f'hacore_service_running{{service="{sid}"}} 1' not in cluster.ask("cluster", "metrics")
-    assert not cluster.ask("why", sid).startswith(f"{sid} is running")
+    assert not cluster.operator.metrics().get(f'hacore_service_running{{service="{sid}"}}')
+    assert cluster.operator.why(sid).state != ServiceState.RUNNING
     cluster.wait_for_failover(node)
     assert cluster.list_resets() == [node]
 
@@ -53,17 +55,17 @@ def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning:
 @pytest.mark.parametrize("is_master", [True, False])
 def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path, is_master: bool) -> None:
     with run_cluster(tmp_path, InterruptedCluster, boot_s=600.0, timing=TIMING) as cluster:
-        cluster.run_ok("cluster", "set", "hang_limit=15s")
-        master = cluster.read_status()["master"]["node"]
+        cluster.operator.set_settings({"hang_limit": "15s"})
+        master = cluster.operator.status().master.node
         sid, (node, _) = min(it for it in cluster.running_services().items() if (it[1][0] == master) == is_master)
         main = cluster.host_status()[node]["pid"]
         with forbid_new_processes([main, *descendants(main)]):
-            check_failover_of_killed_service(cluster, sid, "node_defective")
+            check_failover_of_killed_service(cluster, sid, WarningCode.NODE_DEFECTIVE)
 
 
 def test_node_whose_lrm_has_lost_a_thread_loses_its_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "sitecustomize.py").write_text(FAILING_EXIT_WATCHER)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     with run_cluster(tmp_path, boot_s=600.0, timing=TIMING) as cluster:
-        cluster.run_ok("cluster", "set", "hang_limit=15s")
-        check_failover_of_killed_service(cluster, min(cluster.running_services()), "node_hanging")
+        cluster.operator.set_settings({"hang_limit": "15s"})
+        check_failover_of_killed_service(cluster, min(cluster.running_services()), WarningCode.NODE_HANGING)

@@ -1,5 +1,6 @@
 """The disk with the nodes' state is full, read-only, or does not answer: no node is reset, and daemons can restart."""
 
+import errno
 import os
 import signal
 import time
@@ -8,6 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.node_reports import describe_hang
+from hacore.core.protocol.requests import STATE_DISK
 from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
@@ -68,7 +72,7 @@ def test_disk_that_does_not_answer(cluster: ProcessCluster, disk: Path) -> None:
     try:
         restart_daemons(cluster)
         time.sleep(FROZEN_S)
-        cluster.wait_for_output("the disk with its state does not answer", "status")
+        cluster.wait_for_warning(WarningCode.NODE_HANGING, "node1", describe_hang(STATE_DISK))
         assert cluster.is_settled()
     finally:
         run_command("fsfreeze", "--unfreeze", disk)
@@ -86,4 +90,4 @@ def test_read_only_disk(cluster: ProcessCluster, disk: Path) -> None:
     """The kernel makes a file system read-only after an error of its disk."""
     with make_read_only(disk):
         restart_daemons(cluster)
-        cluster.wait_for_output("cannot be written", "status")
+        cluster.wait_for_warning(WarningCode.DISK_FULL, "node1", os.strerror(errno.EROFS))

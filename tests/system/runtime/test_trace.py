@@ -53,7 +53,7 @@ def stopped_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proces
         cluster.restart_lrm("node1")
         cluster.wait_for("the LRM to restart", lambda: sum("begin" in it for it in cluster.trace("node1", "lrm")) == 2)
         cluster.settle()
-        cluster.run_ok("move", "proc:web", "node2", "--timeout", "40")
+        cluster.operator.move("proc:web", "node2", timeout=40)
         assert cluster.stop() == 0
         yield cluster
 

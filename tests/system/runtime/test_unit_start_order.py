@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.services.unit import START_WAIT_S
+from tests.support.cluster_operator import RuleOptions
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
@@ -14,7 +15,7 @@ from tests.support.machine import HostMachine, needs_machines
 
 pytestmark = [needs_etcd, needs_namespaces, *needs_machines, pytest.mark.slow, pytest.mark.timeout(400)]
 
-RULES = {"app": "--requires unit:db", "report": "--after unit:db"}
+RULES = {"app": RuleOptions(requires="unit:db"), "report": RuleOptions(after="unit:db")}
 
 
 def test_start_order_waits_until_the_unit_is_active(tmp_path: Path) -> None:
@@ -28,10 +29,11 @@ def test_start_order_waits_until_the_unit_is_active(tmp_path: Path) -> None:
                 record = f"ExecStartPre=-sh -c 'systemctl is-active db >> /run/db-at-start-of-{name}'"
                 machine.write_unit(name, record, "ExecStart=sleep 1000")
         for name in ("db", *RULES):
-            cluster.add(f"unit:{name}", "--state stopped")
+            a.operator.add(f"unit:{name}", node="a", state="stopped", no_wait=True)
         for name, rule in RULES.items():
-            a.run_ok(f"hacore cluster rule {name}-order unit:{name} {rule}")
-        a.run_ok("for unit in db app report; do hacore start unit:$unit --no-wait; done")
+            a.operator.add_rule(f"{name}-order", f"unit:{name}", **rule)
+        for name in ("db", *RULES):
+            a.operator.start(f"unit:{name}", no_wait=True)
 
         cluster.wait_for("unit:db to be shown as running", lambda: cluster.find_node("unit:db"))
         assert a.has("systemctl is-active db")

@@ -6,14 +6,17 @@ import signal
 import subprocess
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from hacore.admin.api.store_access import update
+from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.schema import UPDATE, Update, update_of
 from hacore.linux.own_process import own_command
 from hacore.node.config.machine import CONFIG_NAME
+from tests.support.cluster_operator import Operator, expect_error, quote
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command
 from tests.support.plugins import write_metadata
 from tests.support.processes import python_words, run_captured, run_process
@@ -22,7 +25,6 @@ from tests.system.runtime.running_clusters import (
     share_cluster,
 )
 
-REFUSED, INCOMPLETE = 1, 3
 TIMING = {**PATIENT_TIMING, "call_timeout_s": 1.0, "hardware_s": 4.0}
 """One test waits for the lifetime of a lock."""
 
@@ -30,15 +32,14 @@ TIMING = {**PATIENT_TIMING, "call_timeout_s": 1.0, "hardware_s": 4.0}
 shared_cluster = share_cluster(timing=TIMING)
 
 
-def run_update(cluster: ProcessCluster, exit_code: int, *words: str) -> str:
-    """Run an update that must end with this code, and return its error."""
-    answer = cluster.run_hacore("node", "update", *words)
-    assert answer.returncode == exit_code, answer.stderr + cluster.format_timeline()
-    return answer.stderr
+def check_refusal(cluster: ProcessCluster, node: str, reason: str) -> None:
+    with expect_error(ErrorKind.REFUSED, reason):
+        cluster.operator.update_node(node, "false")
 
 
-def refusal(cluster: ProcessCluster, node: str) -> str:
-    return run_update(cluster, REFUSED, node, "--", "false")
+def operate_with(cluster: ProcessCluster, **options: Any) -> Operator:
+    """Return an operator whose commands get these options of ``subprocess.run``."""
+    return Operator(lambda words: run_captured(own_command(cluster.directory, *words), timeout=MAX_WAIT_S, **options))
 
 
 def list_threads(pid: int) -> set[str]:
@@ -50,7 +51,7 @@ def test_command_runs_while_the_lrm_is_down_and_no_service_is_touched(cluster: P
     running, daemons, init = cluster.running_services(), cluster.daemon_pids(node), cluster.host_status()[node]["pid"]
     looked, threads = tmp_path / "looked", list_threads(init)
     look = f"sleep 1; for each in lrm crm; do flock -n {cluster.home(node)}/$each.lock echo $each is down || true; done"
-    cluster.run_ok("node", "update", node, "--", "sh", "-c", f"{{ {look}; }} > {looked}")
+    cluster.operator.update_node(node, "sh", "-c", f"{{ {look}; }} > {looked}")
     assert looked.read_text() == "lrm is down\n"
     assert cluster.running_services() == running
     assert cluster.is_settled()
@@ -64,34 +65,34 @@ def test_command_runs_while_the_lrm_is_down_and_no_service_is_touched(cluster: P
 def test_all_nodes_one_after_the_other(cluster: ProcessCluster, tmp_path: Path) -> None:
     running = cluster.running_services()
     listed = tmp_path / "listed"
-    answer = cluster.run_hacore("node", "update", "--rolling", "--", "sh", "-c", f"echo x >> {listed}")
-    assert (answer.returncode, answer.stdout) == (0, "updated: node1, node2, node3\n"), answer.stderr
+    assert cluster.operator.update_all_nodes("sh", "-c", f"echo x >> {listed}").nodes == cluster.nodes
     assert listed.read_text() == "x\n" * 3
     assert cluster.running_services() == running
 
 
 def test_rolling_update_stops_at_the_first_failure(cluster: ProcessCluster, tmp_path: Path) -> None:
     there = f"sh -c 'echo {{node}} >> {tmp_path}/asked; test {{node}} != node2'"
-    assert "stopped at node2" in run_update(cluster, INCOMPLETE, "--rolling", "--via", there, "--", "true")
+    with expect_error(ErrorKind.INCOMPLETE, quote("stopped at ") + "node2"):
+        cluster.operator.update_all_nodes("true", via=there)
     assert (tmp_path / "asked").read_text() == "node1\nnode2\n"
 
 
 @pytest.mark.slow
 def test_failed_command_is_reported_after_the_node_is_restored(cluster: ProcessCluster) -> None:
     running = cluster.running_services()
-    assert "back to its previous state, but the command exited with 7" in run_update(
-        cluster, INCOMPLETE, "node2", "--", "sh", "-c", "exit 7"
-    )
+    with expect_error(ErrorKind.INCOMPLETE, quote("back to its previous state, but the command exited with ") + "7"):
+        cluster.operator.update_node("node2", "sh", "-c", "exit 7")
     assert cluster.running_services() == running
 
 
 @pytest.mark.slow
 def test_node_whose_drain_cannot_end_is_updated(cluster: ProcessCluster) -> None:
-    cluster.run_ok("add", "proc:pinned", "--command", "exec sleep 600", "--only-on", "node1")
-    assert cluster.run_hacore("node", "drain", "node1").returncode == 1
-    cluster.run_ok("node", "update", "node1", "--", "true")
-    cluster.run_ok("node", "resume", "node1")
-    cluster.run_ok("remove", "proc:pinned", "--stop")
+    cluster.operator.add("proc:pinned", command="exec sleep 600", only_on="node1")
+    with expect_error(ErrorKind.FAILED, "proc:pinned"):
+        cluster.operator.drain("node1")
+    cluster.operator.update_node("node1", "true")
+    cluster.operator.resume_node("node1")
+    cluster.operator.remove("proc:pinned", stop=True)
 
 
 def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tmp_path: Path) -> None:
@@ -101,14 +102,12 @@ def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tm
         (tmp_path / "hacore" / module).touch()
     running, kept = cluster.running_services(), [cluster.daemon_pid("node3", daemon) for daemon in ("watchdog", "crm")]
     broken = cluster.directory / CONFIG_NAME
-    command = own_command(cluster.directory, "node", "update", "node3", "--", "sh", "-c", f"echo 'nod = 1' > {broken}")
+    operator = operate_with(cluster, cwd=tmp_path)
     try:
-        answer = run_captured(command, timeout=MAX_WAIT_S, cwd=tmp_path)
+        with expect_error(ErrorKind.INCOMPLETE, quote("does not run (") + "hacore: ", "`nod`"):
+            operator.update_node("node3", "sh", "-c", f"echo 'nod = 1' > {broken}")
     finally:
         broken.unlink(missing_ok=True)
-    assert answer.returncode == INCOMPLETE, answer.stderr
-    assert "does not run (hacore: " in answer.stderr
-    assert "unknown field `nod`" in answer.stderr
     cluster.wait_for("the LRM to come back once it can", cluster.is_settled)
     assert [cluster.daemon_pid("node3", daemon) for daemon in ("watchdog", "crm")] == kept
     assert cluster.running_services() == running
@@ -122,9 +121,8 @@ def test_update_that_breaks_a_plug_in_is_incomplete(tmp_path: Path, monkeypatch:
     monkeypatch.setenv("PYTHONPATH", str(module.parent))
     with run_cluster(tmp_path, timing=TIMING) as cluster:
         running = cluster.running_services()
-        assert "the daemons have restarted, but cannot load type 'disk'" in run_update(
-            cluster, INCOMPLETE, "node3", "--", "rm", str(module)
-        )
+        with expect_error(ErrorKind.INCOMPLETE, quote("the daemons have restarted, but "), "'disk'"):
+            cluster.operator.update_node("node3", "rm", str(module))
         assert cluster.running_services() == running
 
 
@@ -133,12 +131,8 @@ def test_installed_version_is_checked_even_if_another_one_updates_the_node(
 ) -> None:
     """As when the virtual environment of a checkout is active. That version does not run after the update."""
     shutil.copytree(ROOT / "hacore", tmp_path / "hacore")
-    command = own_command(
-        cluster.directory, "node", "update", "node3", "--", "rm", str(tmp_path / "hacore" / "__main__.py")
-    )
-    variables = {**os.environ, "PYTHONPATH": str(tmp_path)}
-    answer = run_captured(command, timeout=MAX_WAIT_S, env=variables)
-    assert answer.returncode == 0, answer.stderr
+    operator = operate_with(cluster, env={**os.environ, "PYTHONPATH": str(tmp_path)})
+    operator.update_node("node3", "rm", str(tmp_path / "hacore" / "__main__.py"))
     assert cluster.is_settled()
 
 
@@ -154,7 +148,7 @@ def test_lrm_restarts_after_a_killed_update(cluster: ProcessCluster, tmp_path: P
         cluster.wait_for("the LRM to be gone", lambda: not cluster.daemon_pids("node1", "lrm"))
         time.sleep(1.0)  # long enough for the node to have started another
         assert cluster.daemon_pids("node1", "lrm") == []
-        assert "node1 is being updated" in refusal(cluster, "node2")
+        check_refusal(cluster, "node2", "node1" + quote(" is being updated"))
         (child,) = (int(pid) for pid in Path(f"/proc/{updating.pid}/task/{updating.pid}/children").read_text().split())
     finally:
         updating.kill()
@@ -163,18 +157,19 @@ def test_lrm_restarts_after_a_killed_update(cluster: ProcessCluster, tmp_path: P
     os.kill(child, signal.SIGKILL)  # the command has outlived the update
     assert cluster.daemon_pid("node1", "lrm") != lrm
     assert cluster.running_services() == running
-    assert "hacore node update node1 --clear" in refusal(cluster, "node1")
-    cluster.run_ok("node", "update", "node1", "--clear")
-    run_update(cluster, REFUSED, "node1", "--clear")
-    cluster.run_ok("node", "update", "node1", "--", "true")
+    check_refusal(cluster, "node1", "`hacore node update node1 --clear`")
+    cluster.operator.clear_update("node1")
+    with expect_error(ErrorKind.NOT_FOUND):
+        cluster.operator.clear_update("node1")
+    cluster.operator.update_node("node1", "true")
 
 
 def test_refusal_names_the_reason(cluster: ProcessCluster) -> None:
     before = {node: cluster.daemon_pids(node) for node in cluster.nodes}
-    assert "node9 is not running on this machine" in refusal(cluster, "node9")
+    check_refusal(cluster, "node9", "`systemctl status hacore`")
     update(cluster.store, UPDATE, lambda _: Update("node3"))
-    assert "node3 is being updated" in refusal(cluster, "node1")
-    cluster.run_ok("node", "update", "node3", "--clear")
+    check_refusal(cluster, "node1", "`hacore node update node3 --clear`")
+    cluster.operator.clear_update("node3")
     assert {node: cluster.daemon_pids(node) for node in cluster.nodes} == before
 
 
@@ -184,11 +179,10 @@ def test_update_without_a_live_master_is_refused(cluster: ProcessCluster) -> Non
     for pid in crms:
         cluster.pause(pid)
     try:
-        error = refusal(cluster, "node1")
+        check_refusal(cluster, "node1", quote("was in charge, and has stopped responding"))
     finally:
         for pid in crms:
             cluster.resume(pid)
-    assert "was in charge, and has stopped responding" in error
     assert cluster.running_services() == running
 
 

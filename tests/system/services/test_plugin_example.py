@@ -65,7 +65,7 @@ def test_service_runs_and_moves_on_a_local_cluster(
     with closing(ProcessCluster(tmp_path)) as cluster:
         update(cluster.store, RESOURCES, lambda _: {})
         cluster.bring_up()
-        cluster.run_ok("add", "site:docs", "--node", "node2", "--set", f"root={tmp_path}", "--set", f"port={port}")
+        cluster.operator.add("site:docs", node="node2", set={"root": tmp_path, "port": port})
         cluster.wait_for("the site", lambda: is_served_by("node2"))
-        cluster.run_ok("move", "site:docs", "node3")
+        cluster.operator.move("site:docs", "node3")
         cluster.wait_for("the moved site", lambda: is_served_by("node3"))

@@ -9,13 +9,24 @@ import pytest
 
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.cli import configuration_commands, service_commands
+from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, UPDATE
 from hacore.core.protocol.requests import Unavailable
+from hacore.services.service_processes import service_file
 from hacore_lab.local.sqlite import SqliteStore
-from tests.support.cluster_operator import CommandError, Operator, Outage, RuleOptions, ServiceOptions, select_subjects
+from tests.support.cluster_operator import (
+    CommandError,
+    Operator,
+    Outage,
+    RuleOptions,
+    ServiceOptions,
+    expect_error,
+    select_subjects,
+)
+from tests.support.clusters.process_cluster import operate
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.admin.cli.fake_cluster import NODES, ONLINE, FakeCluster, make_record, make_report, resource
 from tests.unit.admin.cli.healthy_host import HealthyHost
@@ -50,12 +61,18 @@ def test_keywords_are_options(keywords: type, command: click.Command) -> None:
 def test_refusal_has_its_exit_code(operator: Operator) -> None:
     with pytest.raises(CommandError, match="proc:none") as refusal:
         operator.start("proc:none")
-    assert refusal.value.exit_code == 1
+    assert (refusal.value.exit_code, refusal.value.kind) == (1, ErrorKind.NOT_FOUND)
     with pytest.raises(CommandError) as mistake:
         operator.set(WEB)
     assert mistake.value.exit_code == 2
-    with pytest.raises(CommandError):
+    with expect_error(ErrorKind.NOT_FOUND, "proc:none"):
         operator.drill("proc:none")
+
+
+@pytest.mark.parametrize(("kind", "name"), [(ErrorKind.REFUSED, "proc:none"), (ErrorKind.NOT_FOUND, "proc:other")])
+def test_other_error_is_not_the_expected_one(operator: Operator, kind: ErrorKind, name: str) -> None:
+    with pytest.raises(AssertionError), expect_error(kind, name):
+        operator.start("proc:none")
 
 
 @pytest.mark.usefixtures("active_master")
@@ -74,7 +91,7 @@ def test_status_is_that_of_the_api(cluster: FakeCluster, operator: Operator) -> 
 
 def test_status_without_the_store(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("no leader"))
-    with pytest.raises(CommandError):
+    with expect_error(ErrorKind.STORE_UNAVAILABLE):
         operator.status()
     assert operator.try_status() is None
     assert operator.outage() == Outage()
@@ -104,7 +121,8 @@ def test_configuration(cluster: FakeCluster, operator: Operator) -> None:
     assert not operator.export()["rules"]
     operator.apply(cluster.write_file('[services."proc:mail"]\ncommand = "mail"'), no_wait=True)
     assert cluster.resources.keys() == {WEB, sid, "proc:mail"}
-    operator.set_settings({"shutdown_policy": "migrate"})
+    assert operator.set_settings({"shutdown_policy": "migrate"}).changed
+    assert not operator.set_settings({"shutdown_policy": "migrate"}).changed
     assert cluster.value(SETTINGS)["shutdown_policy"] == "migrate"
     first, _second = operator.history(sid)[:2]
     assert first.services == [sid]
@@ -128,6 +146,7 @@ def test_life_cycle_of_a_service(cluster: FakeCluster, operator: Operator) -> No
 
 def test_maintenance(cluster: FakeCluster, operator: Operator) -> None:
     with cluster.run_master():
+        assert operator.plan_drain("node1").nodes[WEB] != "node1"
         operator.drain("node1")
         assert cluster.records[WEB]["node"] != "node1"
         operator.resume_node("node1")
@@ -152,10 +171,9 @@ def test_commands_without_a_wait(cluster: FakeCluster, operator: Operator) -> No
 
 
 def test_updates(cluster: FakeCluster, operator: Operator) -> None:
-    with pytest.raises(CommandError) as refusal:  # no daemon runs
+    with expect_error(ErrorKind.REFUSED, "node1"):  # no daemon runs
         operator.update_node("node1", "ls", "--all")
-    assert refusal.value.exit_code == 1
-    operator.update_all_nodes("ls", "--all", via="true")
+    assert operator.update_all_nodes("ls", "--all", via="true").nodes == NODES
     cluster.put(UPDATE, {"node": "node1"})
     operator.clear_update("node1")
     assert cluster.value(UPDATE) is None
@@ -164,6 +182,7 @@ def test_updates(cluster: FakeCluster, operator: Operator) -> None:
 def test_membership(cluster: FakeCluster, operator: Operator) -> None:
     cluster.write(**{MEMBERS: None, SETTINGS: None, RESOURCES: None})
     operator.create_cluster("node1", "node2", "node3", preset="fast", timing={"timing.store_timeout": "1s"})
+    assert operator.timing().settings["timing.store_timeout"] == "1s"
     operator.add_node("node4")
     assert cluster.value(MEMBERS) == [*NODES, "node4"]
     operator.remove_node("node4")
@@ -196,8 +215,32 @@ def test_replicas(cluster: FakeCluster, operator: Operator) -> None:
     assert cluster.value(record_key(name))["current"] == ["node2"]
 
 
+def test_watchdog_of_a_local_cluster(operator: Operator) -> None:
+    assert operator.watchdogs().uses is None
+    with expect_error(ErrorKind.NOT_FOUND):
+        operator.feed_watchdog(timeout=4)
+    with expect_error(ErrorKind.NOT_FOUND):
+        operator.reset_by_watchdog(timeout=4)
+
+
+def test_power(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_: {"switched_off": ["node1"]})
+    assert operator.set_power("node1", "on").changed
+
+
+def test_logs(cluster: FakeCluster) -> None:
+    cluster.configure(WEB)
+    log = service_file(cluster.directory / "nodes/node1", WEB, ".log")
+    log.parent.mkdir(parents=True)
+    log.write_text("served\n")
+    operator = operate(cluster.directory)  # the command replaces its process
+    assert operator.logs(WEB).endswith("served\n")
+
+
 def test_documents(cluster: FakeCluster, operator: Operator) -> None:
     operator.replace_document(RESOURCES, WEB, "max_restart", value=3)
     assert operator.read_document(RESOURCES, WEB, "max_restart") == 3
     operator.delete_document(RESOURCES, WEB, "max_restart")
     assert cluster.resources[WEB] == resource("node1")
+    with expect_error(ErrorKind.REFUSED):  # SQLite needs no repair
+        operator.repair_store()
