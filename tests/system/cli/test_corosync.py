@@ -9,16 +9,19 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.node.config.directory import read_members, read_settings
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.runtime.supervisor import NodeSupervisor
 from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, PmxcfsBackend, read_timeouts
+from tests.support.cluster_operator import expect_error, quote
 from tests.support.needs import SEARCH_PATH, needs, needs_fuse
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
 from tests.support.processes import try_command
 from tests.support.waiting import wait_until
-from tests.unit.admin.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.fake_cluster import make_operator, run_hacore
 
 pytestmark = [needs("corosync", "ip"), needs_fuse]
 
@@ -64,43 +67,50 @@ def run_corosync(directory: Path, nodes: int) -> Iterator[None]:
 
 
 def test_timing_is_derived_or_refused(directory: Path) -> None:
+    operator = make_operator(directory)
     with run_corosync(directory, nodes=20):
-        refused = run_hacore(directory, "cluster create --node pve1 --set watchdog_s=34")
-        assert refused.exit_code == 1
-        assert "(token 14.7 s, consensus 17.64 s), the loss of one node may kill" in refused.stderr
-        assert "without setting election_s or watchdog_s" in refused.stderr
-        made = run_hacore(directory, "cluster create --node pve1")
-    assert (made.exit_code, made.stderr) == (0, "")
+        with expect_error(ErrorKind.REFUSED, "14.7 s", "17.64 s", "election_s or watchdog_s"):
+            operator.create_cluster("pve1", timing={"watchdog_s": 34})
+        assert not operator.create_cluster("pve1").warnings
     assert read_settings(directory).timing["election_s"] == 80
 
 
 def test_timing_is_checked_when_the_cluster_has_grown(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    operator = make_operator(directory)
     with run_corosync(directory, nodes=3):
         assert read_timeouts() == THREE_NODE_TIMEOUTS
-        made = run_hacore(directory, "cluster create --node pve1 --set watchdog_s=34")
-    assert made.exit_code == 0
-    assert "a network outage of only 4 s" in made.stderr
-    unchecked = run_hacore(directory, "node add pve2")
-    assert unchecked.stderr.startswith("warning: the timing is unchecked: cannot read corosync's timeouts")
+        (fragile,) = operator.create_cluster("pve1", timing={"watchdog_s": 34}).warnings
+    assert (fragile.code, fragile.problem.endswith(" 4 s")) == (WarningCode.STORE_FRAGILE, True)
+    unchecked = operator.add_node("pve2").warnings[0]
+    assert (unchecked.code, "corosync" in unchecked.problem) == (WarningCode.STORE_UNCHECKED, True)
     monkeypatch.setattr(NodeSupervisor, "run", lambda *_: None)
-    timing = json.dumps({**PmxcfsBackend.timing, "election_s": 80}, sort_keys=True)
-    fix = f"cluster document settings timing --set '{timing}'"
+    timing = {**PmxcfsBackend.timing, "election_s": 80}
+    fix = f"`hacore cluster document settings timing --set '{json.dumps(timing, sort_keys=True)}'`"
     with run_corosync(directory, nodes=20):
-        for command, code in (("node add pve3", 1), ("doctor", 1), ("daemon node", 0)):
-            answer = run_hacore(directory, command)
-            assert answer.exit_code == code
-            assert f"run `hacore {fix}`" in answer.output
-        run_hacore(directory, fix)
-        assert run_hacore(directory, "node add pve3").stderr == ""
+        with expect_error(ErrorKind.REFUSED, fix):
+            operator.add_node("pve3")
+        assert [finding.level for finding in operator.doctor() if fix in finding.remedy] == ["fail"]
+        daemon = run_hacore(directory, "daemon node")
+        assert (daemon.exit_code, fix in daemon.output) == (0, True)
+        operator.replace_document("settings", "timing", value=timing)
+        assert not operator.add_node("pve3").warnings
     assert read_members(directory) == ["pve1", "pve2", "pve3"]
 
 
 def test_doctor_reports_missing_pmxcfs_processes(directory: Path, pmxcfs: PmxcfsCluster) -> None:
-    run_hacore(directory, "cluster create --node pve1")
-    assert "store_fragile" not in run_hacore(directory, "doctor").output
+    operator = make_operator(directory)
+
+    def find(code: WarningCode) -> list[Condition]:
+        return [finding for finding in operator.doctor() if finding.code is code]
+
+    operator.create_cluster("pve1")
+    assert find(WarningCode.STORE_FRAGILE) == []
     pmxcfs.stop("pve3")
-    assert "the loss of pve1 or pve2 would stop the store" in run_hacore(directory, "doctor").output
+    (absent,) = find(WarningCode.STORE_FRAGILE)
+    assert ("pve1 or pve2" in absent.problem, "pve3" in absent.remedy) == (True, True)
     (directory / "nodelist.node.2.nodeid").unlink()
-    assert "a QDevice and two_node do not count" in run_hacore(directory, "doctor").output
+    (too_few,) = find(WarningCode.STORE_FRAGILE)
+    assert "`pvecm add`" in too_few.remedy
     pmxcfs.stop("pve2")
-    assert "no majority of pmxcfs processes" in run_hacore(directory, "doctor").output
+    (outage,) = find(WarningCode.STORE_UNAVAILABLE)
+    assert quote("no majority of pmxcfs processes") in outage.text

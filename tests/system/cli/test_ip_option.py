@@ -34,7 +34,7 @@ def list_interfaces(*flags: str) -> list[str]:
 def test_ipv6_address_is_usable_after_its_start_and_gone_after_its_stop(tmp_path: Path) -> None:
     run_shell(NETWORK)
     cluster, calls = FakeCluster(tmp_path), ServiceCalls(tmp_path, "node1")
-    cluster.run_ok("add proc:web --command serve --ip 2001:DB8:0::005A/64 --no-wait")
+    cluster.operator.add("proc:web", command="serve", ip="2001:DB8:0::005A/64", no_wait=True)
     config = cluster.value(RESOURCES)["group:web"]["config"]["web-ip"]
     assert not calls.probe(MEMBER, config)
     calls.start(MEMBER, config)

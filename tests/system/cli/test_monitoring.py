@@ -71,8 +71,8 @@ def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
     populated_cluster.put(STATUS, {"master": "node2", "nodes": {"node1": "online"}, "services": services})
     populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 1, 3, 9.0).to_document())
     with populated_cluster.renew_manager_lock():
-        lines = populated_cluster.run_ok("cluster metrics").splitlines()
-    return dict(line.split() for line in lines if not line.startswith("#")) | HEALTHY_MACHINE
+        samples = populated_cluster.operator.metrics()
+    return {name: str(value) for name, value in samples.items()} | HEALTHY_MACHINE
 
 
 def make_case(series: Mapping[str, str], query: str, *expected_labels: str, minutes: int = 40) -> dict[str, object]:

@@ -1,11 +1,14 @@
 """The addresses that a node needs for itself, in a real network namespace."""
 
+from functools import partial
 from pathlib import Path
 
+from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.importing.pacemaker import translate_cib
 from hacore.core.documents.node_reports import ADDRESSES_REPORT
 from hacore.node.reports.addresses import find_reserved_addresses
 from tests.support.cibs import list_refused, make_cib, primitive
+from tests.support.cluster_operator import expect_error, quote
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
@@ -34,13 +37,15 @@ VIRTUAL = ("192.0.2.50", "192.0.2.51", "192.0.2.52", "2001:db8::50")
 def test_own_addresses_and_gateways_are_refused_but_virtual_ones_are_adopted(tmp_path: Path) -> None:
     run_shell(NETWORK)
     cluster = FakeCluster(tmp_path)
-    add = "add proc:web --command serve --dry-run --ip"
+    add = partial(cluster.operator.add, "proc:web", command="serve", dry_run=True)
     for address in OWN:
-        assert "is an address of this machine" in cluster.run_refused(f"{add} {address}/24")
+        with expect_error(ErrorKind.REFUSED, quote("an address of") + " this machine"):
+            add(ip=f"{address}/24")
     for address in GATEWAYS:
-        assert "is the gateway of this machine" in cluster.run_refused(f"{add} {address}/24")
+        with expect_error(ErrorKind.REFUSED, quote("the gateway of") + " this machine"):
+            add(ip=f"{address}/24")
     for address in VIRTUAL:
-        cluster.run_ok(f"{add} {address}/24")
+        assert add(ip=f"{address}/24").changed
 
     for address in (*OWN, *GATEWAYS, *VIRTUAL):
         cib = make_cib(primitive("A", "ocf:heartbeat:IPaddr2", ip=address))
@@ -49,4 +54,5 @@ def test_own_addresses_and_gateways_are_refused_but_virtual_ones_are_adopted(tmp
 
     cluster.put(ADDRESSES_REPORT.key("node2"), find_reserved_addresses())
     run_shell("ip address del 198.51.100.2/24 dev back; ip address add 198.51.100.1/24 dev back")
-    assert "198.51.100.2 is an address of node2" in cluster.run_refused(f"{add} 198.51.100.2/24")
+    with expect_error(ErrorKind.REFUSED, "198.51.100.2", quote("an address of") + " node2"):
+        add(ip="198.51.100.2/24")

@@ -13,11 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.api.watchdog_checks import RESET_TEST_COMMAND
+from hacore.admin.cli.json_output import ErrorKind
 from hacore.linux.clock import boot_id, now_s
 from hacore.node.config.machine import load_config
 from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.watchdog_device import SETTING_HINT
 from hacore.node.watchdogs.watchdog_info import LOG_PATH
+from tests.support.cluster_operator import expect_error, quote
 from tests.support.needs import needs_fuse
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
@@ -49,11 +51,7 @@ def configure(cluster: FakeCluster, device: str) -> None:
 
 
 def read_problem(cluster: FakeCluster) -> str:
-    """Return the problem, which the command reports on stderr and with its exit code."""
-    result = cluster.run("node watchdog")
-    assert result.exit_code == 1
-    (line,) = result.stderr.splitlines()
-    return line.removeprefix("hacore: ")
+    return cluster.operator.watchdogs().problem
 
 
 def test_missing_watchdog_names_the_module_to_load(cluster: FakeCluster, root_without_watchdog: Path) -> None:
@@ -63,44 +61,53 @@ def test_missing_watchdog_names_the_module_to_load(cluster: FakeCluster, root_wi
         directory.mkdir(parents=True)
     (modules / "modules.alias").write_text("alias acpi*:IPI0001:* ipmi_si\n")
     (device / "modalias").write_text("acpi:IPI0001:\n")
-    assert read_problem(cluster) == "there is no watchdog: modprobe ipmi_watchdog or softdog"
-    configure(cluster, f"{root_without_watchdog}/dev/watchdog0")
-    assert "there is no such device: modprobe ipmi_watchdog or softdog" in read_problem(cluster)
-    assert "No such file" in cluster.run_refused("node watchdog --test")
+    watchdogs = cluster.operator.watchdogs()
+    assert (watchdogs.uses, watchdogs.modules) == (None, ["ipmi_watchdog", "softdog"])
+    assert watchdogs.problem.endswith("modprobe ipmi_watchdog or softdog")
+    assert cluster.run("node watchdog").exit_code == 1
+    missing = f"{root_without_watchdog}/dev/watchdog0"
+    configure(cluster, missing)
+    assert re.fullmatch(f"{missing}: .*modprobe ipmi_watchdog or softdog", read_problem(cluster))
+    with expect_error(ErrorKind.NOT_FOUND, missing):
+        cluster.operator.feed_watchdog()
 
 
 @pytest.mark.usefixtures("root_without_watchdog")
 def test_local_cluster_has_emulated_watchdogs(cluster: FakeCluster) -> None:
     (cluster.directory / "hacore.toml").unlink()
-    assert "emulated" in cluster.run_ok("node watchdog")
-    assert "name a device" in cluster.run_refused("node watchdog --test")
+    watchdogs = cluster.operator.watchdogs()
+    assert (watchdogs.uses, watchdogs.problem, "emulated" in watchdogs.why) == (None, "", True)
+    with expect_error(ErrorKind.NOT_FOUND, "emulated"):
+        cluster.operator.feed_watchdog()
 
 
 @needs_fuse
 def test_hardware_is_used_before_softdog(cluster: FakeCluster, root_without_watchdog: Path, attach: Attach) -> None:
     attach(identity="i6300ESB timer", min_timeout_s=2)
-    text = cluster.run_ok("node watchdog")
-    assert f"hacore uses {root_without_watchdog}/dev/watchdog0: the first that is not softdog" in text
-    assert "i6300ESB timer" in text
-    assert "never seen to reset this machine" in text
-    assert "2 s to 600 s" in text
-    assert "WARNING" not in text
+    watchdogs = cluster.operator.watchdogs()
+    assert (watchdogs.uses, watchdogs.why) == (
+        f"{root_without_watchdog}/dev/watchdog0",
+        quote("the first that is not softdog"),
+    )
+    assert (watchdogs.tested, watchdogs.warning, watchdogs.problem) == (None, None, "")
+    (device,) = watchdogs.devices
+    assert (device.identity, device.min_timeout_s, device.max_timeout_s) == ("i6300ESB timer", 2, 600)
 
 
 @needs_fuse
 def test_unusable_watchdog(cluster: FakeCluster, root_without_watchdog: Path, attach: Attach) -> None:
     machine = attach(min_timeout_s=3)
     cluster.put("settings", {"timing": {"hardware_s": 2}})
-    assert "can be from 3 to 600 s, not 2 s; stop the cluster and set" in read_problem(cluster)
+    assert re.search(rf"3\D+600 s\D+2 s; {re.escape(SETTING_HINT)}", read_problem(cluster))
     cluster.put("settings", {"timing": {"hardware_s": 4}})
     holder = os.open(machine.device, os.O_WRONLY)
     assert f"process {os.getpid()} (" in read_problem(cluster)
-    assert f"{os.getpid()} (" in cluster.run("node watchdog").stdout
+    assert cluster.operator.watchdogs().devices[0].held_by[0].startswith(f"{os.getpid()} (")
     os.close(holder)
-    assert "the process that armed it has died" in read_problem(cluster)
+    assert quote("the process that armed it has died") in read_problem(cluster)
     os.write(holder := os.open(machine.device, os.O_WRONLY), b"V")
     os.close(holder)
-    cluster.run_ok("node watchdog")
+    assert read_problem(cluster) == ""
     (root_without_watchdog / "fuse/nowayout").write_text("1")
     assert "nowayout=0" in read_problem(cluster)
 
@@ -109,12 +116,13 @@ def test_unusable_watchdog(cluster: FakeCluster, root_without_watchdog: Path, at
 @pytest.mark.timed
 def test_test_feeds_and_closes_the_watchdog(cluster: FakeCluster, attach: Attach) -> None:
     machine = attach(identity="i6300ESB timer", boot_status=0x20)
-    seen = cluster.run_json("node watchdog --test")
-    assert [seen[key] for key in ("identity", "asked_s", "timeout_s", "disarmed")] == ["i6300ESB timer", 4, 4, True]
-    assert seen["left_s"] == [[2, 3]] * 3
-    assert seen["last_boot"] == ["the watchdog reset the machine"]
+    seen = cluster.operator.feed_watchdog()
+    assert (seen.identity, seen.asked_s, seen.timeout_s, seen.disarmed) == ("i6300ESB timer", 4, 4, True)
+    assert seen.left_s == [[2, 3]] * 3
+    assert seen.last_boot == [quote("the watchdog reset the machine")]
     assert machine.expired_s() is None
-    assert "can be from 1 to 600 s, not 601 s" in cluster.run_refused("node watchdog --test --timeout 601")
+    with expect_error(ErrorKind.FAILED, "1 to 600 s", "601 s"):
+        cluster.operator.feed_watchdog(timeout=601)
 
 
 @needs_fuse
@@ -142,26 +150,27 @@ def test_reset_needs_confirmation_and_can_be_cancelled(
     assert process.wait(5) == 1
     assert machine.state() == "inactive"
     assert '"end":"interrupted"' in log.read_text()
-    assert f"Only a reset proves that it works: {RESET_TEST_COMMAND}" in cluster.run_ok("node watchdog")
+    watchdogs = cluster.operator.watchdogs()
+    assert (watchdogs.tested, watchdogs.problem) == (None, "")
     process, armed_s = start(1), now_s()
     assert process.wait(10) == -signal.SIGKILL
     assert 0.5 < (machine.expired_s() or 0) - armed_s < 3
     wait_until(lambda: machine.state() == "inactive")
     log.write_text(log.read_text().replace(boot_id(), "the boot before"))
-    text = cluster.run_ok("node watchdog")
-    assert "the first that was seen to reset this machine" in text
-    assert re.search(r"reset after \d\.\d s on \d{4}-\d\d-\d\d", text)
+    watchdogs = cluster.operator.watchdogs()
+    assert watchdogs.why == quote("the first that was seen to reset this machine")
+    assert re.fullmatch(quote("reset after ") + r"\d\.\d s on \d{4}-\d\d-\d\d", watchdogs.tested or "")
 
 
 @needs_fuse
 def test_watchdog_that_fails_the_reset_test_is_refused(cluster: FakeCluster, attach: Attach) -> None:
     """The emulated hardware has no victim here."""
     machine = attach()
-    result = cluster.run("node watchdog --reset --yes --timeout 1")
-    assert result.exit_code == 1
-    assert "it has not reset this machine; hacore will not use it" in result.stderr
+    with expect_error(ErrorKind.FAILED, quote("it has not reset this machine")):
+        cluster.operator.reset_by_watchdog(timeout=1)
     assert machine.state() == "inactive"
-    assert re.search(r"its last test ended with no reset within \d s on .*; use another", read_problem(cluster))
+    assert (result := cluster.operator.watchdogs().tested)
+    assert (result.startswith(quote("no reset within")), result in read_problem(cluster)) == (True, True)
     with pytest.raises(OSError, match="no reset within"):
         load_config(cluster.directory).watchdog.open(cluster.directory, 4.0)
 
@@ -170,4 +179,4 @@ def test_watchdog_that_fails_the_reset_test_is_refused(cluster: FakeCluster, att
 def test_status_checks_the_long_timeout(cluster: FakeCluster, attach: Attach) -> None:
     attach()
     cluster.put("settings", {"timing": {"hardware_s": 4, "pause_s": 1000}})
-    assert "not 1001 s" in read_problem(cluster)
+    assert "1001 s" in read_problem(cluster)

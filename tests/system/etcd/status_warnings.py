@@ -1,11 +1,14 @@
 """The warnings that ``hacore status`` shows."""
 
-import json
 from pathlib import Path
 
-from tests.unit.admin.cli.fake_cluster import run_hacore
+from hacore.admin.explain.codes import Condition, WarningCode
+from tests.unit.admin.cli.fake_cluster import make_operator
 
 
-def list_warnings(directory: Path) -> dict[tuple[str, str], str]:
-    details = json.loads(run_hacore(directory, "status --json").stdout or "{}").get("warnings", ())
-    return {(warning["code"], warning["subject"]): warning["text"] for warning in details}
+def list_warnings(directory: Path) -> dict[tuple[WarningCode, str], Condition]:
+    """Return the warnings by code and subject, whether or not the store answers."""
+    operator = make_operator(directory)
+    answer = operator.outage() or operator.try_status()
+    warnings = answer.warnings if answer else []
+    return {(warning.code, warning.subject): warning for warning in warnings}

@@ -7,12 +7,13 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.admin.machine.etcd_health import read_version
 from hacore.core.documents.schema import MEMBERS
@@ -24,12 +25,15 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import Store, StoreError, etcd_connection
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_connection import EtcdEndpoint, TlsFiles, connect_socket
+from tests.support.cluster_operator import expect_error
+from tests.support.clusters.process_cluster import MAX_WAIT_S, hacore_command
 from tests.support.etcd.cluster import call_member, commit, read_snapshot
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, one_tls_member, wait_for_answer
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates
 from tests.support.needs import needs
+from tests.support.processes import run_captured
 from tests.support.waiting import wait_for, wait_until
-from tests.unit.admin.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.fake_cluster import make_operator
 
 pytestmark = [
     needs_etcd,
@@ -162,29 +166,30 @@ def test_untrusted_certificate_is_unavailable(
 def test_cluster_is_created_once(directory: Path, member: EtcdMember, store: Store) -> None:
     table = f'endpoints = ["{member.url}"]\n{TLS_FILES}\nuser = "hacore"\npassword_file = "password"'
     (directory / CONFIG_NAME).write_text(f'node = "alpha"\n[store]\nengine = "etcd"\n{table}\n')
-    run = partial(run_hacore, directory)
-    create = "cluster create --node alpha --node beta --node gamma"
-    assert "unsafe" in run(f"{create} --set lock_ttl_s=1").stderr
-    assert "twice: beta" in run(f"{create} --node beta").stderr
-    assert "name" in run("cluster create --node 'al pha'").stderr
+    operator = make_operator(directory)
+    nodes = ["alpha", "beta", "gamma"]
+    with expect_error(ErrorKind.INVALID_INPUT, "lock_ttl_s"):
+        operator.create_cluster(*nodes, timing={"lock_ttl_s": 1})
+    with expect_error(ErrorKind.INVALID_INPUT, "beta"):
+        operator.create_cluster(*nodes, "beta")
+    with expect_error(ErrorKind.INVALID_INPUT, "al pha"):
+        operator.create_cluster("al pha")
     assert read_snapshot(store)[MEMBERS].revision == 0
-    assert "takes at most 12 s" in run("cluster timing --preset fast").stdout, "with etcd's defaults"
-    made = run(f"{create} --set missed_rounds=1")
-    assert (made.exit_code, made.stdout.splitlines()[0]) == (0, "cluster nodes: alpha, beta, gamma")
-    again = run("cluster create --node delta")
-    assert again.exit_code == 1
-    assert "already has a cluster, with the nodes alpha, beta, gamma" in again.stderr
+    assert operator.timing(preset="fast").failover_s == 12, "with etcd's defaults"
+    assert operator.create_cluster(*nodes, timing={"missed_rounds": 1}).changed
+    with expect_error(ErrorKind.REFUSED, "alpha, beta, gamma"):
+        operator.create_cluster("delta")
     settings = read_settings(directory)
     assert settings.timing == {**load_config(directory).store.timing, "missed_rounds": 1}
     assert (timing_of(settings).outage_s, timing_of(settings).long_hardware_s) == (8, 4)
-    for change in ("timing.outage=60", "timing.outage="):
-        run("cluster set", change)
+    for outage in ("60", ""):
+        assert operator.set_settings({"timing.outage": outage}, no_wait=True).changed
     assert read_settings(directory) == settings, "etcd's default is restored"
-    assert "takes at most" in run("cluster timing").stdout
-    status = run("status").stdout
-    assert "alpha" in status
-    assert "no local cluster runs" not in status
-    assert "delta is not a node of this cluster" in run("daemon node delta").stderr
+    assert operator.timing().values["missed_rounds"] == 1
+    assert list(operator.status().nodes) == nodes
+    assert not operator.warnings(WarningCode.LOCAL_CLUSTER_STOPPED)
+    daemon = run_captured(hacore_command(directory, "daemon", "node", "delta"), timeout=MAX_WAIT_S)
+    assert (daemon.returncode, "alpha, beta, gamma" in daemon.stderr) == (1, True)
 
 
 # --------------------------------------------------------------------------------------------- compaction

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.repairs import repair_store
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import read_space
 from hacore.admin.machine.first_documents import create
@@ -19,7 +20,7 @@ from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import call_member, commit, read_snapshot
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member
 from tests.support.waiting import wait_for
-from tests.unit.admin.cli.fake_cluster import run_hacore
+from tests.unit.admin.cli.fake_cluster import make_operator
 
 pytestmark = needs_etcd
 
@@ -35,21 +36,20 @@ class ConfiguredEtcd:
         endpoints = json.dumps([url, "http://127.0.0.1:9"])
         (directory / CONFIG_NAME).write_text(f'node = "alpha"\n[store]\nengine = "etcd"\nendpoints = {endpoints}\n')
         create(directory, ["alpha"], {})
+        self.operator = make_operator(directory)
 
-    def run(self, line: str) -> str:
-        return run_hacore(self.directory, line, catch_exceptions=False).stdout
+    def read_levels(self, code: WarningCode, subject: str | None = None) -> list[str]:
+        """Return the levels of the doctor's findings that have this code, and this subject if one is given."""
+        findings = (finding for finding in self.operator.doctor() if finding.code is code)
+        return [finding.level for finding in findings if subject in {None, finding.subject}]
 
-    def read_levels(self, subject: str) -> list[str]:
-        """Return the levels of the doctor's conditions whose code or problem has this word."""
-        return [
-            finding["level"]
-            for finding in json.loads(self.run("doctor --json"))
-            if subject in finding["code"] or (finding["code"] == "store_filling" and subject in finding["problem"])
-        ]
+    def read_quota_levels(self) -> list[str]:
+        return self.read_levels(WarningCode.QUOTA_EXCEEDED) + self.read_levels(WarningCode.STORE_FILLING, self.url)
 
     def read_metric(self, name: str) -> float:
-        (line,) = (row for row in self.run("cluster metrics").splitlines() if row.startswith(f"hacore_etcd_{name}"))
-        return float(line.split()[-1])
+        metrics = self.operator.metrics()
+        (sample,) = (sample for sample in metrics if sample.startswith(f"hacore_etcd_{name}"))
+        return metrics[sample]
 
     def write(self, times: int) -> None:
         for _ in range(times):
@@ -70,10 +70,10 @@ def etcd(tmp_path: Path) -> Iterator[ConfiguredEtcd]:
 
 
 def test_warning_comes_while_writes_still_succeed(etcd: ConfiguredEtcd) -> None:
-    assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == ([], 0)
+    assert (etcd.read_quota_levels(), etcd.read_metric("near_quota")) == ([], 0)
     while not read_space(etcd.store.gateway).members[etcd.url].is_near_quota():
         etcd.write(1)
-    assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == (["warn"], 1)
+    assert (etcd.read_quota_levels(), etcd.read_metric("near_quota")) == (["warn"], 1)
     assert 0.8 * QUOTA_BYTES <= etcd.read_metric("size_bytes") < etcd.read_metric("quota_bytes") == QUOTA_BYTES
     etcd.write(1)
 
@@ -85,14 +85,14 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
     assert "database space exceeded" in answer.reason
     wait_for("the alarm", lambda: read_space(etcd.store.gateway).has_alarm)
     assert isinstance(etcd.store.read(("",)), Snapshot)
-    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["warn", "warn"], 1)
-    assert etcd.read_levels("store_unavailable") == ["fail"]
-    assert "hacore cluster repair" in etcd.run("status")
+    assert (etcd.read_quota_levels(), etcd.read_metric("space_alarm")) == (["warn", "warn"], 1)
+    assert etcd.read_levels(WarningCode.STORE_UNAVAILABLE) == ["fail"]
+    assert "hacore cluster repair" in etcd.operator.warnings(WarningCode.QUOTA_EXCEEDED)[""].remedy
 
-    assert "etcd accepts writes" in etcd.run("cluster repair")
+    assert etcd.operator.repair_store().changed
     etcd.write(1)
-    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == ([], 0)
-    assert etcd.run("cluster repair") == "the store is not damaged\n"
+    assert (etcd.read_quota_levels(), etcd.read_metric("space_alarm")) == ([], 0)
+    assert not etcd.operator.repair_store().changed
 
 
 def test_repair_names_the_quota_if_current_data_fills_it(etcd: ConfiguredEtcd) -> None:
@@ -109,7 +109,7 @@ def test_missing_compaction_is_a_warning(etcd: ConfiguredEtcd, monkeypatch: pyte
     monkeypatch.setattr(etcd_health, "MAX_KEPT_REVISIONS", 40)
     for writes, level in ((0, "ok"), (5, "warn"), (20, "ok"), (10, "warn")):
         etcd.write(writes)  # the doctor writes ten revisions more
-        assert etcd.read_levels("compaction") == ([] if level == "ok" else [level])
+        assert etcd.read_levels(WarningCode.STORE_FILLING, "") == ([] if level == "ok" else [level])
         assert etcd.read_metric("compaction_overdue") == (level == "warn")
         if level == "warn":
             etcd.compact()
@@ -127,7 +127,7 @@ def test_large_document_is_a_warning_while_it_can_be_written(
     etcd = ConfiguredEtcd(tmp_path, member.url, store)
     for size_bytes, levels in ((900_000, []), (1_100_000, ["warn"])):
         commit(store, {"filler": "x" * size_bytes})
-        assert etcd.read_levels("document") == levels
+        assert etcd.read_levels(WarningCode.STORE_FILLING, "filler") == levels
 
 
 def test_large_requests_are_rejected_with_the_setting_to_raise(etcd: ConfiguredEtcd) -> None:

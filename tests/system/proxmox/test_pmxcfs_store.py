@@ -14,18 +14,18 @@ from typing import TypeVar
 from zipfile import ZipFile
 
 import pytest
-from click.testing import CliRunner
 
-from hacore.admin.cli import main
 from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.stores import StoreError
 from hacore.proxmox import pmxcfs, pmxcfs_worker
 from hacore.proxmox.pmxcfs import REMOVALS_KEPT, PmxcfsStore
+from tests.support.cluster_operator import CommandError
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import LIBRARIES, NODES, PmxcfsCluster, pmxcfs_cluster
 from tests.support.processes import python_words
 from tests.support.store_locations import MAX_WAIT_S, becomes_true, commit, read_snapshot
 from tests.support.waiting import ends_within
+from tests.unit.admin.cli.fake_cluster import make_operator
 
 pytestmark = needs_fuse
 
@@ -535,16 +535,17 @@ def test_repair_keeps_the_newest_head_and_a_copy_of_the_others(
 ) -> None:
     """A backup is copied over the directory. The command leaves an intact store alone, and needs all nodes."""
     (tmp_path / "hacore.toml").write_text(f'node = "pve1"\n[store]\nengine = "pmxcfs"\npath = "{path}"\n')
-    repair = partial(CliRunner().invoke, main, ["-C", str(tmp_path), "cluster", "repair"])
+    operator = make_operator(tmp_path)
     backup = {file.name: file.read_text() for file in path.glob("*.0.new")}
     assert store.transact({}, {"lock": "taken"}) == Committed(1)
-    assert repair().output == "the store is not damaged\n"
+    assert not operator.repair_store().changed
     for file, text in backup.items():
         (path / file).write_text(text)
     cluster.stop("pve3")
-    assert "--off pve3" in repair().output
+    with pytest.raises(CommandError, match="--off pve3"):
+        operator.repair_store()
     assert cluster.start("pve3")
-    assert "kept revision 1" in repair().output
+    assert operator.repair_store().changed
     assert read_after_recovery(open_store("pve1"), path)["lock"] == Document("taken", 1)
     with ZipFile(next(tmp_path.rglob("damaged-*.zip"))) as copy:
         assert "head.0.new" in copy.namelist()

@@ -65,9 +65,7 @@ def test_running_cluster_is_shown_live_and_without_secrets(page: Page, tmp_path:
         with subprocess.Popen([*HACORE, "-C", tmp_path, "local", "up"]) as nodes:
             try:
                 for sid, command in {"proc:web": "exec sleep 1000", "proc:bad": f"echo '{MARKUP}'; exit 1"}.items():
-                    cluster.run_ok(
-                        "add", sid, "--node", "node1", "--command", f"TOKEN={SECRET}; {command}", "--no-wait"
-                    )
+                    cluster.operator.add(sid, node="node1", command=f"TOKEN={SECRET}; {command}", no_wait=True)
                 page.get_by_role("link", name="Why? proc:web").focus()
                 expect(page.locator("h1")).to_have_text("1 of 2 services is running.")
                 expect(page.locator("main")).to_contain_text(MARKUP)
@@ -107,7 +105,7 @@ def test_last_states_remain_but_look_stale_while_the_store_is_down(
 
 def test_members_of_groups_are_named(page: Page, tmp_path: Path) -> None:
     cluster = FakeCluster(tmp_path)
-    cluster.run_ok("add group:shop --node node1 --members unit:db,unit:app")
+    cluster.operator.add("group:shop", node="node1", members="unit:db,unit:app", no_wait=True)
     cluster.store.close()
     with serve(tmp_path) as url:
         page.goto(url)
