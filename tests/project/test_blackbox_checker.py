@@ -1,7 +1,6 @@
 """Each verdict of the black-box test accepts what is right, and fails for what is wrong."""
 
 import ast
-import json
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -11,6 +10,7 @@ import pytest
 
 from tests.system.blackbox import checker
 from tests.system.blackbox.checker import Fault, Node, Report, Run, Service, World
+from tests.unit.admin.cli.transcript import GOLDEN
 
 WEB, DB = "proc:web", "proc:db"
 RUNNING, ENDED = Run(WEB, "a"), Run(WEB, "a", is_alive=False)
@@ -200,8 +200,8 @@ def test_truth_about_a_node(node: Node, state: str, code: str, holds: bool) -> N
 
 
 def test_only_metrics_with_the_value_one_count() -> None:
-    text = 'hacore_service_running{service="proc:web"} 1.0\nhacore_service_running{service="proc:db"} 0.0\n'
-    assert checker.parse_metrics(text).running == {WEB}
+    samples = {'hacore_service_running{service="proc:web"}': 1.0, 'hacore_service_running{service="proc:db"}': 0.0}
+    assert checker.parse_metrics(samples).running == {WEB}
 
 
 @pytest.mark.parametrize(
@@ -216,8 +216,18 @@ def test_only_metrics_with_the_value_one_count() -> None:
     ],
 )
 def test_truth_of_why(run: Run, text: str, obstacles: list[str], holds: bool) -> None:
-    answer = json.dumps({"text": text, "obstacles": obstacles})
-    assert any(checker.check_why(Service(WEB, "a"), [run], answer, HEALTHY)) != holds
+    assert any(checker.check_why(Service(WEB, "a"), [run], obstacles, text, HEALTHY)) != holds
+
+
+def test_checker_understands_the_golden_files() -> None:
+    """The checker judges some sentences, because no field has their facts. New wording must fail here first."""
+    history, why, status = ((GOLDEN / f"{name}.txt").read_text() for name in ("history", "why", "status"))
+    assert not any(checker.check_history({"ct:3": "n1"}, history))
+    (answer, *_) = (line for line in why.splitlines() if line.startswith("vm:1 "))
+    run = replace(RUNNING, program="vm:1", node="n1")
+    assert not any(checker.check_why(Service("vm:1", "n1"), [run], [], answer, HEALTHY))
+    runs = [replace(RUNNING, node=node) for node in ("node1", "node2")]
+    assert not any(checker.check_status_without_store(runs, status))
 
 
 def test_truth_without_the_store() -> None:

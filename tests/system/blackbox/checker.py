@@ -6,7 +6,6 @@ printed. This module imports only the standard library, so that it cannot share 
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -277,23 +276,12 @@ class Report:
         )
 
 
-def parse_status(status: Mapping[str, Any]) -> Report:
-    """Return what the output of `hacore status --json` states."""
-    return Report(
-        "status",
-        {name: node["state"] for name, node in status["nodes"].items()},
-        {sid: service["node"] for sid, service in status["services"].items()},
-        {sid for sid, service in status["services"].items() if service["state"] == "running"},
-        {(warning["code"], warning["subject"]) for warning in status["warnings"]},
-    )
-
-
-def parse_metrics(text: str) -> Report:
-    """Return what the output of `hacore cluster metrics` states."""
+def parse_metrics(samples: Mapping[str, float]) -> Report:
+    """Return what the samples of `hacore cluster metrics` state."""
 
     def find_labels(metric: str) -> list[dict[str, str]]:
-        samples = re.findall(rf"^hacore_{metric}{{(.*)}} 1\.0$", text, re.MULTILINE)
-        return [dict(re.findall(r'(\w+)="(.*?)"', labels)) for labels in samples]
+        names = [name for name, value in samples.items() if value == 1 and name.startswith(f"hacore_{metric}{{")]
+        return [dict(re.findall(r'(\w+)="(.*?)"', name)) for name in names]
 
     return Report(
         "metrics",
@@ -356,18 +344,19 @@ def _judge_node(name: str, node: Node, report: Report) -> str:
     return "" if is_true else f"{name} is shown as {state} with the warnings {sorted(codes)}, but is {node}"
 
 
-def check_why(service: Service, runs: Sequence[Run], answer: str, status: Report) -> Iterator[str]:
-    """`hacore why --json` names an obstacle only with a warning, and otherwise where the service runs."""
+def check_why(
+    service: Service, runs: Sequence[Run], obstacles: Collection[str], text: str, status: Report
+) -> Iterator[str]:
+    """`hacore why` names an obstacle only with a warning, and otherwise where the service runs."""
     sid, place = service.sid, locate(service, runs)
-    found = {"obstacles": [], "text": "", **json.loads(answer if answer.startswith("{") else "{}")}
-    if found["obstacles"]:
+    if obstacles:
         is_true = status.has_warning_for(sid)
     elif place:
-        is_true = found["text"].startswith(f"{sid} is running on {place}.")
+        is_true = text.startswith(f"{sid} is running on {place}.")
     else:
-        is_true = service.requested != "started" and found["text"].startswith(f"{sid} is stopped")
+        is_true = service.requested != "started" and text.startswith(f"{sid} is stopped")
     if not is_true:
-        yield f"Truth of why: {sid} runs on {place}, but the answer is: {answer}"
+        yield f"Truth of why: {sid} runs on {place}, but the answer is: {text}"
 
 
 def check_status_without_store(runs: Sequence[Run], text: str) -> Iterator[str]:

@@ -6,20 +6,25 @@ properties, so a test needs assertions only for what is special about its case. 
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 import tomli_w
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import ServiceState
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
+from tests.support.cluster_operator import CommandError, Operator, has_warning
 from tests.support.processes import run_command
 from tests.system.blackbox import checker
 from tests.system.blackbox.checker import Fault, Node, Run, Service, World
@@ -29,9 +34,9 @@ from tests.system.blackbox.programs import read_runs
 NODES = ("node1", "node2", "node3")
 LIMIT_S = 120
 """Truth and Availability must hold within this time after a fault or a command, even on a busy machine."""
+MAX_PARALLEL_COMMANDS = 32
 EXPIRY_S = 30
 """For how long a service that is down may be shown as running: the 19 s of troubleshoot.md, and time to report it."""
-WAIT = f"--timeout {LIMIT_S}"
 TIMING = {
     "outage_s": 5,
     "pause_s": 3,
@@ -46,12 +51,22 @@ TIMING = {
 """A lock lives for 13 s. A service that waits for ``reboot_s`` exceeds the limit."""
 
 
-def finish(process: subprocess.Popen[str], code: int | None = 0) -> str:
-    """Return the standard output of a command, which must exit with ``code`` unless that is None."""
+def finish(process: subprocess.Popen[str]) -> subprocess.CompletedProcess[str]:
+    """Wait for a command, which may fail, but must not crash."""
     output, errors = process.communicate(timeout=2 * LIMIT_S)
     assert "Traceback" not in errors, errors
-    assert code in {None, process.returncode}, f"{process.args!r}: {process.returncode}\n{output}{errors}"
-    return output
+    return subprocess.CompletedProcess(process.args, process.returncode, output, errors)
+
+
+def make_report(status: ClusterStatus) -> checker.Report:
+    """Return what `hacore status` states."""
+    return checker.Report(
+        "status",
+        status.node_states,
+        {sid: service.node for sid, service in status.services.items()},
+        {sid for sid, state in status.service_states.items() if state is ServiceState.RUNNING},
+        {(warning.code, warning.subject) for warning in status.warnings},
+    )
 
 
 class Lab:
@@ -62,6 +77,8 @@ class Lab:
         self.nodes, self._timing = self.machines.nodes, timing
         self.world = World({name: Node() for name in self.nodes}, {})
         self._repairs = {name: ExitStack() for name in self.nodes}
+        self.background = ThreadPoolExecutor(MAX_PARALLEL_COMMANDS)
+        """Runs commands while the test continues."""
         self._began_s = time.monotonic()
         self._settled_runs: list[Run] = []
         self._settled_reset_count = 0
@@ -85,12 +102,12 @@ class Lab:
         self.machines.create_cluster()
         for node in self.nodes:
             self.machines.wait_for_boot(node)
-        self.wait_until("all nodes are online", lambda: not self._check_status([], self.read_status()))
+        self.wait_until("all nodes are online", lambda: not self._check_status([], self.operator.try_status()))
         self.world.services = {service.sid: service for service in services}
         definitions = {service.sid: self._define(service) for service in services}
         rules = {name: rule for service in services for name, rule in _define_rules(service)}
         (self.path / "cluster.toml").write_text(tomli_w.dumps({"services": definitions, "rules": rules}))
-        self.run(f"apply {self.path / 'cluster.toml'} --no-wait")
+        self.operator.apply(self.path / "cluster.toml", no_wait=True)
         self.settle(is_thorough=False)
 
     def _define(self, service: Service) -> dict[str, Any]:
@@ -117,6 +134,7 @@ class Lab:
 
     def close(self) -> None:
         with ExitStack() as cleanup:
+            cleanup.callback(self.background.shutdown)  # its commands end with their nodes
             cleanup.callback(self.machines.close)
             for repairs in self._repairs.values():
                 cleanup.push(repairs)
@@ -126,28 +144,42 @@ class Lab:
 
     # ---------------------------------------------------------------------------------------------------- commands
 
-    def spawn(self, command: str, node: str = "") -> subprocess.Popen[str]:
-        """Start a command of hacore, by default on the first node that has not failed."""
-        node = node or next((name for name in self.nodes if not self.world.nodes[name].has_failed), self.nodes[0])
-        return self.machines.spawn(node, *self.machines.hacore_command(node, *command.split()))
+    @property
+    def operator(self) -> Operator:
+        """An operator on the first node that has not failed."""
+        return self.operate(self._choose_node())
 
-    def run(self, command: str, node: str = "", code: int | None = 0) -> str:
-        """Return the output of a command of hacore; see :func:`finish`."""
-        self._log(f"hacore {command}")
-        return finish(self.spawn(command, node), code)
+    def operate(self, node: str) -> Operator:
+        return Operator(partial(self._run_hacore, node))
+
+    def _choose_node(self) -> str:
+        return next((name for name in self.nodes if not self.world.nodes[name].has_failed), self.nodes[0])
+
+    def _run_hacore(self, node: str, words: Sequence[str]) -> subprocess.CompletedProcess[str]:
+        if words[0] not in {"status", "why", "history"} and "metrics" not in words:  # these run all the time
+            self._log(f"hacore {' '.join(words)}")
+        return finish(self.machines.spawn(node, *self.machines.hacore_command(node, *words)))
+
+    def check_status_without_store(self, node: str) -> None:
+        """Check that `hacore status` fails on the node, and that its text denies no service."""
+        done = self._run_hacore(node, ["status"])
+        assert done.returncode == 1
+        assert list(checker.check_status_without_store(self.read_runs(), done.stdout)) == []
 
     def request(self, sid: str, state: str) -> None:
         self.world.services[sid].requested = state
         self._note_step()
         if state == "disabled":  # `stop` stores this only after a failed stop
-            self.run(f'cluster document resources {sid} state --set "disabled"')
+            self.operator.replace_document("resources", sid, "state", value="disabled")
+        elif state == "started":
+            self.operator.start(sid, no_wait=True)
         else:
-            self.run(f"start {sid} --no-wait" if state == "started" else f"stop {sid} --no-wait")
+            self.operator.stop(sid, no_wait=True)
 
     def relocate(self, sid: str, node: str) -> None:
         self._allowed_stops.add((sid, self.locate(sid)))
         self._note_step()
-        self.run(f"move {sid} {node} --no-wait")
+        self.operator.move(sid, node, no_wait=True)
 
     def begin_maintenance(self, node: str) -> None:
         self.world.nodes[node].is_in_maintenance = True
@@ -155,20 +187,20 @@ class Lab:
             if self.locate(sid) == node:
                 service.drained_from.add(node)
         self._note_step()
-        self.run(f"node drain {node} --no-wait")
+        self.operator.drain(node, no_wait=True)
 
     def end_maintenance(self, node: str) -> None:
         self.world.nodes[node].is_in_maintenance = False
         self._note_step()
-        self.run(f"node resume {node} --no-wait")
+        self.operator.resume_node(node, no_wait=True)
 
     def disarm(self) -> None:
         self.world.is_disarmed = True
-        self.run(f"cluster pause {WAIT}")
+        self.operator.pause(timeout=LIMIT_S)
 
     def arm(self) -> None:
         self.world.is_disarmed = False
-        self.run(f"cluster resume {WAIT}")
+        self.operator.resume(timeout=LIMIT_S)
 
     # ------------------------------------------------------------------------------------------------------ faults
 
@@ -181,7 +213,8 @@ class Lab:
 
     def _run_shell(self, node: str, script: str) -> None:
         self._log(f"{node}: {script}")
-        finish(self.machines.spawn(node, "sh", "-ec", script))
+        done = finish(self.machines.spawn(node, "sh", "-ec", script))
+        assert done.returncode == 0, done
 
     def power_off(self, node: str) -> None:
         self._add_fault(node, Fault.OFF)
@@ -229,7 +262,7 @@ class Lab:
 
     def freeze_disk(self, node: str) -> None:
         """Let the node's disk hang. A reset ends its processes, but the node boots only after the repair."""
-        self.run("cluster set hang_limit=2s")
+        self.operator.set_settings({"hang_limit": "2s"})
         self._add_fault(node, Fault.FROZEN_DISK)
         self._repairs[node].enter_context(self.machines.freeze_disk(node))
 
@@ -239,7 +272,7 @@ class Lab:
 
     def exhaust_processes(self, node: str) -> None:
         """Let hacore start neither threads nor processes on the node, until its next boot."""
-        self.run("cluster set hang_limit=2s")
+        self.operator.set_settings({"hang_limit": "2s"})
         self._add_fault(node, Fault.NO_PROCESSES)
         self._repairs[node].enter_context(self.machines.limit_processes(node))
 
@@ -254,7 +287,7 @@ class Lab:
     def _resume_file_server(self, node: str, flag: Path) -> None:
         flag.unlink()
         if self.machines.find_init(node):
-            finish(self.machines.spawn(node, "sh", "-c", "kill -CONT $(cat /run/nas.pid)"), None)
+            finish(self.machines.spawn(node, "sh", "-c", "kill -CONT $(cat /run/nas.pid)"))
 
     def repair(self, node: str) -> None:
         """End all faults of a node."""
@@ -329,19 +362,14 @@ class Lab:
         """Return the node on which the service really runs; "" if it is down."""
         return checker.locate(self.world.services[sid], self.read_runs()) or ""
 
-    def read_status(self) -> dict[str, Any]:
-        """Return the status; empty if the store does not answer."""
-        status: dict[str, Any] = json.loads(finish(self.spawn("status --json"), None) or "{}")
-        return status if "services" in status else {}
-
-    def wait_for_warning(self, subject: str, *codes: str) -> None:
-        """Wait until `hacore status` shows one of these warnings."""
+    def wait_for_warning(self, subject: str, *codes: WarningCode, words: str = "") -> None:
+        """Wait until `hacore status` shows one of these warnings, with these words in its text."""
 
         def is_shown() -> bool:
-            warnings = self.read_status().get("warnings", [])
-            return any(warning["subject"] == subject and warning["code"] in codes for warning in warnings)
+            status = self.operator.try_status()
+            return status is not None and any(has_warning(status, code, subject, words) for code in codes)
 
-        self.wait_until(f"{subject} has a warning of {codes}", is_shown)
+        self.wait_until(f"{subject} has one of the warnings {', '.join(codes)} {words}", is_shown)
 
     # ---------------------------------------------------------------------------------------------------- verdicts
 
@@ -363,10 +391,10 @@ class Lab:
         def find_violations(runs: list[Run]) -> list[str]:
             if violations := list(checker.check_availability(self.world, runs)):
                 return violations
-            status = self.read_status()
+            status = self.operator.try_status()
             violations = self._check_status(runs, status)
-            if is_thorough and not violations:
-                violations = list(self._check_other_answers(runs, checker.parse_status(status)))
+            if status and is_thorough and not violations:
+                violations = list(self._check_other_answers(runs, make_report(status)))
             if self._select_steady(self.read_runs()) != self._select_steady(runs):
                 violations.append("Calm: services keep starting or stopping")
             return violations
@@ -387,25 +415,34 @@ class Lab:
         crashing = {program for it in self.world.services.values() if it.is_crashing for program in it.programs}
         return [run for run in runs if run.program not in crashing]
 
-    def _check_status(self, runs: list[Run], status: dict[str, Any]) -> list[str]:
+    def _check_status(self, runs: list[Run], status: ClusterStatus | None) -> list[str]:
         if not status:
             return ["Availability: the store does not answer"]
-        if status["commands"] or (status["services"] and not status["master"]["active"]):
+        if status.commands or (status.services and not status.master.active):
             return ["Availability: no master is active, or commands stay queued"]
-        return list(checker.check_report(self.world, runs, checker.parse_status(status)))
+        return list(checker.check_report(self.world, runs, make_report(status)))
 
     def _check_other_answers(self, runs: list[Run], status: checker.Report) -> Iterator[str]:
-        metrics, moved = self.spawn("cluster metrics"), {}
+        try:
+            yield from self._check_metrics_and_reasons(runs, status)
+        except CommandError as error:
+            yield f"Availability: {error}"
+
+    def _check_metrics_and_reasons(self, runs: list[Run], status: checker.Report) -> Iterator[str]:
+        operator = self.operator
+        metrics = self.background.submit(operator.metrics)
         steady = {sid: service for sid, service in self.world.services.items() if not service.is_crashing}
-        answers = {sid: self.spawn(f"why {sid} --json") for sid in steady}
-        yield from checker.check_report(self.world, runs, checker.parse_metrics(finish(metrics, None)))
+        answers = {sid: self.background.submit(operator.why, sid) for sid in steady}
+        yield from checker.check_report(self.world, runs, checker.parse_metrics(metrics.result()))
+        moved = {}
         for sid, service in steady.items():
-            yield from checker.check_why(service, runs, finish(answers[sid], None), status)
+            answer = answers[sid].result()
+            yield from checker.check_why(service, runs, answer.obstacles, answer.text, status)
             before, now = checker.locate(service, self._settled_runs), checker.locate(service, runs)
             if before and now and before != now:
                 moved[sid] = now
         if moved and self._fault_count <= 1:  # a second fault may end the master before it has recorded a move
-            yield from checker.check_history(moved, finish(self.spawn("history --limit 1000"), None))
+            yield from checker.check_history(moved, "\n".join(entry.text for entry in operator.history()))
 
     def _note_step(self) -> None:
         """Record that a fault or a command has changed ``world``."""
@@ -437,9 +474,9 @@ class Lab:
         return {sid for sid, (_, since_s) in self._outages.items() if now_s - since_s > EXPIRY_S}
 
     def _check_expiry(self, runs: list[Run]) -> Iterator[str]:
-        if (long_down := self._list_long_down(runs)) and (status := self.read_status()):
+        if (long_down := self._list_long_down(runs)) and (status := self.operator.try_status()):
             long_down &= self._list_long_down(self.read_runs())  # one may have started during the command
-            yield from checker.check_expiry(long_down, checker.parse_status(status))
+            yield from checker.check_expiry(long_down, make_report(status))
 
     def _wait(self, find_violations: Callable[[list[Run]], list[str]], within_s: float = LIMIT_S) -> list[Run]:
         """Return the runs once they have no violations. Safety, Calm and the expiry must hold meanwhile."""
@@ -457,7 +494,8 @@ class Lab:
 
     def _fail(self, violations: list[str]) -> None:
         print(*self.read_runs(), self.machines.format_timeline(), sep="\n")
-        print(self.run("status", code=None), self.run("history", code=None), sep="\n")
+        for command in ("status", "history"):
+            print(self._run_hacore(self._choose_node(), [command]).stdout)
         pytest.fail("\n".join(violations))
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
 from tests.system.blackbox.checker import Service
 from tests.system.blackbox.lab import NODES, Lab
 from tests.system.blackbox.machines import needs_disks
@@ -25,7 +26,7 @@ def test_watchdog_is_missing_after_a_power_failure(lab: Lab) -> None:
     for node in NODES:
         lab.power_on(node)
     lab.settle()
-    lab.wait_for_warning("node1", "node_defective")
+    lab.wait_for_warning("node1", WarningCode.NODE_DEFECTIVE)
 
 
 @pytest.mark.slow
@@ -34,7 +35,7 @@ def test_watchdog_is_missing_on_the_idle_node_to_which_a_failover_goes(lab: Lab)
     lab.start(Service("proc:db", "node1"), Service("proc:web", "node2"))
     lab.power_off("node2")
     lab.settle()
-    lab.wait_for_warning("node3", "node_defective")
+    lab.wait_for_warning("node3", WarningCode.NODE_DEFECTIVE)
 
 
 def test_watchdog_is_missing_after_a_reboot(lab: Lab) -> None:
@@ -43,7 +44,7 @@ def test_watchdog_is_missing_after_a_reboot(lab: Lab) -> None:
     lab.remove_watchdog("node3")
     lab.power_on("node3")
     lab.settle()
-    lab.wait_for_warning("node3", "node_defective")
+    lab.wait_for_warning("node3", WarningCode.NODE_DEFECTIVE)
 
 
 @needs_disks
@@ -53,7 +54,7 @@ def test_service_leaves_a_node_whose_disk_hangs(lab: Lab) -> None:
     lab.start(Service("proc:db", "node1", has_health_check=True), Service("proc:web", "node2"))
     lab.freeze_disk("node1")
     lab.settle()
-    lab.wait_for_warning("node1", "node_defective", "node_fencing", "node_offline")
+    lab.wait_for_warning("node1", WarningCode.NODE_DEFECTIVE, WarningCode.NODE_FENCING, WarningCode.NODE_OFFLINE)
 
 
 @needs_disks
@@ -61,6 +62,6 @@ def test_full_disk_is_a_warning_and_does_not_end_a_failover(lab: Lab) -> None:
     lab.machines.add_disk("node3")
     lab.start(Service("proc:db", "node1"), Service("proc:web", "node2"))
     lab.fill_disk("node3")
-    lab.wait_for_warning("node3", "disk_full")
+    lab.wait_for_warning("node3", WarningCode.DISK_FULL)
     lab.power_off("node1")
     lab.settle()

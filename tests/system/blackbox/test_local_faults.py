@@ -2,9 +2,12 @@
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import expect_error, quote
 from tests.support.needs import needs_fuse
 from tests.system.blackbox.checker import Service
-from tests.system.blackbox.lab import NODES, WAIT, Lab
+from tests.system.blackbox.lab import LIMIT_S, NODES, Lab
 from tests.system.blackbox.machines import needs_disks
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -13,6 +16,7 @@ FENCING_S = 20
 """Longer than it takes from the master's decision to a reset."""
 HANG_S = 60 + 10 + 60 + FENCING_S
 """A job hangs after 60 s plus its timeout, and the master decides about its node 60 s later."""
+FAULTY = WarningCode.NODE_HANGING, WarningCode.NODE_DEFECTIVE
 
 
 @pytest.fixture
@@ -22,10 +26,6 @@ def timing() -> dict[str, float]:
 
 def wait_for_starts(lab: Lab, program: str, count: int) -> None:
     lab.wait_until(f"{program} has started {count} times", lambda: len(lab.list_starts(program)) >= count)
-
-
-def wait_for_text(lab: Lab, text: str) -> None:
-    lab.wait_until(f"the status has: {text}", lambda: text in str(lab.read_status().get("warnings")))
 
 
 def test_monitors_that_hang_or_fail_hide_no_crash_and_block_no_stop(lab: Lab) -> None:
@@ -50,7 +50,7 @@ def test_monitors_that_hang_or_fail_hide_no_crash_and_block_no_stop(lab: Lab) ->
 
     lab.request("ocf:unclear", "stopped")
     lab.relocate("group:shop", "node1")
-    wait_for_text(lab, "timed out after 20 s")
+    lab.wait_for_warning(hanging[0], WarningCode.SERVICE_PROBLEM, words=quote("timed out after ") + "20 s")
     for sid in hanging:
         lab.repair_service(sid)
     lab.wait_until("group:shop has moved", lambda: lab.locate("group:shop") == "node1")
@@ -73,7 +73,7 @@ def test_sick_exporter_neither_keeps_its_database_down_nor_moves_it(lab: Lab) ->
         lab.break_action("start", "ocf:broken", node)
     lab.crash("ocf:slow")
     lab.crash("ocf:broken")
-    lab.wait_for_warning("ocf:slow", "service_problem")
+    lab.wait_for_warning("ocf:slow", WarningCode.SERVICE_PROBLEM)
     for database in databases:
         lab.crash(database)
         wait_for_starts(lab, database, 2)
@@ -101,14 +101,15 @@ def test_dependent_is_not_left_down_by_a_stalled_mount_or_a_restart(lab: Lab) ->
     lab.crash("proc:base")
     lab.crash("proc:other")
     wait_for_starts(lab, "proc:other", 2)
-    wait_for_text(lab, "proc:front cannot be stopped")
+    lab.wait_for_warning("proc:front", WarningCode.SERVICE_PROBLEM, words=quote("cannot be stopped"))
     lab.repair("node2")
     lab.settle()
 
     lab.request("proc:base", "stopped")
-    lab.run(f"stop proc:base {WAIT}")
-    lab.run("restart proc:late --dry-run", code=1)
-    lab.run("restart proc:late", code=1)
+    lab.operator.stop("proc:base", timeout=LIMIT_S)
+    for dry_run in (True, False):
+        with expect_error(ErrorKind.REFUSED):
+            lab.operator.restart("proc:late", dry_run=dry_run)
     lab.settle()
     assert lab.list_starts("proc:late") == [lab.locate("proc:late")]
 
@@ -124,8 +125,8 @@ def test_crash_loop_moves_no_healthy_service(lab: Lab) -> None:
     for sid in ("proc:ns1", "proc:worker"):
         lab.begin_crash_loop(sid)
     lab.wait_until("proc:ns1 has tried all nodes", lambda: set(lab.list_starts("proc:ns1")) == set(NODES))
-    lab.wait_for_warning("proc:ns1", "crash_loop")
-    lab.wait_for_warning("proc:worker", "crash_loop")
+    lab.wait_for_warning("proc:ns1", WarningCode.CRASH_LOOP)
+    lab.wait_for_warning("proc:worker", WarningCode.CRASH_LOOP)
     lab.settle()
 
 
@@ -164,7 +165,7 @@ def test_hang_is_fenced_neither_at_the_cost_of_the_quorum_nor_on_a_second_node(l
     lab.start(Service("proc:mail", "node2"), Service("proc:vpn", "node3"))
     lab.power_off("node1")
     lab.freeze_disk("node3")
-    wait_for_text(lab, "the store would lose its quorum")
+    lab.wait_for_warning("node3", *FAULTY, words=quote("the store would lose its quorum"))
     lab.observe(FENCING_S)
     assert not lab.machines.list_resets()
 
@@ -173,7 +174,7 @@ def test_hang_is_fenced_neither_at_the_cost_of_the_quorum_nor_on_a_second_node(l
     lab.repair("node3")
     lab.settle()
     lab.freeze_disk("node2")
-    wait_for_text(lab, "node3 has had the same fault")
+    lab.wait_for_warning("node2", *FAULTY, words="node3" + quote(" has had the same fault"))
     lab.observe(FENCING_S)
     lab.repair("node2")
     lab.settle()

@@ -4,6 +4,8 @@ import time
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import quote
 from tests.system.blackbox.checker import Service
 from tests.system.blackbox.lab import TIMING, Lab
 
@@ -33,12 +35,13 @@ def test_last_room_goes_to_the_service_that_starts_first(lab: Lab) -> None:
         Service("proc:small", "node2", memory_percent=40),
         Service("proc:large", "node3", memory_percent=85),
     )
-    plan = " ".join(lab.run("plan node-down node1", code=1).split())
+    plan = lab.operator.plan_node_down("node1")
     lab.power_off("node1")
     lab.settle()
     assert lab.locate("proc:db") == "node2"
-    assert "proc:db would fail over from node1 to node2" in plan
-    assert "proc:app would fail over" not in plan
+    recoveries = [event.fields for event in plan.events if event.kind == "service_recovered"]
+    assert [(move["sid"], move["node"], move["target"]) for move in recoveries] == [("proc:db", "node1", "node2")]
+    assert not plan.is_possible
 
 
 @pytest.mark.slow
@@ -47,11 +50,11 @@ def test_reboot_does_not_end_the_maintenance(lab: Lab) -> None:
     lab.begin_maintenance("node3")
     lab.settle(is_thorough=False)
     lab.shut_down("node3", for_reboot=True)
-    lab.wait_for_warning("node3", "node_offline")
+    lab.wait_for_warning("node3", WarningCode.NODE_OFFLINE)
     lab.power_on("node3")
     lab.wait_until("proc:pinned runs again", lambda: lab.locate("proc:pinned"))
     lab.settle()
-    assert "node3 was resumed after a drain" not in lab.run("history proc:web")
+    assert not any(quote("was resumed after a drain") in entry.text for entry in lab.operator.history("proc:web"))
 
 
 def test_drain_whose_stop_fails_half_way_is_not_repeated(lab: Lab) -> None:
@@ -62,4 +65,5 @@ def test_drain_whose_stop_fails_half_way_is_not_repeated(lab: Lab) -> None:
     time.sleep(2 * TIMING["max_start_pause_s"])
     lab.settle()
     assert lab.list_starts("proc:app") == ["node1", "node1"]
-    assert "the device is busy" in lab.run("status")
+    agent_error = "the device is busy"
+    assert agent_error in lab.operator.warnings(WarningCode.MOVE_FAILED)["group:shop"].cause

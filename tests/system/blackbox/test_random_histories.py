@@ -12,6 +12,7 @@ from random import Random
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
 from tests.support.needs import needs_fuse
 from tests.support.process_limit import needs_process_limit
 from tests.system.blackbox.checker import Fault, Service, find_candidates
@@ -83,7 +84,7 @@ def fail_move(lab: Lab, sid: str, target: str, *, hangs: bool) -> None:
     """The stop fails. The group must run again meanwhile, whereas hacore kills the program of the other service."""
     lab.break_action("stop", sid, lab.locate(sid), hangs=hangs)
     lab.relocate(sid, target)
-    lab.wait_for_warning(sid, "move_failed", "move_interrupted")
+    lab.wait_for_warning(sid, WarningCode.MOVE_FAILED, WarningCode.MOVE_INTERRUPTED)
     if lab.world.services[sid].members:
         lab.settle()
     lab.repair_service(sid)

@@ -24,6 +24,6 @@ def test_power_loss_isolation_and_rolling_update(lab: Lab) -> None:
         lab.settle(is_thorough=False)
     for node in lab.nodes:
         old_lrm = lab.machines.daemon_pid(node, "lrm")
-        lab.run(f"node update {node} -- true", node)
+        lab.operate(node).update_node(node, "true")
         assert lab.machines.daemon_pids(node, "lrm") != [old_lrm]
     lab.settle()
