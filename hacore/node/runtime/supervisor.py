@@ -70,6 +70,13 @@ def _prepare_daemon(*, is_urgent: bool, ignores_requests: bool) -> None:
             set_realtime_priority()
 
 
+def _report_death(daemon: str, number: int) -> None:
+    """Log that a signal has ended a daemon. A thread writes the line, so that a stalled log delays no restart."""
+    line = f"daemon {daemon} was killed by signal {number} ({signal.strsignal(number)})\n"
+    with suppress(RuntimeError):  # the machine is out of threads
+        Task("death report", partial(os.write, 2, line.encode())).start()
+
+
 class NodeSupervisor:
     """Runs the daemons of one node, which keep their state in ``home``."""
 
@@ -210,12 +217,18 @@ class NodeSupervisor:
 
     def _reap(self) -> None:
         for pid, code in reap():
+            # A multiplexer dies of a request to stop if that arrives before it has its handlers.
+            is_killed = code < 0 and not (self.stop_request and -code in SIGNALS)
             if self.spare and self.spare.pid == pid:
                 self.spare.close()
                 self.spare = None
+                if is_killed:
+                    _report_death("watchdog", -code)
             for daemon in [name for name, known in self.pids.items() if known == pid]:
                 del self.pids[daemon]
                 self.exit_codes[daemon] = code
+                if is_killed:
+                    _report_death(daemon, -code)
                 if daemon == "lrm" and (code != 0 or not self.is_shutting_down):
                     self.may_leave_services = True
                 self.start_at_s[daemon] = 0.0 if code == 0 else self.started_s[daemon] + RESTART_INTERVAL_S

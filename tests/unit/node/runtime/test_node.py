@@ -11,6 +11,7 @@ import pytest
 from hacore.admin.machine.processes import lock_holder_pid
 from hacore.linux.file_locks import AlreadyRunningError, ProcessLock
 from hacore.node.runtime.supervisor import DAEMONS, HOLD_POLL_INTERVAL_S, MAX_FINAL_STARTS, NodeSupervisor
+from tests.support.waiting import wait_for_threads
 
 
 @pytest.fixture
@@ -28,7 +29,26 @@ def end_daemon(node: NodeSupervisor, daemon: str, code: int) -> None:
     """Make a daemon exit that is due to be restarted."""
     with patch("hacore.node.runtime.supervisor.reap", return_value=[(node.pids[daemon], code)]):
         node._reap()
+    wait_for_threads("death report")
     node.start_at_s[daemon] = 0.0
+
+
+@pytest.mark.parametrize(
+    ("stop_request", "code", "log"),
+    [
+        ("", 1, ""),
+        ("", -signal.SIGTERM, "daemon watchdog was killed by signal 15 (Terminated)\n"),
+        ("shutdown", -signal.SIGTERM, ""),
+        ("shutdown", -signal.SIGKILL, "daemon watchdog was killed by signal 9 (Killed)\n"),
+    ],
+)
+def test_death_by_a_signal_is_logged_unless_the_node_has_sent_it(
+    node: NodeSupervisor, capfd: pytest.CaptureFixture[str], stop_request: str, code: int, log: str
+) -> None:
+    node._start_due()
+    node.stop_request = stop_request
+    end_daemon(node, "watchdog", code)
+    assert capfd.readouterr().err == log
 
 
 @pytest.mark.parametrize(("code", "stays_down"), [(0, True), (1, False), (-9, False)])
