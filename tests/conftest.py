@@ -19,6 +19,7 @@ import pytest
 from hypothesis import settings
 
 from hacore.services import local_host
+from tests.support.leftovers import start_guard
 from tests.support.needs import can_make_namespaces, check_needs
 
 settings.register_profile("new", deadline=None)
@@ -43,7 +44,8 @@ def pytest_sessionstart() -> None:
 
 
 def pytest_configure() -> None:
-    """Handle SIGINT: a shell's background job ignores it, which the processes of tests would inherit."""
+    start_guard()
+    # A shell's background job ignores SIGINT, which the processes of tests would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 

@@ -9,6 +9,10 @@ echo "127.0.0.1 localhost $name" > etc/hosts
 if [ "$root" = / ] && [ ! -e "$disk/booted" ]; then rm -rf etc/systemd/system/*; fi
 touch "$disk/booted"
 for directory in run tmp dev; do mount -t tmpfs -o mode=755 tmpfs $directory; done
+# The test reads the journal of each boot afterwards.
+run_log=$(mktemp -d -p "$run_logs")
+chmod 755 "$run_log"
+mount --mkdir --bind "$run_log" run/log
 
 # The kernel is shared, so only the settings of the machine's own network are writable.
 mount -t proc proc proc

@@ -13,6 +13,8 @@ from pathlib import Path
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup
 from tests.support.cluster_operator import Operator
+from tests.support.daemon_deaths import DaemonDeaths
+from tests.support.leftovers import OUTSIDE_OF_RUN
 from tests.support.needs import needs, needs_fuse
 from tests.support.processes import mount, run_command
 from tests.support.systemd_machine import ROOT, SystemdMachine, needs_systemd
@@ -22,6 +24,7 @@ from tests.support.watchdog_machine import watchdog_machine
 MAX_WAIT_S = 600.0
 
 BOOT_SCRIPT = Path(__file__).with_name("boot_machine.sh").read_text()
+READ_JOURNAL = ("journalctl", "--quiet", "--output=cat", "--directory")
 
 RESET_NETWORK = """
 nft flush ruleset
@@ -59,14 +62,30 @@ class Machine:
         self._mount_disk(disk)
         for part in ("upper", "work", "root"):
             (disk / part).mkdir()
+        run_logs = path / name / "run_logs"
+        run_logs.mkdir()
+        self._cleanup.enter_context(mount(run_logs, "-t", "tmpfs", "tmpfs"))
+        self.deaths = DaemonDeaths()
+        self._cleanup.callback(self._check_deaths, run_logs, disk / "upper/var/log")
         self.watchdog = self._cleanup.enter_context(watchdog_machine(path / name / "hardware"))
-        variables |= {"name": name, "disk": disk, "root": root, "prepare": prepare}
+        variables |= {"name": name, "disk": disk, "run_logs": run_logs, "root": root, "prepare": prepare}
         variables |= {"checkout": checkout, "shared": self.shared}
         variables |= {"watchdog": self.watchdog.device, "watchdog_sysfs": self.watchdog.root / "sys/class/watchdog"}
         self._boot_script = (
             "".join(f"{key}={shlex.quote(str(value))}\n" for key, value in variables.items()) + BOOT_SCRIPT
         )
         self._start("multi-user.target")
+        try:
+            self._systemd.wait_until_up()
+        except BaseException:  # such as the test's timeout; the caller has no machine to close yet
+            Machine.close(self)
+            raise
+
+    def _check_deaths(self, run_logs: Path, var_log: Path) -> None:
+        """Check the journals of all boots: those in /run/log, and the one on the disk."""
+        journals = [*run_logs.glob("*/journal"), *var_log.glob("journal")]
+        logs = [subprocess.check_output([*READ_JOURNAL, journal], text=True, errors="replace") for journal in journals]
+        self.deaths.check("".join(logs))
 
     def _mount_disk(self, disk: Path) -> None:
         self._cleanup.enter_context(mount(disk, "-t", "tmpfs", "tmpfs"))
@@ -76,11 +95,11 @@ class Machine:
         self._systemd.close()
         wait_until(lambda: self.watchdog.state() == "inactive")
         self._start(target)
+        self._systemd.wait_until_up()
 
     def _start(self, target: str) -> None:
         self._systemd = SystemdMachine(self._boot_script, target, self._command_prefix)
         self.watchdog.set_victim(self._systemd.unshare_process.pid)
-        self._systemd.wait_until_up()
 
     def power_off(self) -> None:
         """Cut the power."""
@@ -192,11 +211,14 @@ class StallingMachine(Machine):
 def freeze_file_system(point: Path) -> Iterator[None]:
     """Let all writes hang. Another process thaws the disk when its input ends, so also if this one is killed."""
     script = 'fsfreeze --freeze "$0" && echo frozen && read -r _; fsfreeze --unfreeze "$0"'
-    command = ["sh", "-c", f"trap '' PIPE TERM; {script}", str(point)]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as guard:
-        assert guard.stdout
-        assert guard.stdout.readline()
-        yield
+    command = [*OUTSIDE_OF_RUN, "sh", "-c", f"trap '' PIPE TERM; {script}", str(point)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as guard:
+        try:
+            assert guard.stdout
+            assert guard.stdout.readline()
+            yield
+        finally:
+            guard.communicate()
 
 
 class HostMachine(Machine):

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.support.daemon_deaths import check_not_killed
 from tests.support.processes import run_command, try_command
 from tests.support.waiting import wait_until
 
@@ -56,8 +57,9 @@ def watchdog_machine(root: Path, **settings: Any) -> Iterator[WatchdogMachine]:
                 run_command("mount", "--bind", mount / path.name, path)
             yield WatchdogMachine(root)
         finally:
-            driver.terminate()
             try:
+                check_not_killed("the watchdog's driver", driver)
+                driver.terminate()
                 driver.wait(MAX_WAIT_S)
             finally:
                 driver.kill()

@@ -42,6 +42,7 @@ from tests.support.processes import run_captured, signal_all
 
 UNSHARE = ("unshare", "--pid", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child", "--mount-proc")
 BOOT_SCRIPT = str(Path(__file__).with_name("boot_namespaces.sh"))
+REPORT_SCRIPT = str(Path(__file__).with_name("report_death.sh"))
 BOOT_S = 14.0
 """Longer than a lock's lifetime: a node that reboots faster keeps its lock and its service, without a failover."""
 
@@ -250,12 +251,16 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
     def _boot_command(self, node: str) -> list[str]:
         clocks = self._clocks.command_prefix(node) if self._clocks else []
         run = [*clocks, *self.hacore_command(node, "daemon", "node", node)]
-        boot = f"until {shlex.join(run)}; do sleep 1; done"
+        boot = f"until {shlex.join(run)}; do report_death node; sleep 1; done"
         # Until there is a cluster, the daemons would start and exit in a loop, which takes all CPU with many nodes.
         boot = f"until [ -e {shlex.quote(str(self.directory / 'created'))} ]; do sleep 0.2; done; {boot}"
         if node in self.members:
-            boot = f"while :; do {shlex.join(self._etcd_command(node))}; sleep 1; done & {boot}"
-        return ["sh", "-c", f"cd {shlex.quote(str(ROOT))}; {boot}"]
+            boot = f"while :; do {shlex.join(self._etcd_command(node))}; report_death etcd; sleep 1; done & {boot}"
+        return ["sh", "-c", f"cd {shlex.quote(str(ROOT))}; . {shlex.quote(REPORT_SCRIPT)}; {boot}"]
+
+    def _read_deaths(self) -> str:
+        """Return only the consoles: here the local cluster is the parent of whole machines, which are no daemons."""
+        return self._read_consoles()
 
     def _etcd_command(self, node: str) -> list[str]:
         delay = f"--inject=fsync,fdatasync:delay_exit={self.fsync_delay_s}s"
@@ -343,7 +348,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
 
     def kill_node(self, node: str) -> None:
         """Kill `daemon node`, and so every daemon; its service keeps running until the watchdog resets the node."""
-        os.kill(self.find_main_pid(node), signal.SIGKILL)
+        self.send_signal(self.find_main_pid(node), signal.SIGKILL)
 
     def find_main_pid(self, node: str) -> int:
         """Return the pid of `daemon node`."""

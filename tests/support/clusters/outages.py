@@ -90,7 +90,7 @@ def maintain_etcd(cluster: NamespaceCluster) -> None:
     with run_in_background(done, write):
         for node, url in zip(cluster.nodes, cluster.urls, strict=True):
             pid = cluster.etcd_pid(node)
-            os.kill(pid, signal.SIGTERM)
+            cluster.send_signal(pid, signal.SIGTERM)
             cluster.wait_for(f"etcd on {node} to restart", partial(_has_restarted, pid, url))
         leader = cluster.nodes.index(cluster.etcd_leader()[0])
         follower = call_member(cluster.urls[leader - 1], "maintenance/status", {})["header"]

@@ -32,6 +32,7 @@ from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.trace_check.checker import check
 from hacore_lab.trace_check.reader import decode_lines
 from tests.support.cluster_operator import Operator, has_warning
+from tests.support.daemon_deaths import DaemonDeaths
 from tests.support.etcd.cluster import read_snapshot
 from tests.support.processes import run_captured, signal_all
 from tests.support.waiting import wait_for
@@ -106,6 +107,7 @@ class Machines:
         self.detector_dir, self.stderr_path = tmp_path / "overlap_detector", tmp_path / "complaints"
         self.detector_dir.mkdir()
         self.up_processes: list[subprocess.Popen[bytes]] = []
+        self.deaths = DaemonDeaths()
 
     def close(self) -> None:
         """Kill all processes, and check that none is left."""
@@ -123,6 +125,11 @@ class Machines:
 
     def set_power(self, node: str, to: str) -> None:
         call_cluster(self.directory, {"do": "power", "node": node, "to": to}, MAX_WAIT_S)
+
+    def send_signal(self, pid: int, number: int) -> None:
+        """Send a signal to a daemon, which may die of it."""
+        os.kill(pid, number)
+        self.deaths.expect(number)
 
     def restart_lrm(self, node: str) -> None:
         """Ask the node to restart its LRM, as a package update does, without waiting. A node that is off is skipped."""
@@ -215,6 +222,8 @@ class ProcessCluster(Machines):
 
     def stop(self) -> int:
         """Send SIGTERM to the local cluster, and return its exit code."""
+        for _ in self.nodes:
+            self.deaths.expect(signal.SIGTERM)  # a main process that is just starting has no handler yet
         self.up_processes[-1].terminate()
         return self.up_processes[-1].wait(MAX_WAIT_S)
 
@@ -224,13 +233,26 @@ class ProcessCluster(Machines):
         self.up_processes[-1].wait(MAX_WAIT_S)
 
     def close(self) -> None:
-        """Kill all processes, check that none is left, and check the daemons' traces against the protocol."""
-        super().close()
-        self.store.close()
+        """Kill all processes, check that none is left or has died unexpectedly, and check the daemons' traces."""
+        try:
+            log = self._read_deaths()  # before the kills, which a parent may still see
+        finally:
+            super().close()
+            self.store.close()
+        self.deaths.check(log)
         assert not [file for file in self.directory.rglob("trace/*") if SECRET in file.read_text()]
         # A crashed daemon is started again, which once hid such crashes from all tests.
         assert not [log for log in self.directory.rglob("*.log") if b"Fatal Python error" in log.read_bytes()]
         self.check_traces()
+
+    def _read_consoles(self) -> str:
+        return "".join(log.read_text(errors="replace") for log in self.directory.glob("nodes/*/console.log"))
+
+    def _read_deaths(self) -> str:
+        """Return a log with each death of a daemon. The parent of a node's main process is the local cluster."""
+        codes = [event["code"] for event in self.hardware_events("node_died")] if self.up_processes else []
+        lines = [f"daemon node was killed by signal {-code}" for code in codes if code < 0]
+        return "\n".join([self._read_consoles(), *lines])
 
     def check_traces(self) -> None:
         check_traces(self.directory)

@@ -16,6 +16,7 @@ from hacore.core.protocol.requests import Snapshot
 from hacore.linux.procfs import die_with_parent
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
+from tests.support.daemon_deaths import check_not_killed
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
 
@@ -84,10 +85,12 @@ class EtcdMember:
         self._signal(signal.SIGCONT)
 
     def kill(self) -> None:
-        if self.process:
-            self._signal(signal.SIGKILL)
-            self.process.wait()
+        """Kill the member. Fails if another signal has done that."""
+        if process := self.process:
             self.process = None
+            check_not_killed("etcd", process)
+            process.kill()
+            process.wait()
 
     def _signal(self, number: signal.Signals) -> None:
         assert self.process

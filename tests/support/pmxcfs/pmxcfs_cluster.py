@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests.support.daemon_deaths import check_not_killed
 from tests.support.processes import compile_library
 from tests.support.repository import ROOT
 
@@ -159,6 +160,8 @@ def pmxcfs_cluster(directory: Path) -> Iterator[PmxcfsCluster]:
         try:
             assert cluster.start(*NODES)
             yield cluster
+            for server in cluster.servers.values():
+                check_not_killed("pmxcfs", server)
         finally:
             cluster.kill(*NODES)
             cluster.unmount(*NODES)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -229,8 +230,9 @@ class Lab:
 
     def begin_shutdown(self, node: str, *, for_reboot: bool = False) -> None:
         self._add_fault(node, Fault.SHUTTING_DOWN)
-        signal = "USR1" if for_reboot else "TERM"
-        self._run_shell(node, f"touch /run/shutdown; kill -{signal} $(cat /run/hacore.pid)")
+        number = signal.SIGUSR1 if for_reboot else signal.SIGTERM
+        self.machines.deaths.expect(number)  # a main process that is just starting has no handler yet
+        self._run_shell(node, f"touch /run/shutdown; kill -{number} $(cat /run/hacore.pid)")
 
     def shut_down(self, node: str, *, for_reboot: bool = False) -> None:
         """Shut a node down in order. It stays off until :meth:`power_on`."""
@@ -302,6 +304,7 @@ class Lab:
         flag = self.path / "flags/no-etcd"
         flag.touch()
         for node in self.machines.members:
+            self.machines.deaths.expect()
             self._run_shell(node, "kill -KILL $(cat /run/etcd.pid)")
         yield
         flag.unlink()

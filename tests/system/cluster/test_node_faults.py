@@ -168,7 +168,7 @@ def test_twenty_failovers_stay_within_the_bound() -> None:
 def test_loss_of_the_etcd_leader_resets_no_node(cluster: NamespaceCluster, number: signal.Signals) -> None:
     resets, running = cluster.list_resets(), cluster.running_services()
     _, leader = cluster.etcd_leader()
-    os.kill(leader, number)
+    cluster.send_signal(leader, number)
     time.sleep(PAST_WATCHDOG_S)
     if number == signal.SIGSTOP:
         os.kill(leader, signal.SIGCONT)
@@ -209,7 +209,7 @@ def test_unplugged_node_kills_its_services_and_rejoins(
 @pytest.mark.parametrize("daemon", ["lrm", "crm", "watchdog"])
 def test_services_run_on_after_a_daemon_was_killed(cluster: NamespaceCluster, daemon: str) -> None:
     with expect_impact(cluster):
-        os.kill(cluster.daemon_pid(cluster.master().owner, daemon), signal.SIGKILL)
+        cluster.send_signal(cluster.daemon_pid(cluster.master().owner, daemon), signal.SIGKILL)
 
 
 @pytest.mark.slow

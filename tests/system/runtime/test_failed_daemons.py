@@ -72,7 +72,7 @@ def test_services_run_elsewhere_if_killed_daemons_are_not_restarted(cluster: Pro
     assert len(daemons) == 3
     os.kill(cluster.host_status()[node]["pid"], signal.SIGSTOP)
     for pid in daemons:
-        os.kill(pid, signal.SIGKILL)
+        cluster.send_signal(pid, signal.SIGKILL)
     cluster.wait_for_failover(node)
     after = cluster.running_services()
     assert {sid for sid in before if before[sid] != after[sid]} == {sid for sid in before if before[sid][0] == node}

@@ -59,7 +59,7 @@ def test_services_run_on_after_all_daemons_of_a_node_were_killed(cluster: Proces
     cluster.wait_for("a spare multiplexer", lambda: any(map(is_waiting_spare, children(init))))
     spares = list(filter(is_waiting_spare, children(init)))
     for pid in cluster.daemon_pids(node):
-        os.kill(pid, signal.SIGKILL)
+        cluster.send_signal(pid, signal.SIGKILL)
     time.sleep(timing_of(read_settings(cluster.directory)).lock_ttl_s)
     assert cluster.running_services() == before, cluster.format_timeline()
     assert count_events(cluster, node, "lrm_resumed") == 1

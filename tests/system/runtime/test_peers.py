@@ -1,7 +1,6 @@
 """Messages between nodes on real sockets: who is believed, and what operators see while the store is unavailable."""
 
 import hmac
-import os
 import signal
 import socket
 import threading
@@ -315,7 +314,7 @@ def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path
 
         with block_writes(cluster):
             cluster.wait_for("extensions", is_extended)
-            os.kill(cluster.daemon_pid("node2", "crm"), signal.SIGKILL)
+            cluster.send_signal(cluster.daemon_pid("node2", "crm"), signal.SIGKILL)
             cluster.wait_for("extensions by the new CRM", is_extended)
             assert "node1, node2, node3" in cluster.operator.warnings(WarningCode.LEASE_EXTENDED)["node1"].outlook
         cluster.settle()

@@ -59,7 +59,7 @@ class FaultInjector:
         """Kill all of them at almost the same time."""
         for what, pid in self.choose_victims():
             with suppress(ProcessLookupError):
-                os.kill(pid, number)
+                self.cluster.send_signal(pid, number)
                 if number == signal.SIGSTOP:
                     self.paused[pid] = time.monotonic() + self.random.uniform(0, 6)
                 print(f"{time.clock_gettime(time.CLOCK_BOOTTIME):.3f} {number.name} {what} {pid}")

@@ -14,6 +14,7 @@ from hacore.core.documents.node_reports import describe_hang
 from hacore.core.protocol.requests import STATE_DISK
 from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
+from tests.support.machine import freeze_file_system
 from tests.support.needs import needs
 from tests.support.processes import run_command, try_command
 from tests.support.read_only_directory import make_read_only
@@ -60,7 +61,7 @@ def cluster(disk: Path) -> Iterator[ProcessCluster]:
 def restart_daemons(cluster: ProcessCluster) -> None:
     """Kill a CRM, restart an LRM in an orderly way, and wait until all is well again."""
     crm, lrm = cluster.daemon_pid("node1", "crm"), cluster.daemon_pid("node2", "lrm")
-    os.kill(crm, signal.SIGKILL)
+    cluster.send_signal(crm, signal.SIGKILL)
     cluster.restart_lrm("node2")
     cluster.wait_for("another CRM", lambda: cluster.daemon_pids("node1", "crm") not in ([], [crm]))
     cluster.wait_for("another LRM", lambda: cluster.daemon_pids("node2", "lrm") not in ([], [lrm]))
@@ -68,14 +69,11 @@ def restart_daemons(cluster: ProcessCluster) -> None:
 
 
 def test_disk_that_does_not_answer(cluster: ProcessCluster, disk: Path) -> None:
-    run_command("fsfreeze", "--freeze", disk)
-    try:
+    with freeze_file_system(disk):
         restart_daemons(cluster)
         time.sleep(FROZEN_S)
         cluster.wait_for_warning(WarningCode.NODE_HANGING, "node1", describe_hang(STATE_DISK))
         assert cluster.is_settled()
-    finally:
-        run_command("fsfreeze", "--unfreeze", disk)
 
 
 def test_full_disk(cluster: ProcessCluster, disk: Path) -> None:

@@ -199,6 +199,7 @@ def test_reset_without_a_running_multiplexer(machines: SavedMachines, driver: st
 def test_killed_multiplexer_is_replaced_on_a_real_driver(machines: SavedMachines, driver: str) -> None:
     """The service keeps running, and the new multiplexer can disarm the watchdog."""
     with machines.resume(driver, "kill-multiplexer", "end-in-order") as vm:
+        vm.deaths.expect()
         vm.expect("replaced", "active, started 1 times")
         vm.expect("ended", "0")
         vm.expect("after", "inactive")

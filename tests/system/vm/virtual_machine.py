@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Literal
 
+from tests.support.daemon_deaths import DaemonDeaths, check_not_killed
 from tests.support.processes import run_command
 from tests.support.waiting import wait_for
 from tests.system.vm.image import fetch_kernel
@@ -50,6 +51,7 @@ class VirtualMachine:
         self._console, self._monitor = console, monitor
         self._lines: queue.Queue[str] = queue.Queue()
         self._now_s = 0.0
+        self.deaths = DaemonDeaths()
 
     def send(self, *lines: str) -> None:
         """Send actions to the guest."""
@@ -187,6 +189,8 @@ def run_machine(
             try:
                 machine.run_qmp("qmp_capabilities")  # required before QEMU sends events
                 yield machine
+                check_not_killed("QEMU", process)
+                machine.deaths.check(machine.format_events())
             finally:
                 process.kill()  # before closing the files, which the listening threads use
                 listener.join()
