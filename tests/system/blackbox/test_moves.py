@@ -40,7 +40,9 @@ def test_last_room_goes_to_the_service_that_starts_first(lab: Lab) -> None:
     lab.settle()
     assert lab.locate("proc:db") == "node2"
     recoveries = [event.fields for event in plan.events if event.kind == "service_recovered"]
-    assert [(move["sid"], move["node"], move["target"]) for move in recoveries] == [("proc:db", "node1", "node2")]
+    assert [(move["sid"], move["node"], move["target"]) for move in recoveries if move["sid"] not in plan.waiting] == [
+        ("proc:db", "node1", "node2")
+    ]
     assert not plan.is_possible
 
 

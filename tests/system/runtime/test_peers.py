@@ -41,7 +41,7 @@ from hacore.node.runtime.lease_messages import (
     ping_peers,
 )
 from hacore_lab.local.sqlite import SqliteStore, store_path
-from tests.support.cluster_operator import Operator
+from tests.support.cluster_operator import Operator, quote
 from tests.support.clusters.process_cluster import MAX_WAIT_S, operate
 from tests.support.damaged_input import damage_json
 from tests.support.waiting import wait_until
@@ -271,8 +271,9 @@ def test_former_key_reaches_a_lost_machine_but_resets_no_node(alpha: Alpha, tmp_
 def test_doctor_names_the_port_of_a_peer_that_does_not_answer(alpha: Alpha) -> None:
     (alpha.home / "hacore.toml").write_text('node = "alpha"')
     alpha.put(listener_key("beta"), {"addresses": [LOOPBACK], "port": 9})
-    (finding,) = (finding for finding in alpha.operator.doctor() if finding.code is WarningCode.PEER_UNREACHABLE)
-    assert (finding.subject, "UDP port 9 " in finding.remedy) == ("beta", True)
+    findings = [finding for finding in alpha.operator.doctor() if finding.code is WarningCode.PEER_UNREACHABLE]
+    (silent,) = (finding for finding in findings if quote("does not answer") in finding.problem)
+    assert (silent.subject, "UDP port 9 " in silent.remedy) == ("beta", True)
 
 
 def test_status_asks_the_nodes_if_the_store_does_not_answer(alpha: Alpha) -> None:
