@@ -10,8 +10,8 @@ import pytest
 from tests.support.repository import ROOT
 
 SYSTEM = ROOT / "tests/system"
-EXEMPT_SUITES = {"deploy", "engines", "guides", "packages", "vm", "importing"}
-"""They type guides, and compare the output with them. The last one runs no command."""
+EXEMPT_SUITES = {"importing"}
+"""They run no command."""
 
 UNTYPED_CALLS = {"run_hacore", "start_hacore", "hacore_command", "run_refused", "run_json", "CliRunner"}
 UNTYPED_FILES = {
@@ -24,12 +24,15 @@ UNTYPED_FILES = {
     "cli/test_processes.py": "it tests the command as a process",
     "cluster/test_drills.py": "it sends a signal to a command",
     "etcd/test_authentication.py": "it runs a daemon",
+    "guides/guide_cluster.py": "it builds its operator, and types guides",
     "runtime/test_clones.py": "it runs a daemon",
     "runtime/test_cluster.py": "it runs a local cluster",
     "runtime/test_demo.py": "it runs the demo",
     "runtime/test_pmxcfs.py": "it runs a local cluster",
     "runtime/test_update.py": "it kills a command",
     "runtime/test_watchdog_mux.py": "it runs a daemon",
+    "vm/guest.py": "it runs in a guest that has no test libraries",
+    "vm/test_late_writes.py": "it runs a daemon",
 }
 """The files that need a command which the operator cannot run, and why."""
 

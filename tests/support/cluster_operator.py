@@ -26,7 +26,7 @@ from hacore.admin.cli.configuration_commands import DocumentPart
 from hacore.admin.cli.json_output import ErrorAnswer, ErrorKind, ErrorReport
 from hacore.admin.cli.plan_commands import Preview
 from hacore.admin.cli.results import Change
-from hacore.admin.cli.setup_commands import NodeUpdate, Watchdogs
+from hacore.admin.cli.setup_commands import MembershipChange, NodeUpdate, SetupChange, Watchdogs
 from hacore.admin.cli.status_commands import Finding
 from hacore.admin.cli.timing_commands import TimingReport
 from hacore.admin.explain.codes import Condition, WarningCode
@@ -194,10 +194,15 @@ def select_subjects(conditions: Sequence[Condition], code: WarningCode) -> list[
     return [condition.subject for condition in conditions if condition.code is code]
 
 
+def has_condition(conditions: Sequence[Condition], code: WarningCode, subject: str, *names: str) -> bool:
+    """Whether one of the conditions has this code and subject, and all these names in its text."""
+    texts = [condition.text for condition in conditions if (condition.code, condition.subject) == (code, subject)]
+    return any(all(name in text for name in names) for text in texts)
+
+
 def has_warning(status: ClusterStatus, code: WarningCode, subject: str, *names: str) -> bool:
     """Whether the status has this warning, and the warning's text has all these names."""
-    texts = [warning.text for warning in status.warnings if (warning.code, warning.subject) == (code, subject)]
-    return any(all(name in text for name in names) for text in texts)
+    return has_condition(status.warnings, code, subject, *names)
 
 
 class Operator:
@@ -252,6 +257,11 @@ class Operator:
         """Return the warnings of `status` that have this code, by subject."""
         return {warning.subject: warning for warning in self.status().warnings if warning.code is code}
 
+    def list_warnings(self) -> list[Condition]:
+        """Return all warnings of `status`, whether or not the store answers."""
+        done = self._run(["status", "--json"])
+        return msgspec.json.decode(done.stdout or "{}", type=Outage).warnings
+
     def why(self, *subject: str) -> Answer:
         """Explain a service, a node or, without an argument, the cluster."""
         return self._ask(Answer, "why", *subject)
@@ -264,6 +274,10 @@ class Operator:
     def doctor(self) -> list[Finding]:
         """Return the findings, also if one of them is a failure."""
         return self._ask(list[Finding], "doctor", is_check=True)
+
+    def pass_doctor(self) -> list[Finding]:
+        """Return the findings. Raises CommandError if one of them is a failure."""
+        return self._ask(list[Finding], "doctor")
 
     def export(self, *sid: str, secrets: bool = False) -> dict[str, Any]:
         """Return the tables of the cluster file."""
@@ -284,9 +298,9 @@ class Operator:
         """Return this machine's watchdogs, also if hacore can use none."""
         return self._ask(Watchdogs, "node", "watchdog", is_check=True)
 
-    def logs(self, sid: str) -> str:
+    def logs(self, sid: str, *, lines: int | None = None) -> str:
         """Return the output of a service, which has no JSON form."""
-        return self._call("logs", sid)
+        return self._call("logs", sid, lines=lines)
 
     def drill(self, *sid: str, timeout: float | None = None) -> list[DrillReport]:
         """Return the reports of a drill, also if it has not passed."""
@@ -367,14 +381,20 @@ class Operator:
     def update_all_nodes(self, *command: str, via: str | None = None) -> NodeUpdate:
         return self._ask(NodeUpdate, "node", "update", rolling=True, via=via, rest=["--", *command])
 
+    def switch_to_installed(self) -> Change:
+        return self._change("node", "update", installed=True)
+
     def clear_update(self, node: str) -> Change:
         return self._change("node", "update", node, clear=True)
 
     def add_node(self, node: str, *, replace: bool = False) -> Change:
         return self._change("node", "add", node, replace=replace, yes=replace)
 
-    def remove_node(self, node: str) -> Change:
-        return self._change("node", "remove", node)
+    def remove_node(self, node: str, *, stolen: bool = False) -> MembershipChange:
+        return self._ask(MembershipChange, "node", "remove", node, stolen=stolen, yes=stolen)
+
+    def join(self, login: str, *, name: str | None = None, replace: bool = False) -> SetupChange:
+        return self._ask(SetupChange, "node", "join", login, name=name, replace=replace, yes=replace)
 
     def add_device(self, node: str, agent: str, *, secret: Mapping[str, object] = {}, **parameters: object) -> Change:
         return self._change("node", "device", node, agent, set=parameters, secret=secret)
@@ -423,8 +443,17 @@ class Operator:
     def repair_store(self) -> Change:
         return self._change("cluster", "repair")
 
-    def read_document(self, key: str, *path: str) -> Any:
-        return self._ask(DocumentPart, "cluster", "document", key, *path).value
+    def back_up(self, path: Path | str) -> Change:
+        return self._change("cluster", "backup", str(path))
+
+    def restore(self, path: Path | str) -> SetupChange:
+        return self._ask(SetupChange, "cluster", "restore", str(path), yes=True)
+
+    def recover(self) -> SetupChange:
+        return self._ask(SetupChange, "cluster", "recover", yes=True)
+
+    def read_document(self, key: str, *path: str, secrets: bool = False) -> Any:
+        return self._ask(DocumentPart, "cluster", "document", key, *path, secrets=secrets).value
 
     def replace_document(self, key: str, *path: str, value: JSON) -> Change:
         return self._change("cluster", "document", key, *path, set=json.dumps(value))

@@ -57,7 +57,7 @@ class BasicCluster(TwoNodeCluster[HostMachine]):
     """A cluster with the default timing, and all SERVICES."""
 
     def __init__(self, path: Path, cleanup: ExitStack) -> None:
-        super().__init__(path, cleanup, HostMachine, timing="")
+        super().__init__(path, cleanup, HostMachine, timing={})
         install_programs(self.a.shared)
         for machine in self.both:
             machine.run_ok("mkdir -p /usr/lib/ocf; cp -r /srv/shared/ocf/resource.d /usr/lib/ocf")

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypedDict, TypeVar, Unpack
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.admin.machine.template import format_config
 from hacore.node.config.machine import SYSTEM_DIRECTORY
+from tests.support.cluster_operator import CommandError, ServiceOptions, has_condition
 from tests.support.etcd.member import EtcdMember
 from tests.support.etcd.network import Network
 from tests.support.machine import Machine
@@ -19,8 +22,16 @@ from tests.support.waiting import wait_for
 T = TypeVar("T")
 M = TypeVar("M", bound=Machine)
 
+
+class ClusterTiming(TypedDict, total=False):
+    """The options of `hacore cluster create` that choose the timing."""
+
+    preset: str
+    timing: Mapping[str, object]
+
+
 MAX_WAIT_S = 150.0
-QUICK_TIMING = "--preset fast --set watchdog_s=16 --set timing.store_timeout=1s"
+QUICK_TIMING = ClusterTiming(preset="fast", timing={"watchdog_s": 16, "timing.store_timeout": "1s"})
 """A quarter of ``watchdog_s`` is the time for kills, which must suffice for container engines on a busy machine."""
 
 
@@ -53,6 +64,35 @@ class SystemdCluster(Generic[M]):
         """Wait until the shell command succeeds on the machine."""
         self.wait_for(f"`{test}` on {machine.name}", lambda: machine.has(test))
 
+    def wait_for_status(self, machine: M, what: str, condition: Callable[[ClusterStatus], object]) -> ClusterStatus:
+        """Return the first status on the machine that meets the condition. The store need not answer meanwhile."""
+
+        def find() -> ClusterStatus | None:
+            status = machine.operator.try_status() if machine.is_on() else None
+            return status if status and condition(status) else None
+
+        return self.wait_for(f"{what}, in the status on {machine.name}", find)
+
+    def wait_for_warning(self, machine: M, code: WarningCode, subject: str, *names: str) -> None:
+        """Wait until `hacore status` shows this warning with all these names, whether or not the store answers."""
+
+        def is_shown() -> bool:
+            return machine.is_on() and has_condition(machine.operator.list_warnings(), code, subject, *names)
+
+        self.wait_for(f"the warning {code} about '{subject}' with {names} on {machine.name}", is_shown)
+
+    def retry(self, command: Callable[[], T]) -> T:
+        """Repeat a command of the operator until it succeeds, and return its answer."""
+
+        def attempt() -> T | None:
+            try:
+                return command()
+            except CommandError as error:
+                print(error)
+                return None
+
+        return self.wait_for("the success of a command", attempt)
+
     def wait_until_off(self, machine: M) -> None:
         self.wait_for(f"{machine.name} to go down", lambda: not machine.is_on())
 
@@ -64,14 +104,14 @@ class SystemdCluster(Generic[M]):
 
 
 class TwoNodeCluster(SystemdCluster[M]):
-    """The nodes ``a`` and ``b``, with an etcd outside of them. ``timing`` has options of `hacore cluster create`."""
+    """The nodes ``a`` and ``b``, with an etcd outside of them."""
 
     def __init__(
         self,
         path: Path,
         cleanup: ExitStack,
         create_machine: Callable[[str, Path, Sequence[str]], M],
-        timing: str = QUICK_TIMING,
+        timing: ClusterTiming = QUICK_TIMING,
     ) -> None:
         super().__init__(cleanup, ("a", "b"))
         host = f"http://{self.net.outside}"
@@ -83,32 +123,30 @@ class TwoNodeCluster(SystemdCluster[M]):
         for name, machine in self.machines.items():
             config = f"{risks}\n{format_config(SYSTEM_DIRECTORY, node=name, endpoints=[self.etcd.url])}"
             machine.run_ok(f"mkdir -p {SYSTEM_DIRECTORY}; printf %s {shlex.quote(config)} > /etc/hacore/hacore.toml")
-        self.b.run_ok(f"hacore cluster create --node a --node b {timing}")
+        self.b.operator.create_cluster("a", "b", **timing)
         self.run_on_both("systemctl enable --now hacore || ! journalctl -u hacore")
-        self.wait_for("both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^[ab] +online') = 2"))
+        self.wait_for_status(self.b, "both nodes", _are_both_online)
 
     def run_on_both(self, script: str) -> None:
         for machine in self.both:
             machine.run_ok(script)
 
-    def read_status(self) -> Any:
-        """Return the status. It lacks nodes and services while the store does not answer."""
-        return json.loads(self.b.run_ok("hacore status --json || true"))
-
-    def add(self, sid: str, options: str = "") -> None:
+    def add(self, sid: str, **options: Unpack[ServiceOptions]) -> None:
         """Add a service on ``a``, without waiting for its start."""
-        self.a.run_ok(f"hacore add {sid} --node a --no-wait {options}")
+        options["no_wait"] = True
+        self.a.operator.add(sid, node="a", **options)
 
     def find_node(self, sid: str) -> M | None:
         """Return the machine on which the service is running, if both nodes are online."""
-        status = self.read_status()
-        if "nodes" not in status:  # the store has not answered, as right after a cable was plugged in
-            return None
-        is_online = [node["state"] for node in status["nodes"].values()] == ["online"] * 2
-        service = status["services"][sid]
-        return self.machines[service["node"]] if is_online and service["state"] == "running" else None
+        status = self.b.operator.try_status()  # the store may not answer right after a cable was plugged in
+        if status and _are_both_online(status) and status.service_states[sid] is ServiceState.RUNNING:
+            return self.machines[status.services[sid].node]
+        return None
 
-    def read_state(self, sid: str) -> list[str]:
-        """Return the service's state and its stored state, such as running and started."""
-        service = json.loads(self.b.run_ok("hacore status --json"))["services"].get(sid)
-        return [service["state"], service["protocol_state"]] if service else []
+    def is_running(self, sid: str) -> bool:
+        """Whether the status on ``b`` shows the service as running."""
+        return self.b.operator.status().service_states.get(sid) is ServiceState.RUNNING
+
+
+def _are_both_online(status: ClusterStatus) -> bool:
+    return [*status.node_states.values()] == [NodeState.ONLINE] * 2

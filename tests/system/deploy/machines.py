@@ -11,10 +11,11 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
-from typing import Any
 
 import pytest
 
+from hacore.admin.explain.vocabulary import ServiceState
+from tests.support.cluster_operator import Operator
 from tests.support.clusters.process_cluster import check_traces
 from tests.support.clusters.systemd_cluster import SystemdCluster
 from tests.support.doc_commands import read_sections
@@ -165,18 +166,15 @@ class DeployedCluster(SystemdCluster[Machine]):
         assert done.returncode == 0, f"{name}: {script}\n{done.stdout}"
         return done.stdout
 
-    def run_json(self, name: str, command: str) -> Any:
-        """Run a command of hacore with --json, which must succeed."""
-        return json.loads(self.run_ok(name, f"hacore {command} --json"))
+    def operate(self, name: str) -> Operator:
+        """Return an operator who is logged in on this machine."""
+        return self.machines[name].operator
 
     def run_on_all(self, script: str) -> list[str]:
         return [self.run_ok(name, script) for name in self.machines]
 
-    def ask(self, name: str, command: str = "status") -> str:
-        """Return the standard output of a command of hacore, which may fail."""
-        return self.run(name, f"hacore {command}").stdout
-
     def expect_error(self, name: str, script: str, text: str) -> None:
+        """Check the error of a guide's script, or of a command that the operator lacks."""
         assert text in self.run(name, script).stderr
 
     def wait_for_output(self, name: str, script: str, text: str) -> None:
@@ -283,11 +281,12 @@ class DeployedCluster(SystemdCluster[Machine]):
         """Wait until the service runs, and there are no warnings."""
 
         def is_settled() -> bool:
-            machine = next(iter(self.running_machines().values()))
-            status = json.loads(machine.run("hacore status --json").stdout or "{}")
-            states = {sid: service["state"] for sid, service in status.get("services", {}).items()}
-            is_up = "running" in states.values() and states.get("proc:web", "running") == "running"
-            return is_up and not status["warnings"]
+            status = next(iter(self.running_machines().values())).operator.try_status()
+            if status is None or status.warnings:
+                return False
+            states = status.service_states
+            is_web_up = states.get("proc:web", ServiceState.RUNNING) is ServiceState.RUNNING
+            return is_web_up and ServiceState.RUNNING in states.values()
 
         self.wait_for("a healthy cluster", is_settled)
 

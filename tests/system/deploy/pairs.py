@@ -10,8 +10,11 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.vocabulary import NodeState
 from hacore.core.membership.etcd_member import CURRENT_FILE
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
+from tests.support.cluster_operator import quote
 from tests.support.waiting import wait_for, wait_until
 from tests.system.deploy.machines import HOWTO, MAX_WAIT_S, NAMES, DeployedCluster, read_steps
 
@@ -26,6 +29,10 @@ hostname >> /srv/shared/$1.starts
 exec sleep infinity
 """
 """The lock is one of the shared kernel, so it shows a second copy without the help of hacore."""
+
+
+def is_online(name: str, status: ClusterStatus) -> bool:
+    return status.node_states.get(name) is NodeState.ONLINE
 
 
 class Site:
@@ -43,7 +50,7 @@ class Site:
         for name in PEERS:
             (self.cluster.shared / f"{name}.starts").touch()
             command = f"exec sh /srv/shared/service {name}"
-            self.cluster.run_ok(name, f"hacore add proc:{name} --node {name} --command '{command}' --timeout 120")
+            self.cluster.operate(name).add(f"proc:{name}", node=name, command=command, timeout=120)
         wait_until(lambda: all(map(self.list_starts, PEERS)))
 
     def list_starts(self, service: str) -> list[str]:
@@ -112,10 +119,10 @@ class Site:
         self.switch_on()
         for name in PEERS:
             if self.is_pair:
-                self.wait_for_message(name, "the store works")
+                self.wait_for_message(name, quote("the store works"))
             if self.list_starts(name)[-1] != name:
-                online = f"until hacore status | grep -E '{name} +online'; do sleep 1; done"
-                cluster.run_ok(name, f'timeout 120 sh -c "{online}"; hacore move proc:{name} {name} --timeout 120')
+                cluster.wait_for_status(cluster.machines[name], f"{name} online", partial(is_online, name))
+                cluster.operate(name).move(f"proc:{name}", name, timeout=120)
             cluster.wait_for("the service", partial(cluster.machines[name].has_process, "^sleep infinity"))
         assert not (cluster.shared / "twice").exists()
 

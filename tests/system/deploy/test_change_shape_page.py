@@ -1,8 +1,14 @@
 """Types docs/howto/change-shape.md, and the advice for each dead end. The cases share clusters, which are dear."""
 
+import json
 import re
 from pathlib import Path
 
+import pytest
+
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import CommandError, expect_error, has_condition, quote
 from tests.support.needs import needs
 from tests.system.deploy.machines import (
     ADD_SERVICE,
@@ -17,7 +23,7 @@ from tests.system.deploy.machines import (
     read_blocks,
     read_steps,
 )
-from tests.system.deploy.pairs import GUIDE, PEERS, Site, deploy_pair
+from tests.system.deploy.pairs import GUIDE, PEERS, Site, deploy_pair, is_online
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
 
@@ -44,7 +50,7 @@ def wait_for_shape(cluster: DeployedCluster, nodes: list[str], voters: list[str]
         config = cluster.run_ok(name, "cat /etc/hacore/hacore.toml")
         numbers = {int(number) for number in re.findall(r"\.(\d+):2379", config)}
         unit = cluster.run(name, "systemctl show hacore-takeover --property ActiveState,UnitFileState,StatusText")
-        words = ("=active", "=enabled", "the store works") if is_pair else ("=inactive", "=disabled")
+        words = ("=active", "=enabled", quote("the store works")) if is_pair else ("=inactive", "=disabled")
         return numbers == {NAMES.index(it) + 1 for it in voters} and all(word in unit.stdout for word in words)
 
     cluster.wait_for("the new shape", lambda: all(map(has_followed, nodes)))
@@ -66,7 +72,7 @@ def add_a_witness(site: Site) -> None:
     """The witness gets no vote while a machine has not withdrawn from the pair."""
     cluster, (join,) = site.cluster, read_blocks(SHAPES, "Add a witness, on alpha only")
     cluster.run_ok("beta", "systemctl kill --signal STOP hacore-takeover")
-    cluster.expect_error("alpha", join, "beta may still take the store over")
+    cluster.expect_error("alpha", join, "beta " + quote("may still take the store over"))
     assert cluster.list_voters("alpha") == ["alpha", "beta"]
     cluster.run_ok("beta", "systemctl kill --signal CONT hacore-takeover")
     cluster.run_ok("alpha", join)
@@ -81,7 +87,7 @@ def make_it_a_node(site: Site) -> None:
 def return_to_a_pair(site: Site) -> None:
     *preparation, removal = read_block(SHAPES, "Remove the third machine").splitlines()
     site.cluster.run_annotated("\n".join(preparation))
-    assert "are a pair" in site.cluster.run_ok("alpha", repeat(removal.partition("#")[0]))
+    assert quote("are a pair") in site.cluster.run_ok("alpha", repeat(removal.partition("#")[0]))
     wait_for_shape(site.cluster, [*PEERS], [*PEERS], is_pair=True)
     assert site.list_starts("beta") == ["beta"]
 
@@ -90,21 +96,21 @@ def replace_a_machine_of_the_pair(site: Site) -> None:
     """The new pair takes over. Then the new node joins first, and the dead one is removed afterwards."""
     cluster = site.cluster
     # Until its next renewal, alpha still needs beta to extend its lease, as it did before the pair began.
-    show_lock = "hacore cluster document lock/agent/alpha"
-    cluster.wait_for("the lock of a pair", lambda: "beta" not in cluster.run_ok("alpha", show_lock))
+    alpha = cluster.operate("alpha")
+    cluster.wait_for("the lock of a pair", lambda: "beta" not in json.dumps(alpha.read_document("lock/agent/alpha")))
     site.power_off("beta")
     cluster.wait_for("the failover", lambda: site.list_starts("beta")[-1] == "alpha")
-    cluster.run_ok("gamma", "hacore node join root@alpha --replace --yes")
-    cluster.run_ok("alpha", repeat("hacore node remove beta"))
+    cluster.operate("gamma").join("root@alpha", replace=True)
+    cluster.retry(lambda: alpha.remove_node("beta"))
     wait_for_shape(cluster, ["alpha", "gamma"], ["alpha", "gamma"], is_pair=True)
-    assert "gamma has no fence device" in cluster.ask("alpha")
+    assert "gamma" in alpha.warnings(WarningCode.PAIR_WITHOUT_FENCE_DEVICE)
 
     # While gamma is away, the old machine finds a lone voter, but must not become the third one.
     cluster.take_down("gamma", "systemctl poweroff")
-    cluster.run_ok("alpha", "hacore cluster recover --yes")
+    alpha.recover()
     cluster.net.heal()
     cluster.boot("beta")
-    site.wait_for_message("beta", "was removed from the cluster")
+    site.wait_for_message("beta", quote("was removed from the cluster"))
     assert cluster.list_voters("alpha") == ["alpha"]
 
 
@@ -118,9 +124,13 @@ def fill_etcd(cluster: DeployedCluster) -> None:
     web = cluster.find_web_service()
     cluster.run_ok("alpha", "echo ETCD_QUOTA_BACKEND_BYTES=16777216 >> /etc/default/etcd; systemctl restart etcd")
     cluster.run_ok("alpha", FILL_ETCD)
-    advice = re.compile(r"etcd is full.*\n(?:  .*\n)*?  Do: .*`(.*)`")
-    status = cluster.wait_for("the alarm", lambda: advice.search(cluster.describe()))
-    assert "accepts writes" in cluster.run_ok("beta", status[1])
+
+    def is_advised() -> bool:
+        warnings = [warning for name in THREE for warning in cluster.operate(name).list_warnings()]
+        return has_condition(warnings, WarningCode.QUOTA_EXCEEDED, "", "`hacore cluster repair`")
+
+    cluster.wait_for("the alarm", is_advised)
+    assert cluster.operate("beta").repair_store().changed
     cluster.settle()
     assert cluster.find_web_service() == web
 
@@ -129,9 +139,9 @@ def join_before_the_removal(cluster: DeployedCluster) -> None:
     cluster.power_off("gamma")
     cluster.add_empty_machine("delta")
     cluster.run_ok("delta", INSTALL)
-    cluster.wait_for("the loss", lambda: not re.search("gamma +online", cluster.ask("alpha")))
-    cluster.run_ok("delta", "hacore node join root@alpha")
-    cluster.run_ok("alpha", repeat("hacore node remove gamma"))
+    cluster.wait_for_status(cluster.machines["alpha"], "the loss", lambda status: not is_online("gamma", status))
+    cluster.operate("delta").join("root@alpha")
+    cluster.retry(lambda: cluster.operate("alpha").remove_node("gamma"))
     nodes = ["alpha", "beta", "delta"]
     wait_for_shape(cluster, nodes, nodes, is_pair=False)
 
@@ -141,10 +151,10 @@ def change_address(cluster: DeployedCluster, name: str, old: int, new: int) -> N
 
 
 def change_one_address(cluster: DeployedCluster) -> None:
-    cluster.run_ok("alpha", "hacore node drain delta --timeout 120")
+    cluster.operate("alpha").drain("delta", timeout=120)
     change_address(cluster, "delta", 4, 14)
     cluster.run_ok("delta", read_block(SHAPES, "New addresses"))
-    cluster.run_ok("alpha", "hacore node resume delta --no-wait")
+    cluster.operate("alpha").resume_node("delta", no_wait=True)
     cluster.run_ok("alpha", repeat("grep 10.0.0.14:2379 /etc/hacore/hacore.toml"))
     assert cluster.list_voters("alpha") == ["alpha", "beta", "delta"]
 
@@ -165,13 +175,15 @@ def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
     cluster.run_ok("delta", INSTALL)
     cluster.run_ok("alpha", format_witness_command("delta", 4))
     cluster.run_ok("beta", "systemctl stop etcd")
-    cluster.run_ok("alpha", repeat("hacore set proc:web --comment newest --no-wait"))
-    cluster.run_ok("alpha", repeat("hacore set proc:web --max-restart 2 --no-wait"))  # etcd may drop the last write
+    alpha = cluster.operate("alpha")
+    cluster.retry(lambda: alpha.set("proc:web", comment="newest", no_wait=True))
+    cluster.retry(lambda: alpha.set("proc:web", max_restart=2, no_wait=True))  # etcd may drop the last write
     cluster.power_off("alpha", "gamma")
     cluster.run_ok("beta", "cp /root/hacore.toml /etc/hacore; sleep 3; systemctl start --no-block etcd")
-    refusal = cluster.run("beta", "hacore cluster recover --yes").stderr
-    assert "delta has the newest data" in refusal
-    shut_down, recover, join = re.findall("`(.*?)`", refusal)
+    with pytest.raises(CommandError) as refusal:
+        cluster.operate("beta").recover()
+    assert "delta " + quote("has the newest data") in refusal.value.message
+    shut_down, recover, join = re.findall("`(.*?)`", refusal.value.message)
     lend_keys, remove_keys = (it.replace("gamma", "delta") for it in read_blocks(LOST_MAJORITY, "On a witness"))
     cluster.run_annotated(lend_keys)
     cluster.take_down("beta", shut_down)
@@ -179,22 +191,25 @@ def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
     cluster.boot("beta")
     cluster.run_ok("beta", f"{join} --yes")
     cluster.run_annotated(remove_keys)
-    assert "newest" in cluster.run_ok("beta", "hacore export")
+    assert cluster.operate("beta").export()["services"]["proc:web"]["comment"] == "newest"
 
 
 def change_all_addresses(cluster: DeployedCluster) -> None:
     cluster.run_ok("delta", "systemctl stop etcd")
     change_address(cluster, "beta", 2, 11)
     change_address(cluster, "delta", 4, 2)
-    assert "hacore cluster recover" in cluster.run_ok("beta", "hacore status || true")
-    cluster.expect_error("beta", "hacore cluster recover --yes", "hacore cluster recover --address")
+    beta = cluster.operate("beta")
+    assert has_condition(beta.list_warnings(), WarningCode.ETCD_NO_MAJORITY, "", "hacore cluster recover")
+    with expect_error(ErrorKind.REFUSED, "hacore cluster recover --address"):
+        beta.recover()
     cluster.run_ok("beta", read_block(LOST_MAJORITY, "All machines have new addresses"))
     assert "beta, delta" in cluster.run_ok("beta", format_witness_command("delta", 2, "--replace"))
 
 
 def restore_on_one_machine(cluster: DeployedCluster) -> None:
     """The service belongs to a node that does not return."""
-    cluster.run_ok("beta", "hacore cluster backup /srv/shared/backup")
+    beta = cluster.operate("beta")
+    beta.back_up("/srv/shared/backup")
     cluster.run_ok("beta", read_block(HOWTO / "backup.md", "An old machine"))
     cluster.power_off("delta")
     assert not cluster.find_web_service()
@@ -203,5 +218,6 @@ def restore_on_one_machine(cluster: DeployedCluster) -> None:
     (commands,) = read_blocks(HOWTO / "backup.md", "With fewer machines")
     confirm, remove = commands.replace("gamma", "alpha").splitlines()
     cluster.run_ok("beta", f"timeout 60 sh -c 'until {confirm} --yes; do sleep 2; done'; {remove}")
-    cluster.run_ok("beta", "hacore node remove gamma; hacore node remove delta")
+    beta.remove_node("gamma")
+    beta.remove_node("delta")
     assert cluster.run_ok("beta", "grep ^endpoints /etc/hacore/hacore.toml").count("https") == 1

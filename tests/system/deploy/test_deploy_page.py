@@ -1,6 +1,5 @@
 """Types docs/howto/deploy.md on empty machines, and then operates the cluster."""
 
-import json
 import re
 import socket
 from collections.abc import Iterator
@@ -9,6 +8,9 @@ from pathlib import Path
 import pytest
 
 from hacore import __version__
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import NodeState
+from tests.support.cluster_operator import quote
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
@@ -68,12 +70,12 @@ def check_outputs(cluster: DeployedCluster) -> None:
 
 
 def check_empty_cluster(cluster: DeployedCluster) -> None:
-    status = cluster.run_ok("gamma", "hacore status")
-    assert re.findall(r"^(\w+) +online", status, re.MULTILINE) == THREE
-    assert cluster.run_json("gamma", "status")["warnings"] == []
+    status = cluster.operate("gamma").status()
+    assert status.node_states == dict.fromkeys(THREE, NodeState.ONLINE)
+    assert status.warnings == []
     for name in cluster.machines:
-        findings = cluster.run_json(name, "doctor")
-        assert {finding["code"] for finding in findings} - {"watchdog_pauses"} == {"watchdog_untested"}
+        codes = {finding.code for finding in cluster.operate(name).doctor()}
+        assert codes - {WarningCode.WATCHDOG_PAUSES} == {WarningCode.WATCHDOG_UNTESTED}
     assert "hacore node join root@alpha --replace" in cluster.run_ok("beta", "man hacore")
     complete = "COMP_LINE='hacore node jo' COMP_POINT=14 _hacore_completion hacore jo; echo ${COMPREPLY[@]}"
     assert cluster.run_ok("beta", f". /usr/share/bash-completion/completions/hacore; {complete}") == "join\n"
@@ -83,48 +85,58 @@ def check_cluster_file(cluster: DeployedCluster) -> None:
     service = '[services."proc:job"]\ncommand = "exec sleep 86400"'
     cluster.run_ok("delta", f"hacore export > /srv/shared/cluster.toml; echo '{service}' >> /srv/shared/cluster.toml")
     assert [is_changed_by_file(cluster, name) for name in ("delta", "beta")] == [True, False]
-    cluster.run_ok("delta", "hacore start proc:job --timeout 60")
+    cluster.operate("delta").start("proc:job", timeout=60)
 
 
 def is_changed_by_file(cluster: DeployedCluster, name: str) -> bool:
-    return bool(
-        json.loads(cluster.machines[name].run_ok("hacore apply /srv/shared/cluster.toml --json --no-wait"))["changed"]
-    )
+    return cluster.operate(name).apply("/srv/shared/cluster.toml", no_wait=True).changed
 
 
 def move_web_service(cluster: DeployedCluster, name: str) -> None:
     if name not in cluster.find_web_service():
-        cluster.run_ok(name, f"hacore move proc:web {name} --timeout 60")
+        cluster.operate(name).move("proc:web", name, timeout=60)
 
 
 def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
-    master = cluster.run_json("alpha", "status")["master"]["node"]
+    master = cluster.operate("alpha").status().master.node
+    assert master
     move_web_service(cluster, master)
     cluster.power_off(master)
     (heir,) = cluster.wait_for_web_service()
-    cluster.run_ok(heir, "hacore start proc:web --timeout 60; hacore start proc:job --timeout 60")
+    operator = cluster.operate(heir)
+    for sid in ("proc:web", "proc:job"):
+        operator.start(sid, timeout=60)
     assert not is_changed_by_file(cluster, heir)
     check_explanations(cluster, master, heir)
     cluster.boot_and_settle(master)
     assert cluster.reset_machines() <= {master}, "its emulated watchdog keeps counting without power"
-    asked = f"hacore why {master} --json"
-    wait_for("the new boot as evidence", lambda: "whole machine" in cluster.run_ok(heir, asked), MAX_WAIT_S)
+
+    def has_boot_as_evidence() -> bool:
+        answer = operator.why(master)
+        return any(quote("whole machine") in text for text in (answer.text, *(step.text for step in answer.timeline)))
+
+    wait_for("the new boot as evidence", has_boot_as_evidence, MAX_WAIT_S)
 
 
 def check_explanations(cluster: DeployedCluster, lost: str, heir: str) -> None:
-    """Every survivor gives the same, right answers."""
-    reason, survivors = "was fenced[^,]*, after it stopped answering at ", cluster.running_machines()
+    """Check that every survivor gives the same, right answers."""
+    operators = [machine.operator for machine in cluster.running_machines().values()]
+    reason = quote("was fenced") + "[^,]*, after it " + quote("stopped answering") + " at "
 
-    def ask(command: str) -> list[str]:
-        return [machine.run_ok(f"hacore {command}") for machine in survivors.values()]
+    def has_recorded_start() -> bool:
+        starts = operators[0].history("proc:web", event="service_started")
+        return [entry.nodes for entry in starts[-1:]] == [[heir]]
 
-    wait_for("the record of the start", lambda: f"proc:web started on {heir}" in ask("history -n 9")[0], MAX_WAIT_S)
+    wait_for("the record of the start", has_recorded_start, MAX_WAIT_S)
     for subject, pattern in {"proc:web": f"It moved from {lost} to {heir} at .*: {lost} ", lost: "It "}.items():
-        (past,) = {tuple(re.findall(f"{pattern}{reason}[^.]*", answer)) for answer in ask(f"why {subject}")}
+        answers = [operator.why(subject).text for operator in operators]
+        (past,) = {tuple(re.findall(f"{pattern}{reason}[^.]*", answer)) for answer in answers}
         assert past
-    assert all(f"the records of {lost} itself" in answer for answer in ask(f"why {lost} --json"))
-    (history,) = set(ask("history proc:job"))
-    assert re.search("root@delta added proc:job", history)
+    for operator in operators:
+        assert any(quote("the records of") + f" {lost} " in missing for missing in operator.why(lost).missing)
+    history, *others = (operator.history("proc:job") for operator in operators)
+    assert others == [history] * len(others)
+    assert ("added", "root", "delta") in [(entry.event, entry.user, entry.host) for entry in history]
 
 
 def check_reset_recovery(cluster: DeployedCluster) -> None:
@@ -147,7 +159,7 @@ def check_upgrades(cluster: DeployedCluster, steps: Iterator[tuple[str, list[str
 
     cluster.set_version("99.3")
     freezes = count_freezes(cluster)
-    assert f"{where} is back to its previous state" in cluster.upgrade(where)
+    assert f"{where} " + quote("is back to its previous state") in cluster.upgrade(where)
     assert (cluster.running_versions()[where], count_freezes(cluster)) == ("99.3", freezes + 1)
     cluster.set_version("99.0")
     cluster.run_ok(where, "apt-get install -y --allow-downgrades ./hacore_*.deb")

@@ -2,6 +2,9 @@
 
 from pathlib import Path
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import expect_error, quote
 from tests.support.needs import needs
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import DEPLOY_MARKS, INSTALL, MAX_WAIT_S, THREE, DeployedCluster
@@ -10,11 +13,19 @@ from tests.system.deploy.pairs import PEERS, Site, deploy_pair
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
 
 OLD = ("beta", "gamma")
-OUTDATED = "This machine is outdated"
 
 
-def wait_for_status(cluster: DeployedCluster, name: str, text: str) -> None:
-    wait_for(f"'{text}' on {name}", lambda: text in cluster.ask(name).lower(), MAX_WAIT_S)
+def list_outdated_warnings(cluster: DeployedCluster, name: str) -> list[str]:
+    """Return the texts by which the machine's status reports that it must run no services."""
+    warnings = cluster.operate(name).list_warnings()
+    return [warning.text for warning in warnings if warning.code is WarningCode.MACHINE_OUTDATED]
+
+
+def wait_until_outdated(cluster: DeployedCluster, name: str, words: str) -> None:
+    def is_reported() -> bool:
+        return any(words in text for text in list_outdated_warnings(cluster, name))
+
+    wait_for(f"'{words}' on {name}", is_reported, MAX_WAIT_S)
 
 
 def wait_for_services(site: Site, name: str) -> None:
@@ -27,26 +38,29 @@ def wait_for_services(site: Site, name: str) -> None:
 def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(tmp_path: Path, package: Path) -> None:
     with deploy_pair(tmp_path, package) as site:
         cluster = site.cluster
-        site.wait_for_message("beta", "the store works")
+        site.wait_for_message("beta", quote("the store works"))
         site.power_off("alpha")
         wait_for_services(site, "beta")
         site.power_off("beta")
         cluster.net.heal()
         cluster.net.isolate(1)
         cluster.boot("alpha")
-        site.wait_for_message("alpha", "may have newer data")
+        site.wait_for_message("alpha", quote("may have newer data"))
 
         site.in_firmware.add("beta")
-        cluster.expect_error("alpha", "hacore cluster recover --yes", "the fence device of beta reports on")
+        with expect_error(ErrorKind.REFUSED, "beta", quote("reports on")):
+            cluster.operate("alpha").recover()
         site.in_firmware.clear()
-        assert "Keep this one on" in cluster.run_ok("alpha", "hacore cluster recover --yes")
+        assert quote("Keep this one on") in cluster.run_ok("alpha", "hacore cluster recover --yes")
         wait_for_services(site, "alpha")
 
         cluster.boot("beta")  # its power returns before its link does
-        site.wait_for_message("beta", "it may have continued alone")
-        wait_for_status(cluster, "beta", "this machine starts no services yet")
+        site.wait_for_message("beta", quote("it may have continued alone"))
+        wait_until_outdated(cluster, "beta", quote("this machine starts no services yet"))
         cluster.run("beta", "systemctl reload hacore; sleep 30")  # longer than a registration takes
-        wait_for_status(cluster, "alpha", "the lost machine of beta has power")
+        cluster.wait_for_warning(
+            cluster.machines["alpha"], WarningCode.LOST_MACHINE_RETURNED, "beta", quote("has power")
+        )
         assert not cluster.machines["beta"].has_process("^sleep infinity")
         site.repair()
         cluster.settle()
@@ -61,7 +75,7 @@ def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> 
         site.switch_on()
     cluster.power_off(*THREE)
     cluster.boot("alpha")
-    assert "if a majority of them boots" in cluster.run_ok("alpha", "hacore cluster recover --yes")
+    assert quote("if a majority of them boots") in cluster.run_ok("alpha", "hacore cluster recover --yes")
     wait_for_services(site, "alpha")
     own_starts = site.list_starts("alpha")
 
@@ -76,12 +90,12 @@ def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> 
     cluster.net.isolate(0)
     cluster.boot(*OLD)
     for name in OLD:
-        wait_for_status(cluster, name, OUTDATED.lower())
+        wait_until_outdated(cluster, name, quote("this machine is outdated"))
         assert cluster.run(name, "systemctl start etcd; systemctl is-active etcd").stdout == "inactive\n"
     cluster.net.heal()
     for name in OLD:
-        assert "hacore node join root@NODE --replace" in cluster.ask(name)
-        cluster.run_ok(name, "hacore node join root@alpha --replace --yes")
+        assert any("hacore node join root@NODE --replace" in text for text in list_outdated_warnings(cluster, name))
+        cluster.operate(name).join("root@alpha", replace=True)
     cluster.settle()
     assert not (cluster.shared / "twice").exists()
     assert len(site.list_starts("alpha")) <= len(own_starts) + 1, "only the old majority may have started it again"
@@ -91,16 +105,22 @@ def test_old_majority_starts_nothing_next_to_a_restored_cluster(cluster: Deploye
     cluster.deploy()
     site = Site(cluster, is_pair=False)
     site.add_services()
-    cluster.run_ok("alpha", "hacore cluster backup /srv/shared/cluster.hacore")
+    cluster.operate("alpha").back_up("/srv/shared/cluster.hacore")
     for name in OLD:
         site.power_off(name)
     cluster.destroy("alpha")
-    cluster.run_ok("alpha", f"{INSTALL}\nhacore cluster restore /srv/shared/cluster.hacore --yes")
+    cluster.run_ok("alpha", INSTALL)
+    cluster.operate("alpha").restore("/srv/shared/cluster.hacore")
     wait_for("the service", lambda: cluster.machines["alpha"].has_process("^sleep infinity"), MAX_WAIT_S)
     starts = [*map(site.list_starts, PEERS)]
 
     cluster.net.heal()
     cluster.boot(*OLD)
-    wait_for("an outdated machine", lambda: any(OUTDATED in cluster.ask(it) for it in OLD), 120)
+
+    def has_given_way() -> bool:
+        texts = [text for name in OLD for text in list_outdated_warnings(cluster, name)]
+        return any(quote("this machine is outdated, and runs no services") in text for text in texts)
+
+    wait_for("an outdated machine", has_given_way, 120)
     assert [*map(site.list_starts, PEERS)] == starts
     assert not any(cluster.machines[name].has_process("daemon lrm") for name in OLD)

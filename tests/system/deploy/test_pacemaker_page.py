@@ -1,12 +1,12 @@
 """Types docs/howto/move-from-pacemaker.md on three machines with the real Pacemaker, corosync, sbd and PostgreSQL."""
 
-import json
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
 from tests.support.doc_commands import accept_import_differences
 from tests.support.needs import needs
 from tests.support.pmxcfs.corosync_config import format_corosync_config
@@ -107,8 +107,9 @@ class SwitchingCluster(DeployedCluster):
         return {name for name, pattern in MANAGER_PROCESSES.items() if any(it.has_process(pattern) for it in machines)}
 
     def is_pacemaker_reported(self, name: str) -> bool:
-        findings = json.loads(self.ask(name, "doctor --json"))
-        return any(it["code"] == "autostart_found" and "pacemaker.service" in it["problem"] for it in findings)
+        findings = self.operate(name).doctor()
+        starters = [finding.problem for finding in findings if finding.code is WarningCode.AUTOSTART_FOUND]
+        return any("pacemaker.service" in starter for starter in starters)
 
     def list_watchdog_states(self) -> set[str]:
         return {machine.watchdog.state() for machine in self.machines.values()}
@@ -138,7 +139,7 @@ def test_move_to_hacore_and_back(cluster: SwitchingCluster) -> None:
     assert cluster.check_database("beta") == started
 
     # Each manager must adopt a database that the other one has started, and be able to stop it.
-    cluster.run_ok("alpha", "hacore move group:shop gamma --timeout 120")
+    cluster.operate("alpha").move("group:shop", "gamma", timeout=120)
     started = cluster.check_database("gamma")
     move_back(cluster, move)
     assert cluster.check_database("gamma") == started

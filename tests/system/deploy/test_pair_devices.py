@@ -106,11 +106,11 @@ def test_power_loss(pair: Site, victim: str) -> None:
 def test_cut_link(pair: Site, victim: str) -> None:
     """The first name survives, unless the other machine has more services."""
     if victim == "alpha":
-        pair.cluster.run_ok("beta", "hacore add proc:extra --node beta --command 'exec sleep 1d' --timeout 120")
+        pair.cluster.operate("beta").add("proc:extra", node="beta", command="exec sleep 1d", timeout=120)
     with pair.expect_failover(victim, f"cut link that {victim} loses"):
         pair.cut_link(alpha_turn=2 if victim == "alpha" else 0)
     if victim == "alpha":
-        pair.cluster.run_ok("beta", "hacore remove proc:extra --stop")
+        pair.cluster.operate("beta").remove("proc:extra", stop=True)
     assert list_switched(pair) == [victim]
 
 
@@ -148,7 +148,7 @@ def test_slow_reboot(pair: Site, victim: str) -> None:
     pair.in_firmware.add(victim)
     pair.cluster.take_down(victim, "systemctl reboot")
     pair.cluster.net.unplug(NAMES.index(victim))
-    pair.cluster.run_ok(stayer, f"hacore set proc:{stayer} --comment 'during the reboot of {victim}'")
+    pair.cluster.operate(stayer).set(f"proc:{stayer}", comment=f"during the reboot of {victim}")
     pair.wait_for_failover(victim, "slow reboot", began_s)
     pair.repair()
     assert (list_switched(pair), pair.list_starts(stayer)) == ([], starts)

@@ -1,10 +1,14 @@
 """Types the guides for production on a cluster that was set up as in docs/howto/deploy.md."""
 
 import re
+import shlex
 import socket
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import CommandError, Operator, expect_error, quote, select_subjects
 from tests.system.deploy.machines import (
     CREATE,
     DEPLOY_MARKS,
@@ -59,8 +63,10 @@ def check_firewall(cluster: DeployedCluster) -> None:
 
 
 def check_privileges(cluster: DeployedCluster) -> None:
-    assert "proc:web" in cluster.run_ok("alpha", "hacore -C /etc/hacore-readonly status")
-    cluster.expect_error("alpha", "hacore -C /etc/hacore-readonly stop proc:web", "permission")
+    reader = Operator(lambda words: cluster.run("alpha", shlex.join(["hacore", "-C", "/etc/hacore-readonly", *words])))
+    assert "proc:web" in reader.status().services
+    with pytest.raises(CommandError, match="permission"):
+        reader.stop("proc:web")
     as_other = "setpriv --reuid nobody --regid nogroup --clear-groups curl -sv --unix-socket /run/hacore-relay.sock x"
     cluster.expect_error("alpha", as_other, "Permission denied")
     for unit in ("hacore-metrics", "hacore-web"):
@@ -93,9 +99,11 @@ def check_renewal(cluster: DeployedCluster) -> None:
 def replace_machine(cluster: DeployedCluster, name: str, authority: str) -> None:
     cluster.destroy(name)
     cluster.run_ok(name, INSTALL)
-    cluster.expect_error(name, f"hacore node join root@{authority}", "add --replace")
-    cluster.expect_error(name, CREATE, "already runs a member")
+    with expect_error(ErrorKind.REFUSED, "--replace"):
+        cluster.operate(name).join(f"root@{authority}")
+    cluster.expect_error(name, CREATE, quote("already runs a member"))
     ((_, (commands,)),) = read_steps(HOWTO / "replace-node.md")
     cluster.run_ok(name, commands.replace("alpha", authority))
     cluster.settle()
-    assert "etcd_member_down" not in cluster.run_ok(name, "hacore doctor --json")
+    findings = cluster.operate(name).pass_doctor()
+    assert select_subjects(findings, WarningCode.ETCD_MEMBER_DOWN) == []

@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.vocabulary import ServiceState
 from hacore.proxmox.backend import NETWORK_OUTAGE_S, THREE_NODE_TIMEOUTS
+from tests.support.cluster_operator import quote
 from tests.support.clusters.systemd_cluster import SystemdCluster
 from tests.support.doc_commands import accept_import_differences, read_sections
 from tests.support.etcd.network import needs_namespaces
@@ -62,8 +64,11 @@ class ProxmoxCluster(SystemdCluster[HostMachine]):
         """Wait until hacore reports both guests as running, without warnings."""
 
         def is_settled() -> bool:
-            status = self.machines["pve3"].run("sleep 2; hacore status --json").stdout
-            return status.count('"state": "running"') == 2 and '"warnings": []' in status
+            time.sleep(2)
+            status = self.machines["pve3"].operator.try_status()
+            if status is None or status.warnings:
+                return False
+            return [*status.service_states.values()] == [ServiceState.RUNNING] * 2
 
         wait_for("both guests", is_settled, MAX_WAIT_S)
 
@@ -88,18 +93,21 @@ def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     assert list(map(len, pids)) == [1, 1, 0]
     cluster.follow(move, "Release the guests")
     cluster.follow(set_up, "The watchdog")
-    assert "Proxmox's HA manager is active" in pve1.run("hacore cluster create --engine pmxcfs --node pve1").stderr
+    assert (
+        quote("Proxmox's HA manager is active") in pve1.run("hacore cluster create --engine pmxcfs --node pve1").stderr
+    )
     cluster.pmxcfs.advance_clocks(120)
     cluster.follow(set_up, "Start")
     cluster.follow(move, "Adopt the guests")
     cluster.settle()
     assert cluster.guest_pids() == pids
 
-    pve1.run_ok("for guest in vm:100 ct:101; do hacore remove $guest --leave-running; done")
-    wait_for("the removal", lambda: ":10" not in pve1.run_ok("sleep 2; hacore status"), MAX_WAIT_S)
+    for guest in ("vm:100", "ct:101"):
+        pve1.operator.remove(guest, leave_running=True)
+    cluster.wait_for_status(pve1, "the removal", lambda status: not status.services)
     cluster.follow(set_up, "Guests")
     cluster.settle()
-    assert "corosync" not in pve1.run_ok("hacore doctor")
+    assert [finding for finding in pve1.operator.pass_doctor() if "corosync" in finding.text] == []
     restart_switch(cluster)
     assert cluster.guest_pids() == pids
 

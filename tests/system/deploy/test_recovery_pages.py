@@ -2,6 +2,9 @@
 
 import re
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import expect_error, has_condition, quote
 from tests.system.deploy.machines import (
     ADD_SERVICE,
     DEPLOY_MARKS,
@@ -44,14 +47,16 @@ def test_witness_continues_and_another_survivor_joins_it(cluster: DeployedCluste
     cluster.run_ok("beta", "systemctl stop hacore etcd")
     cluster.destroy("alpha")
     assert not cluster.find_web_service()
-    cluster.expect_error("gamma", "hacore cluster recover --yes", "a witness lacks the keys")
+    gamma = cluster.operate("gamma")
+    with expect_error(ErrorKind.REFUSED, quote("a witness lacks the keys")):
+        gamma.recover()
     lend_keys, remove_keys = read_blocks(HOWTO / "lost-majority.md", "On a witness")
     cluster.run_annotated(lend_keys)
     for step in read_steps(HOWTO / "lost-majority.md"):
         cluster.run_section(*step)
-    assert "has the keys of a node" in cluster.ask("gamma", "doctor")
+    assert has_condition(gamma.doctor(), WarningCode.FILE_EXPOSED, "/etc/hacore", quote("has the keys of a node"))
     cluster.run_annotated(remove_keys)
-    cluster.run_ok("gamma", "hacore doctor")
+    gamma.pass_doctor()
     cluster.settle()
     assert (cluster.list_voters("beta"), len(cluster.find_web_service())) == (THREE, 1)
 
@@ -60,7 +65,7 @@ def repair_a_member(cluster: DeployedCluster) -> None:
     web = cluster.find_web_service()
     (damaged,) = web
     cluster.run(damaged, "chmod 0 /var/lib/etcd/hacore/member/wal/*.wal; systemctl restart etcd")
-    assert "join --replace" in cluster.ask(damaged)
+    assert any("join --replace" in warning.remedy for warning in cluster.operate(damaged).list_warnings())
     (command,) = read_blocks(HOWTO / "replace-node.md", "A damaged etcd member")
     cluster.interrupt_at_each_step(damaged, command)
     cluster.run_ok(damaged, f"{command}\nls /var/lib/etcd/hacore.old1/member/wal/*.wal")
@@ -72,21 +77,23 @@ def lose_the_majority(cluster: DeployedCluster) -> None:
     """The survivor has missed the last change."""
     (_, (recover,)), join = read_steps(HOWTO / "lost-majority.md")
     assert "gamma" not in cluster.find_web_service()
-    cluster.expect_error("gamma", recover, "has a quorum")
+    cluster.expect_error("gamma", recover, quote("has a quorum"))
     # With a partition, the shared kernel could deliver the change after its senders have gone.
     cluster.run_ok("gamma", "systemctl stop etcd")
-    cluster.run_ok("alpha", "until hacore set proc:web --comment missed --no-wait; do sleep 1; done")
+    cluster.retry(lambda: cluster.operate("alpha").set("proc:web", comment="missed", no_wait=True))
     cluster.destroy("alpha")
     cluster.run("beta", "systemctl stop etcd")
     cluster.run_ok("gamma", "systemctl start --no-block etcd")
-    cluster.expect_error("gamma", recover, "beta still answers")
+    cluster.expect_error("gamma", recover, "beta " + quote("still answers"))
     cluster.destroy("beta")
-    for command in ("status", "doctor"):
-        assert "hacore cluster recover" in cluster.run_ok("gamma", f"hacore {command} || true")
+    gamma = cluster.operate("gamma")
+    for conditions in (gamma.list_warnings(), gamma.doctor()):
+        assert has_condition(conditions, WarningCode.ETCD_NO_MAJORITY, "", "hacore cluster recover")
     cluster.interrupt_at_each_step("gamma", recover.splitlines()[0])
-    cluster.run_ok("gamma", f"{recover}\nhacore start proc:web --timeout 120")
+    cluster.run_ok("gamma", recover)
+    gamma.start("proc:web", timeout=120)
     assert [*cluster.find_web_service()] == ["gamma"]
-    assert "missed" not in cluster.run_ok("gamma", "hacore export")
+    assert gamma.status().services["proc:web"].comment != "missed"
     cluster.run_section(*join)
     assert cluster.list_voters("alpha") == THREE
 
@@ -95,11 +102,12 @@ def restore_a_backup(cluster: DeployedCluster) -> None:
     backup, (_, (restore,)), (_, (join,)) = read_steps(HOWTO / "backup.md")
     cluster.run_ok("beta", "umask 077; echo json://localhost > /etc/hacore/notify.urls")
     cluster.run_section(*backup)
-    configuration = cluster.run_ok("beta", f"cp {BACKUP} /srv/shared; hacore export")
-    cluster.expect_error("beta", restore, "belongs to a cluster")
+    cluster.run_ok("beta", f"cp {BACKUP} /srv/shared")
+    configuration = cluster.operate("beta").export()
+    cluster.expect_error("beta", restore, quote("belongs to a cluster"))
     cluster.destroy("alpha")
     cluster.run_ok("alpha", f"{INSTALL}\ncp /srv/shared/cluster.hacore {BACKUP}")
-    cluster.expect_error("alpha", restore, "still answers")
+    cluster.expect_error("alpha", restore, quote("still answers"))
     assert cluster.run("alpha", "ls /etc/hacore/*").returncode
     cluster.destroy("beta")
     cluster.power_off("gamma")
@@ -108,19 +116,20 @@ def restore_a_backup(cluster: DeployedCluster) -> None:
     cluster.run_ok("beta", f"{INSTALL}\n{join}\ngrep localhost /etc/hacore/notify.urls")
 
     cluster.boot("gamma")
-    cluster.expect_error("gamma", join, "belongs to another cluster")
+    cluster.expect_error("gamma", join, quote("belongs to another cluster"))
     assert (cluster.list_voters("alpha"), cluster.find_web_service()) == (["alpha", "beta"], {})
     cluster.run_ok("gamma", read_block(HOWTO / "backup.md", "An old machine"))
     cluster.run_ok("gamma", join)
-    assert cluster.run_ok("gamma", "hacore export") == configuration
+    assert cluster.operate("gamma").export() == configuration
 
 
 def replace_the_first_machine_by_another(cluster: DeployedCluster) -> None:
     cluster.power_off("alpha")
-    cluster.run_ok("beta", "timeout 120 sh -c 'until hacore node remove alpha; do sleep 2; done'")
+    cluster.retry(lambda: cluster.operate("beta").remove_node("alpha"))
     assert cluster.list_voters("beta") == ["beta", "gamma"]
     cluster.add_empty_machine("delta")
-    cluster.run_ok("delta", f"{INSTALL}\nhacore node join root@gamma")
+    cluster.run_ok("delta", INSTALL)
+    cluster.operate("delta").join("root@gamma")
     printed = cluster.run_ok("beta", "hacore cluster certificates --rotate new-authority")
     cluster.run_ok("beta", "\n".join(re.findall(r"^ +(ssh .* tar .*)", printed, re.MULTILINE)))
     authorities = {

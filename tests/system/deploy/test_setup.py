@@ -1,12 +1,15 @@
 """`cluster create`, `node join` and the package off the straight path: variants, interruptions and refusals."""
 
-import re
 import shutil
 import sys
 
 import pytest
 
 from hacore import __version__
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import ServiceState
+from tests.support.cluster_operator import CommandError, expect_error, has_condition, quote
 from tests.support.etcd.releases import ETCD
 from tests.support.processes import run_command
 from tests.system.deploy.machines import (
@@ -45,11 +48,11 @@ def test_interrupted_commands_can_be_repeated(cluster: DeployedCluster) -> None:
     before = cluster.run_on_all(processes)
     for name, command in zip(cluster.machines, (CREATE, JOIN, JOIN), strict=True):
         assert "etcd runs on alpha, beta, gamma" in cluster.run_ok(name, command)
-    cluster.expect_error("beta", CREATE, "machine that has joined")
+    cluster.expect_error("beta", CREATE, quote("machine that has joined"))
     assert cluster.run_on_all(processes) == before
 
     cluster.run_ok("alpha", "systemctl stop etcd; rm -r /var/lib/etcd/hacore")
-    cluster.expect_error("alpha", CREATE, "lost its data")
+    cluster.expect_error("alpha", CREATE, quote("lost its data"))
     assert cluster.run("alpha", "systemctl start etcd").returncode, "it creates no empty cluster"
 
 
@@ -59,46 +62,55 @@ def test_etcd_in_use_is_left_alone(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", "etcdctl put precious data")
     cluster.run_ok("beta", "echo ETCD_NAME=mine >> /etc/default/etcd")
     before = [cluster.run(name, f"set +e; {fingerprint}").stdout for name in ("alpha", "beta")]
-    cluster.expect_error("alpha", CREATE, "is in use")
+    cluster.expect_error("alpha", CREATE, quote("is in use"))
     cluster.run_ok("gamma", CREATE)
-    cluster.expect_error("alpha", "hacore node join root@gamma", "is in use")
-    cluster.expect_error("beta", "hacore node join root@gamma", "already configured")
+    with expect_error(ErrorKind.REFUSED, quote("is in use")):
+        cluster.operate("alpha").join("root@gamma")
+    with expect_error(ErrorKind.REFUSED, quote("already configured")):
+        cluster.operate("beta").join("root@gamma")
     assert [cluster.run(name, f"set +e; {fingerprint}").stdout for name in ("alpha", "beta")] == before
-    cluster.expect_error("alpha", "systemctl disable --now etcd; hacore node join root@gamma", "is in use")
+    cluster.run_ok("alpha", "systemctl disable --now etcd")
+    with expect_error(ErrorKind.REFUSED, quote("is in use")):
+        cluster.operate("alpha").join("root@gamma")
     assert cluster.run("alpha", "systemctl is-active etcd || systemctl is-enabled etcd").returncode
-    cluster.expect_error("beta", "hacore node join root@gamma --name other", "join with --name beta")
-    cluster.expect_error("gamma", CREATE.replace("10.0.0.2", "10.0.0.22"), "correct its `endpoints`")
+    with pytest.raises(CommandError, match="--name beta"):
+        cluster.operate("beta").join("root@gamma", name="other")
+    cluster.expect_error("gamma", CREATE.replace("10.0.0.2", "10.0.0.22"), quote("correct its `endpoints`"))
 
     cluster.add_empty_machine("delta")
     cluster.run_ok("delta", INSTALL)
-    cluster.expect_error("delta", "hacore node join root@gamma --name gamma", "another machine is running as gamma")
-    assert "etcd runs on delta, gamma\n" in cluster.run_ok("delta", "hacore node join root@gamma")
+    with expect_error(ErrorKind.REFUSED, quote("another machine is running as") + " gamma"):
+        cluster.operate("delta").join("root@gamma", name="gamma")
+    assert cluster.operate("delta").join("root@gamma").etcd_members == ["delta", "gamma"]
 
 
 def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedCluster) -> None:
     cluster.deploy_with_witness()
     assert cluster.list_voters("alpha") == THREE
-    assert "this machine is a witness" in cluster.run_ok("beta", format_witness_command("gamma", 3))
-    cluster.run_ok("gamma", "hacore doctor; systemctl stop etcd")
-    cluster.expect_error("gamma", f"{JOIN.strip()} --replace --yes", "to repair it")
+    assert quote("this machine is a witness") in cluster.run_ok("beta", format_witness_command("gamma", 3))
+    cluster.operate("gamma").pass_doctor()
+    cluster.run_ok("gamma", "systemctl stop etcd")
+    cluster.expect_error("gamma", f"{JOIN.strip()} --replace --yes", quote("to repair it"))
     assert "etcd runs on alpha, beta, gamma" in cluster.run_ok("alpha", format_witness_command("gamma", 3, "--replace"))
-    cluster.expect_error("alpha", format_witness_command("beta", 2), "is a node of the cluster")
+    cluster.expect_error("alpha", format_witness_command("beta", 2), quote("is a node of the cluster"))
     assert cluster.run("gamma", "pgrep -f 'hacore .* node'").returncode
     cluster.run_ok("beta", "apt-get purge -y hacore; rm -r /etc/hacore /var/lib/hacore")
     assert "beta is online" in cluster.run_ok("beta", f"{INSTALL}\n{JOIN}")
     # etcd starts although its address is late.
     address = "10.0.0.3/24 dev eth0"
     cluster.run("gamma", f"ip address del {address}; systemctl restart etcd")
-    assert "etcd's member gamma fails its check from this machine" in cluster.run_ok("alpha", "hacore status")
-    assert "etcd needs beta for its quorum" in cluster.ask("alpha", "plan node-down beta")
+    alpha = cluster.operate("alpha")
+    assert "gamma" in alpha.warnings(WarningCode.ETCD_MEMBER_DOWN)
+    assert any("beta " + quote("for its quorum") in warning for warning in alpha.plan_node_down("beta").warnings)
     metrics = cluster.run_ok("alpha", f"systemctl start hacore-metrics; {FETCH_METRICS}")
     assert 'hacore_etcd_member_up{member="gamma"} 0.0' in metrics
     assert 'hacore_certificate_expiry_timestamp_seconds{certificate="/etc/hacore/client.pem"}' in metrics
     cluster.run_ok(
         "gamma", f"ip address add {address}; timeout 60 sh -c 'until systemctl is-active etcd; do sleep 1; done'"
     )
-    cluster.run_ok("beta", f"{ADD_SERVICE}\nhacore start proc:web --timeout 60")
-    assert list(cluster.run_json("beta", "status")["nodes"]) == ["alpha", "beta"]
+    cluster.run_ok("beta", ADD_SERVICE)
+    cluster.operate("beta").start("proc:web", timeout=60)
+    assert list(cluster.operate("beta").status().nodes) == ["alpha", "beta"]
     (lost,) = cluster.find_web_service()
     cluster.power_off(lost)
     cluster.wait_for_web_service()
@@ -122,16 +134,20 @@ def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> No
     cluster.settle()
 
     cluster.run_ok(where, "install -D /dev/stdin /usr/lib/ocf/resource.d/test/Stuck <<'END'\n" + STUCK_AGENT)
-    cluster.run_ok(where, f"hacore add ocf:stuck --node {where} --set agent=test:Stuck --timeout 60")
-    assert cluster.run(where, "hacore stop ocf:stuck --timeout 60").returncode
-    cluster.wait_for_output(where, "hacore status", "stuck could not be stopped")
+    operator = cluster.operate(where)
+    operator.add("ocf:stuck", node=where, set={"agent": "test:Stuck"}, timeout=60)
+    with pytest.raises(CommandError):
+        operator.stop("ocf:stuck", timeout=60)
+    cluster.wait_for_warning(cluster.machines[where], WarningCode.SERVICE_ERROR, "ocf:stuck")
     cluster.set_version("99.2")
     assert "ocf:stuck is FAILED" in cluster.upgrade(where)
-    assert re.search("proc:web +running", cluster.run_ok(where, "hacore status"))
+    assert operator.status().service_states["proc:web"] is ServiceState.RUNNING
     assert cluster.running_versions()[where] == __version__
-    assert "hacore node update --installed" in cluster.ask(where, "doctor")
+    assert has_condition(operator.doctor(), WarningCode.VERSION_DIFFERS, "", "hacore node update --installed")
 
-    cluster.run_ok(where, "rm /run/stuck; hacore stop ocf:stuck --no-wait; hacore node update --installed")
+    cluster.run_ok(where, "rm /run/stuck")
+    operator.stop("ocf:stuck", no_wait=True)
+    operator.switch_to_installed()
     assert cluster.running_versions()[where] == "99.2"
     assert (cluster.find_web_service(), cluster.reset_machines()) == (web, set())
 
@@ -163,12 +179,12 @@ def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
     install_wheel(cluster)
     _, _, set_up, update = read_blocks(PAGE, "Installation with pip")
     create = set_up.partition("#")[0]
-    cluster.expect_error("alpha", create, "etcd is not installed")
+    cluster.expect_error("alpha", create, quote("etcd is not installed"))
     cluster.install_program(shutil.which(ETCD) or ETCD, "/usr/local/bin/etcd")
     # Other distributions bring a unit that takes its settings from another file.
     unit = r"[Service]\nEnvironmentFile=-/etc/etcd/etcd.conf\nExecStart=etcd\n[Install]\nWantedBy=multi-user.target"
     cluster.run_ok("alpha", f"printf '{unit}' > /lib/systemd/system/etcd.service; systemctl enable etcd")
-    cluster.expect_error("alpha", create, "etcd.service is in use")
+    cluster.expect_error("alpha", create, quote("etcd.service is in use"))
     cluster.run_ok("alpha", "systemctl disable etcd")
 
     cluster.run_annotated(set_up)

@@ -2,6 +2,8 @@
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import select_subjects
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, DeployedCluster
 
@@ -28,7 +30,7 @@ STARTED, STOPPED = ["db started", "app started"], ["app stopped", "db stopped"]
 def shop(cluster: DeployedCluster) -> DeployedCluster:
     cluster.deploy()
     cluster.run_on_all(WRITER)
-    cluster.run_ok("alpha", "hacore add group:shop --node alpha --members unit:db,unit:app")
+    cluster.operate("alpha").add("group:shop", node="alpha", members="unit:db,unit:app")
     cluster.settle()
     assert take_log(cluster) == STARTED
     return cluster
@@ -40,6 +42,16 @@ def take_log(cluster: DeployedCluster) -> list[str]:
     return lines
 
 
+def wait_for_extended_lease(cluster: DeployedCluster) -> None:
+    """Wait until alpha keeps its services without the store."""
+
+    def is_extended() -> bool:
+        outage = cluster.operate("alpha").outage()
+        return outage is not None and any("alpha" in peer.extended_by for peer in outage.peers.values())
+
+    wait_for("the extended lease", is_extended, MAX_WAIT_S)
+
+
 def check_return(cluster: DeployedCluster) -> None:
     assert take_log(cluster) == STOPPED
     for machine in cluster.machines.values():
@@ -47,7 +59,8 @@ def check_return(cluster: DeployedCluster) -> None:
             machine.boot()
     cluster.settle()
     assert take_log(cluster) == STARTED
-    assert not cluster.run_ok("alpha", """hacore status --json | grep '"exits": [1-9]' || true""")
+    shop = cluster.operate("alpha").status().services["group:shop"]
+    assert [shop.exits, *(member.exits for member in shop.members)] == [0, 0, 0]
     assert not cluster.reset_machines()
 
 
@@ -63,7 +76,7 @@ def test_reboot_of_one_machine_and_power_off_of_all(shop: DeployedCluster) -> No
 def test_last_machine_keeps_its_services_without_the_quorum_and_stops_them(shop: DeployedCluster) -> None:
     shop.take_down("gamma", "systemctl poweroff")
     shop.take_down("beta", "systemctl reboot")
-    shop.wait_for_output("alpha", "hacore status", "consent of alpha")
+    wait_for_extended_lease(shop)
     assert take_log(shop) == []
     shop.take_down("alpha", "systemctl poweroff")
     check_return(shop)
@@ -72,17 +85,18 @@ def test_last_machine_keeps_its_services_without_the_quorum_and_stops_them(shop:
 def test_reboot_of_the_idle_node_leaves_services_running_although_the_witness_is_dead(cluster: DeployedCluster) -> None:
     cluster.deploy_with_witness()
     cluster.run_on_all(WRITER)
-    cluster.run_ok("alpha", "hacore add unit:db --node alpha && hacore start unit:db --timeout 60")
+    cluster.operate("alpha").add("unit:db", node="alpha")
+    cluster.operate("alpha").start("unit:db", timeout=60)
     cluster.take_down("gamma", "systemctl poweroff")
     cluster.take_down("beta", "systemctl reboot")
     alpha = cluster.machines["alpha"]
-    cluster.wait_for_output("alpha", "hacore status", "consent of alpha")
+    wait_for_extended_lease(cluster)
     alpha.run("sleep 20")  # longer than a lease lasts
     cluster.machines["beta"].boot()
 
     def has_quorum() -> bool:
-        status = alpha.run("hacore status")
-        return status.returncode == 0 and "consent of" not in status.stdout
+        status = alpha.operator.try_status()
+        return status is not None and not select_subjects(status.warnings, WarningCode.LEASE_EXTENDED)
 
     wait_for("the quorum", has_quorum, MAX_WAIT_S)
     assert take_log(cluster) == ["db started"]

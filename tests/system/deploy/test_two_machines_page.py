@@ -2,13 +2,17 @@
 
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.node.history.cluster_history import TAKEOVER_EVENT
+from tests.support.cluster_operator import CommandError, has_condition, quote
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
+from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     NAMES,
@@ -19,6 +23,9 @@ from tests.system.deploy.machines import (
 from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site, deploy_pair
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
+
+DEVICE_REPORT_S = 200.0
+"""How long a report of a fence device may take. Each device is queried once per minute."""
 
 
 @pytest.fixture(scope="module", params=[(13, ""), (12, ""), (13, ETCD)], ids=["debian13", "debian12", "newest_etcd"])
@@ -34,8 +41,8 @@ class TestFaults:
     def test_power_loss(self, pair: Site, lost: str, round_number: int) -> None:
         with pair.expect_failover(lost, "power loss in a pair"):
             pair.power_off(lost)
-        answer = pair.cluster.run_json(lost, f"why {lost}")
-        assert re.search(r"fell silent \(last answer at .*fence_ipmilan \(level 1\) found it off", answer["text"])
+        answer = pair.cluster.operate(lost).why(lost)
+        assert re.search(r"fell silent \(last answer at .*fence_ipmilan \(level 1\) found it off", answer.text)
 
     def test_cut_link(self, pair: Site, round_number: int) -> None:
         with pair.expect_failover("beta", "cut link in a pair"):
@@ -57,28 +64,42 @@ def test_machine_that_is_lost_with_its_bmc_needs_a_confirmation(pair: Site) -> N
     with pair.expect_failover("alpha"):
         pair.break_bmc("alpha")
         pair.power_off("alpha")
-        pair.wait_for_message("beta", "its devices fail")
+        pair.wait_for_message("beta", quote("its devices fail"))
         assert pair.list_starts("alpha")[-1] == "alpha"
         pair.cluster.run_ok("beta", read_block(GUIDE, "Take over by hand"))
-    assert "confirmed with `hacore cluster recover` that alpha was off" in pair.cluster.run_ok(
-        "beta", "hacore history alpha"
-    )
+    (takeover,) = pair.cluster.operate("beta").history("alpha", event=TAKEOVER_EVENT)[-1:]
+    assert quote("confirmed with `hacore cluster recover` that") + " alpha" in takeover.text
 
 
 def test_outdated_password_is_reported(pair: Site) -> None:
-    def wait_for_output(command: str, text: str) -> None:
-        pair.cluster.run_ok("beta", f"timeout 200 sh -c 'until {command} | grep \"{text}\"; do sleep 2; done'")
+    def wait_until_reported(what: str, condition: Callable[[], object]) -> None:
+        wait_for(what, condition, DEVICE_REPORT_S, interval_s=2, describe=pair.cluster.describe)
 
+    def has_failure(conditions: Sequence[Condition], name: str) -> bool:
+        return has_condition(conditions, WarningCode.FENCE_DEVICE_FAILED, "alpha", name)
+
+    def is_explained() -> bool:
+        try:
+            return query in beta.why().text
+        except CommandError as error:
+            return query in str(error)
+
+    def has_metric() -> bool:
+        return any(WarningCode.FENCE_DEVICE_FAILED in sample for sample in beta.metrics())
+
+    beta = pair.cluster.operate("beta")
     file = "/etc/hacore/bmc-password"
+    query = "fence_ipmilan status"
     with pair.expect_failover("alpha"):
         pair.cluster.run_ok("beta", f"cp {file} {file}.right; echo outdated > {file}")
-        wait_for_output("hacore status", "A fence device of alpha fails on beta")
-        assert "alpha has no working fence device" in pair.cluster.ask("beta", "plan node-down alpha")
+        wait_until_reported("the warning", lambda: has_failure(beta.list_warnings(), "on beta"))
+        assert "alpha " + quote("has no working fence device") in beta.plan_node_down("alpha").stranded["proc:alpha"]
         pair.power_off("alpha")
-        wait_for_output("hacore cluster metrics", "hacore_store_up 0")
-        for command in ("status", "doctor", "why"):
-            wait_for_output(f"hacore {command} 2>&1", "fence_ipmilan status")
-        wait_for_output("hacore cluster metrics", "fence_device_failed")
+        wait_until_reported("the outage", lambda: beta.metrics()["hacore_store_up"] == 0)
+        wait_until_reported("the cause in the status", lambda: has_failure(beta.list_warnings(), query))
+        wait_until_reported("the cause from the doctor", lambda: has_failure(beta.doctor(), query))
+        wait_until_reported("the cause in the explanation", is_explained)
+        wait_until_reported("the metric", has_metric)
         pair.cluster.run_ok("beta", f"cp {file}.right {file}")
 
 
@@ -86,9 +107,10 @@ def test_fencing_by_hand_needs_no_store(pair: Site) -> None:
     (command,) = read_blocks(GUIDE, "Fence by hand")
     with pair.expect_failover("beta"):
         pair.cluster.run_ok("beta", "systemctl kill --signal=STOP etcd")
-        pair.cluster.expect_error("beta", command, "can fence only alpha")
+        pair.cluster.expect_error("beta", command, quote("can fence only") + " alpha")
         assert "beta is off" in pair.cluster.run_ok("alpha", command)
-    assert "beta was fenced by an operator" in pair.cluster.run_ok("alpha", "hacore history")
+    history = pair.cluster.operate("alpha").history()
+    assert any("beta " + quote("was fenced by an operator") in entry.text for entry in history)
 
 
 def test_member_that_does_not_stop_is_killed(pair: Site) -> None:
@@ -108,7 +130,7 @@ def test_survivor_fails_in_the_middle_and_the_loser_boots_alone(pair: Site) -> N
     cluster.net.heal()
     cluster.boot("alpha")
     time.sleep(20)  # longer than a current member would wait
-    pair.wait_for_message("alpha", "may have newer data")
+    pair.wait_for_message("alpha", quote("may have newer data"))
     assert cluster.list_voters("alpha") == ["alpha", "beta"]
     with pair.expect_restarts():
         cluster.boot("beta")
@@ -120,7 +142,7 @@ def test_machines_reboot_one_after_the_other_and_then_at_once(pair: Site) -> Non
         starts = pair.list_starts(other)
         pair.in_firmware.add(name)
         cluster.take_down(name, "systemctl reboot")
-        cluster.run_ok(other, f"hacore set proc:{other} --comment 'during the reboot of {name}'")
+        cluster.operate(other).set(f"proc:{other}", comment=f"during the reboot of {name}")
         assert pair.is_on(name)
         pair.repair()
         assert pair.list_starts(other) == starts

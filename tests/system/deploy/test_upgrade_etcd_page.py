@@ -18,7 +18,7 @@ def deploy(cluster: DeployedCluster) -> None:
     """Set up a cluster on Debian's etcd, with a service on each machine, so that all watchdogs are armed."""
     cluster.deploy()
     for name, machine in cluster.machines.items():
-        machine.run_ok(f"hacore add proc:{name} --node {name} --command 'exec {SERVICE_COMMAND}'")
+        machine.operator.add(f"proc:{name}", node=name, command=f"exec {SERVICE_COMMAND}")
     wait_for("the services", lambda: all(find_service_pids(cluster)), MAX_WAIT_S)
 
 
@@ -48,9 +48,9 @@ def test_upgrade_resets_no_machine_and_interrupts_no_service(cluster: DeployedCl
             run_step(cluster, name, 2)
         wait_for(f"the cluster version {series}", partial(has_series, cluster, series), MAX_WAIT_S)
     for name, machine in cluster.machines.items():
-        machine.run_ok("hacore doctor")
+        machine.operator.pass_doctor()
         # A new service starts only if the master and this LRM work with the new etcd.
-        machine.run_ok(f"hacore add proc:new-{name} --node {name} --command 'exec sleep 999'")
+        machine.operator.add(f"proc:new-{name}", node=name, command="exec sleep 999")
         machine.run_ok("until pgrep -xf 'sleep 999'; do sleep 1; done")
     assert cluster.reset_machines() == set()
     assert find_service_pids(cluster) == pids

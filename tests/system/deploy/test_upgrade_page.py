@@ -8,7 +8,11 @@ import pytest
 
 from benchmarks.builds import LAST_RELEASE, export_build
 from hacore import __version__
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import ServiceState
 from hacore.linux.systemd_units import run_program
+from tests.support.cluster_operator import CommandError, select_subjects
 from tests.support.needs import require
 from tests.support.systemd_machine import ROOT
 from tests.system.deploy.machines import (
@@ -59,7 +63,7 @@ def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) 
         cluster.run_ok(name, install)
         check_wait(cluster, name, awaited)
     cluster.run_ok("gamma", install)
-    cluster.wait_for_output("alpha", "hacore status | grep -q 'has last run hacore 0.2.0' || echo upgraded", "upgraded")
+    cluster.wait_for_status(cluster.machines["alpha"], "the last upgrade", lambda status: not list_old_nodes(status))
     cluster.run_ok("alpha", resume)
     cluster.settle()
     assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, __version__), processes)
@@ -69,7 +73,7 @@ def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) 
     cluster.run_section(*next(step for step in read_steps(PAGE) if step[0].startswith("Update all")))
     assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, "99.1"), processes)
 
-    cluster.run_ok("alpha", "hacore move proc:web alpha")
+    cluster.operate("alpha").move("proc:web", "alpha")
     assert [*cluster.find_web_service()] == ["alpha"], "the new version can stop what the old one has started"
     assert not cluster.reset_machines()
 
@@ -90,22 +94,33 @@ def find_processes(cluster: DeployedCluster) -> dict[str, str]:
     return {name: machine.run_ok(find) for name, machine in cluster.machines.items()}
 
 
+def list_old_nodes(status: ClusterStatus) -> list[str]:
+    """Return the nodes of which the status warns that they still need the upgrade."""
+    warnings = [warning for warning in status.warnings if "0.2.0" in warning.problem]
+    return select_subjects(warnings, WarningCode.NODE_MAINTENANCE)
+
+
 def check_wait(cluster: DeployedCluster, name: str, awaited: str) -> None:
     """An upgraded node starts no daemons beside old nodes, and the cluster cannot be resumed."""
     message = f"{REFUSAL}, so it waits for the upgrade of {awaited};"
     cluster.wait_for_output(name, "journalctl -u hacore", message)
     assert cluster.run(name, "pgrep -f 'hacore .* daemon (crm|lrm) '").stdout == ""
-    assert message in " ".join(cluster.run(name, "hacore cluster resume").stderr.split())
-    assert "gamma has last run hacore 0.2.0" in cluster.run(name, "hacore status").stdout
+    with pytest.raises(CommandError) as refusal:
+        cluster.operate(name).resume()
+    assert message in refusal.value.message
+    assert "gamma" in list_old_nodes(cluster.operate(name).status())
 
 
 def check_documents(cluster: DeployedCluster) -> None:
-    services = cluster.run_json("beta", "status")["services"]
-    assert {sid: (it["state"], it["node"]) for sid, it in services.items()} == {
-        "proc:off": ("stopped", "alpha"),
-        "proc:web": ("running", "beta"),
-        "unit:job": ("running", "gamma"),
+    beta = cluster.operate("beta")
+    status = beta.status()
+    assert {sid: (status.service_states[sid], service.node) for sid, service in status.services.items()} == {
+        "proc:off": (ServiceState.STOPPED, "alpha"),
+        "proc:web": (ServiceState.RUNNING, "beta"),
+        "unit:job": (ServiceState.RUNNING, "gamma"),
     }
-    exported = cluster.run_ok("beta", "hacore export")
-    assert [text for text in ('if_isolated = "reset"', "the shop", "apart") if text not in exported] == []
-    assert json.loads(cluster.run_ok("beta", "hacore cluster document replica/record/data")) == {"current": ["gamma"]}
+    exported = beta.export()
+    web = exported["services"]["proc:web"]
+    assert (web["if_isolated"], web["comment"]) == ("reset", "the shop")
+    assert "apart" in json.dumps(exported)
+    assert beta.read_document("replica/record/data") == {"current": ["gamma"]}

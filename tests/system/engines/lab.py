@@ -13,7 +13,11 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import ServiceState
 from hacore.core.operations.driver import Config
+from tests.support.cluster_operator import has_warning
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
@@ -111,8 +115,17 @@ class EngineCluster(TwoNodeCluster[EngineMachine]):
         for machine in self.both:
             machine.write_project(name, restart)
 
-    def wait_for_state(self, sid: str, state: str) -> None:
-        self.wait_for(f"{sid} to be {state}", lambda: state in self.read_state(sid))
+    def wait_for_state(self, sid: str, state: ServiceState) -> None:
+        self.wait_for_status(self.b, f"{sid} to be {state}", lambda status: status.service_states.get(sid) is state)
+
+    def wait_for_stop_of_copy(self, sid: str) -> None:
+        """Wait until the status on ``a`` warns of a second copy that was stopped on ``b``."""
+
+        def is_reported(status: ClusterStatus) -> bool:
+            copies = [(copy.service, copy.node, copy.state) for copy in status.second_copies]
+            return (sid, "b", "stopped") in copies and has_warning(status, WarningCode.SECOND_COPY_ENDED, sid)
+
+        self.wait_for_status(self.a, "the stop of the second copy", is_reported)
 
     def list_copies(self, name: str) -> list[str]:
         """Return the machines on which this container or guest runs."""

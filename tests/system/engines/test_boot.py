@@ -1,44 +1,56 @@
 """A node boots after its services have been recovered, and its engines start what they are configured to start."""
 
+from contextlib import suppress
+
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import ServiceState
+from tests.support.cluster_operator import CommandError, ServiceOptions, expect_error, has_condition, quote
 from tests.system.engines.lab import LAB_MARKS, EngineCluster
 
 pytestmark = LAB_MARKS
 
-GUEST = "--set agent=heartbeat:VirtualDomain --set parameters.config=/srv/app.xml --set parameters.force_stop=true"
+GUEST = {"agent": "heartbeat:VirtualDomain", "parameters.config": "/srv/app.xml", "parameters.force_stop": "true"}
 
 
 @pytest.mark.parametrize(
     ("sid", "options", "advice"),
     [
-        ("unit:app", "--holds container:app", "restart policy unless-stopped"),
-        ("ocf:app", GUEST, "virsh autostart --disable app"),
+        ("unit:app", ServiceOptions(holds=["container:app"]), quote("restart policy") + " unless-stopped"),
+        ("ocf:app", ServiceOptions(set=GUEST), "virsh autostart --disable app"),
     ],
     ids=["compose", "libvirt"],
 )
 def test_service_that_its_engine_would_start_at_boot_is_refused(
-    cluster: EngineCluster, sid: str, options: str, advice: str
+    cluster: EngineCluster, sid: str, options: ServiceOptions, advice: str
 ) -> None:
     """The starter appears after `hacore add`, so the nodes themselves must refuse it."""
     for machine in cluster.both:
         machine.write_project("app")
         machine.define_guest("app")
-    cluster.add(sid, f"{options} --state stopped")
+    cluster.add(sid, **options | ServiceOptions(state="stopped"))
     for machine in cluster.both:
         machine.write_project("app", "unless-stopped")
         machine.run_ok("virsh autostart app; cd /srv/app; docker compose create")
-    cluster.a.run(f"hacore start {sid} --no-wait")
-    cluster.wait_for("an attempt", lambda: cluster.a.is_running("app") or advice in cluster.a.run_ok("hacore status"))
+    with suppress(CommandError):
+        cluster.a.operator.start(sid, no_wait=True)
+
+    def was_attempted() -> bool:
+        warnings = cluster.a.operator.status().warnings
+        return cluster.a.is_running("app") or any(advice in warning.text for warning in warnings)
+
+    cluster.wait_for("an attempt", was_attempted)
     assert not cluster.list_copies("app"), "it would run twice after a power loss"
-    assert advice in cluster.b.run_ok("hacore doctor | sed -n '/^FAIL .service/,/^$/p'")
+    assert has_condition(cluster.b.operator.doctor(), WarningCode.SERVICE_OTHER_STARTER, sid, advice)
 
 
 def test_guest_that_gets_autostart_later_is_stopped_after_the_boot(cluster: EngineCluster) -> None:
     for machine in cluster.both:
         machine.define_guest("app")
-    cluster.add("ocf:app", GUEST)
-    cluster.wait_for_state("ocf:app", "running")
+    cluster.add("ocf:app", set=GUEST)
+    cluster.wait_for_state("ocf:app", ServiceState.RUNNING)
     cluster.a.run_ok("virsh autostart app")
     cluster.a.power_off()
     cluster.wait_until_on_b("app")
@@ -53,9 +65,9 @@ def test_guest_that_libvirt_starts_on_another_node_gets_no_time_to_write(cluster
     for machine in cluster.both:
         machine.define_guest("app")
     cluster.a.run_ok("virsh undefine --keep-nvram app")
-    cluster.add("libvirt:app", "--set file=/srv/app.xml --stop-timeout 3600")
+    cluster.add("libvirt:app", set={"file": "/srv/app.xml"}, stop_timeout=3600)
     cluster.b.run_ok("virsh start app")
-    cluster.wait_for_success(cluster.a, "hacore status | grep 'second copy .* was stopped on b'")
+    cluster.wait_for_stop_of_copy("libvirt:app")
     assert cluster.list_copies("app") == ["a"]
 
 
@@ -64,8 +76,8 @@ def test_container_and_guest_of_inactive_units_are_stopped_after_the_boot(cluste
         machine.write_project("app")
         machine.define_guest("vm")
         machine.write_unit("vm", "Type=oneshot\nRemainAfterExit=yes\nExecStart=virsh start vm")
-    cluster.add("group:both", "--members unit:app,unit:vm --holds container:app --holds guest:vm")
-    cluster.wait_for_state("group:both", "running")
+    cluster.add("group:both", members="unit:app,unit:vm", holds=["container:app", "guest:vm"])
+    cluster.wait_for_state("group:both", ServiceState.RUNNING)
     cluster.a.run_ok("docker update --restart=always app-web-1; virsh autostart vm")
     cluster.a.power_off()
     cluster.wait_until_on_b("vm")
@@ -81,8 +93,9 @@ def test_running_service_with_a_restart_policy_is_not_added(cluster: EngineClust
     cluster.a.write_project("app", "always")
     cluster.a.define_guest("other")
     cluster.a.run_ok("systemctl start app; virsh autostart other")
-    assert "restart policy always" in cluster.a.run("hacore add unit:app --node a --holds container:app").stderr
-    assert "unit:app" not in cluster.a.run_ok("hacore export")
-    warnings = cluster.a.run_ok("hacore doctor | sed -n '/^WARN/,/^$/p'")
-    assert "docker update --restart=no app-web-1" in warnings
-    assert "virsh autostart --disable other" in warnings
+    with expect_error(ErrorKind.REFUSED, quote("restart policy") + " always"):
+        cluster.a.operator.add("unit:app", node="a", holds=["container:app"])
+    assert "unit:app" not in cluster.a.operator.export().get("services", {})
+    findings = cluster.a.operator.doctor()
+    for advice in ("docker update --restart=no app-web-1", "virsh autostart --disable other"):
+        assert has_condition(findings, WarningCode.AUTOSTART_FOUND, "", advice)

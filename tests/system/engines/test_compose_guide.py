@@ -6,6 +6,9 @@ from http.client import HTTPConnection, HTTPException
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.checks import HEALTHY
+from tests.support.cluster_operator import quote
 from tests.system.engines.guide import ROUNDS, Workload, cut_power, follow, isolate, stop_units
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine
 
@@ -32,9 +35,11 @@ def ask(address: str, order: str | None, timeout_s: float) -> set[int]:
 def stop_engine(cluster: EngineCluster, machine: EngineMachine) -> Iterator[EngineMachine]:
     server = machine.run_ok(FIND_SERVER)
     with stop_docker(cluster, machine):
-        cluster.wait_for_success(machine, "hacore status | grep 'docker does not answer'")
+        cluster.wait_for_warning(
+            machine, WarningCode.HEALTH_UNKNOWN, "group:shop", "docker " + quote("does not answer")
+        )
         yield machine
-    cluster.wait_for_success(machine, "hacore status --json | grep 'health.: .healthy'")
+    cluster.wait_for_status(machine, "its health", lambda status: status.services["group:shop"].health == HEALTHY)
     assert machine.run_ok(FIND_SERVER) == server, "a healthy container was restarted"
 
 

@@ -1,12 +1,31 @@
 """Services of type ``container`` on real nodes: health, doctor, and the shutdown of a machine."""
 
 import json
+from collections.abc import Callable
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.cluster_view import PartStatus
+from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.checks import STARTING
+from hacore.core.documents.node_reports import describe_doubtful_start
+from tests.support.cluster_operator import has_condition
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.support.processes import read_output
-from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster
+from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine
 
 pytestmark = LAB_MARKS
+
+
+def wait_for_member(cluster: EngineCluster, member_id: str, condition: Callable[[PartStatus], bool]) -> None:
+    def is_met(status: ClusterStatus) -> bool:
+        members = status.services["group:all"].members
+        return any(member.id == member_id and condition(member) for member in members)
+
+    cluster.wait_for_status(cluster.a, f"the next state of {member_id}", is_met)
+
+
+def list_doubtful_starts(machine: EngineMachine) -> list[str]:
+    return [finding.problem for finding in machine.operator.doctor() if finding.code is WarningCode.START_MAY_FAIL]
 
 
 def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engine: str) -> None:
@@ -26,25 +45,31 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
         next.command = "exec >> /srv/shared/order; trap '{slow_exit}' TERM; while :; do sleep 7777 & wait; done"
         """,
     )
-    a.run_ok("hacore apply /root/all.toml --no-wait")
-    cluster.wait_for_success(a, "hacore status group:all | grep '^container:app .* starting'")
+    a.operator.apply("/root/all.toml", no_wait=True)
+    wait_for_member(cluster, "container:app", lambda member: member.health == STARTING)
     assert not a.has_process("^sleep 7777")
     ready.touch()
     cluster.wait_for("the next member", lambda: cluster.find_node("group:all") and a.has_process("^sleep 7777"))
-    assert not a.has("hacore status --json | grep 'exits.: [1-9]'")
+    group = a.operator.status().services["group:all"]
+    assert [group.exits, *(member.exits for member in group.members)] == [0, 0, 0]
 
-    assert "may fail" not in a.run("hacore doctor").stdout
+    pull = f"{engine} pull {IMAGE}"
+
+    def reports_missing_image(machine: EngineMachine) -> bool:
+        names = describe_doubtful_start("b", "container:app"), pull
+        return has_condition(machine.operator.doctor(), WarningCode.START_MAY_FAIL, "group:all", *names)
+
+    assert list_doubtful_starts(a) == []
     cluster.b.run_ok(f"{engine} rmi {IMAGE}")
-    finding = f"hacore doctor --json | grep 'the start on b may fail: container:app.*{engine} pull {IMAGE}'"
-    assert cluster.b.has(finding)
-    cluster.wait_for_success(a, finding)
-    assert "the start on a may fail" not in a.run("hacore doctor").stdout
-    assert f"{engine} pull {IMAGE}" in a.run("hacore node drain a --dry-run | grep 'cannot leave'").stdout
+    assert reports_missing_image(cluster.b)
+    cluster.wait_for("the report of b", lambda: reports_missing_image(a))
+    assert not any(describe_doubtful_start("a", "") in problem for problem in list_doubtful_starts(a))
+    assert pull in a.operator.plan_drain("a").stranded["group:all"]
 
     ready.unlink()
-    cluster.wait_for_success(a, "hacore status group:all | grep '^container:app .* 1  *starting'")
+    wait_for_member(cluster, "container:app", lambda member: (member.exits, member.health) == (1, STARTING))
     ready.touch()
-    cluster.wait_for_success(a, "hacore status --json | tr -d ' \\n' | grep 'proc:next[^}]*running'")
+    wait_for_member(cluster, "proc:next", lambda member: member.state == "running")
 
     a.run(": > /srv/shared/order; systemctl poweroff")
     cluster.wait_until_off(a)
@@ -53,23 +78,22 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
 
 def test_copy_that_was_started_by_hand_on_another_node_is_stopped(cluster: EngineCluster) -> None:
     cluster.write_project("app", restart="always")
-    cluster.add("container:shop", "--set compose=/srv/app/docker-compose.yml")
+    cluster.add("container:shop", set={"compose": "/srv/app/docker-compose.yml"})
     cluster.b.run_ok("cd /srv/app; docker compose up -d")
-    cluster.wait_for_success(cluster.a, "hacore status | grep 'second copy .* was stopped on b'")
+    cluster.wait_for_stop_of_copy("container:shop")
     assert cluster.list_copies("app") == ["a"]
 
 
 def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
     a = cluster.a
     a.write_project("app")
-    cluster.add("container:shop", "--set compose=/srv/app/docker-compose.yml")
+    cluster.add("container:shop", set={"compose": "/srv/app/docker-compose.yml"})
     cluster.wait_for("the start", lambda: cluster.find_node("container:shop"))
     find = "pgrep -f '^/bin/sh /bin/work app'"
     before = a.run_ok(find)
-    a.run_ok(
-        "cd /srv/app; docker compose run -d --rm --name backup web work backup; hacore restart container:shop --no-wait"
-    )
-    cluster.wait_for_success(a, "hacore status | grep 'until its container backup has ended'")
+    a.run_ok("cd /srv/app; docker compose run -d --rm --name backup web work backup")
+    a.operator.restart("container:shop", no_wait=True)
+    cluster.wait_for_warning(a, WarningCode.WAITS_FOR_OPERATION, "container:shop", "container backup")
     assert a.run_ok(find) == before
     a.run_ok("docker stop backup")
     cluster.wait_for("the restart", lambda: a.run(find).stdout not in {"", before})
@@ -80,12 +104,12 @@ def test_switch_learns_where_a_macvlan_container_has_moved(cluster: EngineCluste
     address, mac = f"{cluster.net.subnet}.60", "02:42:00:00:00:60"
     cluster.run_on_both(f"docker network create -d macvlan -o parent=eth0 --subnet {cluster.net.subnet}.0/24 lan")
     options = f"--network lan --ip {address} --mac-address {mac}"
-    cluster.add("container:app", f"--set image={IMAGE} --set command='work app' --set options='{options}'")
+    cluster.add("container:app", set={"image": IMAGE, "command": "work app", "options": options})
 
     def find_port() -> str:
         entries = json.loads(read_output("bridge", "-json", "fdb"))
         return next((entry["ifname"] for entry in entries if entry["mac"] == mac), "")
 
     before = cluster.wait_for("the first port", find_port)
-    cluster.a.run_ok(f"hacore move container:app b --timeout {MAX_WAIT_S}")
+    cluster.a.operator.move("container:app", "b", timeout=MAX_WAIT_S)
     assert find_port() not in {"", before}

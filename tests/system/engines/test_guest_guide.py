@@ -30,6 +30,6 @@ def test_guest_survives_faults_and_migrations(tmp_path: Path) -> None:
                 client.wait_for_answer(server)
                 time.sleep(SEVERAL_CHECKS_S if server is machine else 0)
             if server is machine:
-                machine.run_ok(f"hacore move {SID} {other.name} --timeout {MAX_WAIT_S}")
+                machine.operator.move(SID, other.name, timeout=MAX_WAIT_S)
                 assert client.wait_until_settled() == (other, machine, boot), "it must migrate without a reboot"
             machine, other, boot = client.wait_until_settled()

@@ -10,6 +10,10 @@ from dataclasses import dataclass
 
 import pytest
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import CommandError, expect_error, quote
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.system.engines.guests import GUEST_MARKS, QEMU, SID, Client, follow_guide
 from tests.system.engines.guide import cut_power, isolate
@@ -34,7 +38,8 @@ class Move:
 
     def begin(self) -> None:
         """Return during the copy, which takes 24 s at this speed."""
-        self.source.run_ok(f"virsh migrate-setspeed web 1; hacore move {SID} {self.target.name} --no-wait")
+        self.source.run_ok("virsh migrate-setspeed web 1")
+        self.source.operator.move(SID, self.target.name, no_wait=True)
         self.wait_for("virsh domjobinfo web | grep -E 'Data processed: .* MiB'")
 
     def hold_last_step(self) -> None:
@@ -72,14 +77,20 @@ def move(client: Client) -> Move:
         ("kill -KILL $(ps -o ppid= -C virsh)", False),
         ("pkill -KILL -x libvirtd", False),
         (KILL_QEMU, True),
-        (f"hacore stop {SID} --timeout {MAX_WAIT_S} && hacore start {SID} --no-wait", True),
     ],
-    ids=["virsh", "lrm", "libvirtd", "qemu", "stop"],
+    ids=["virsh", "lrm", "libvirtd", "qemu"],
 )
 def test_interrupted_copy_leaves_the_guest_on_the_source(move: Move, interruption: str, was_rebooted: bool) -> None:
     move.begin()
     move.source.run_ok(interruption)
     move.check_end(move.source, was_rebooted=was_rebooted)
+
+
+def test_stop_during_the_copy_leaves_the_guest_on_the_source(move: Move) -> None:
+    move.begin()
+    move.source.operator.stop(SID, timeout=MAX_WAIT_S)
+    move.source.operator.start(SID, no_wait=True)
+    move.check_end(move.source, was_rebooted=True)
 
 
 @pytest.mark.parametrize("interruption", [KILL_VIRSH, KILL_QEMU], ids=["virsh", "qemu"])
@@ -123,49 +134,57 @@ def test_outdated_memory_on_the_target_is_not_resumed_when_the_source_fails(move
 def test_failed_target_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
     with cut_power(move.cluster, move.target):
-        move.wait_for(f"hacore status --verbose | grep '^{SID}  *started'")
+        move.cluster.wait_for_status(
+            move.source, "the end of the move", lambda status: status.services[SID].state == "started"
+        )
     move.check_end(move.source)
 
 
 def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
-    move.source.run_ok(f"hacore set {SID} --set migrate_timeout=3; virsh migrate-setspeed web 1")
-    failure = move.source.run(f"hacore move {SID} {move.target.name} --timeout {MAX_WAIT_S}")
-    move.source.run_ok(f"hacore set {SID} --set migrate_timeout= --no-wait")
-    assert "timed out after 3 s" in failure.stderr
+    operator = move.source.operator
+    operator.set(SID, set={"migrate_timeout": 3})
+    move.source.run_ok("virsh migrate-setspeed web 1")
+    try:
+        with expect_error(ErrorKind.FAILED, quote("timed out after") + " 3 s"):
+            operator.move(SID, move.target.name, timeout=MAX_WAIT_S)
+    finally:  # the later tests share the guest
+        operator.set(SID, set={"migrate_timeout": ""}, no_wait=True)
     move.check_end(move.source)
 
 
 def test_cancelled_migration_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
-    move.target.run_ok(f"hacore move {SID} --cancel --timeout {MAX_WAIT_S}")
+    move.target.operator.cancel_move(SID, timeout=MAX_WAIT_S)
     move.check_end(move.source)
 
 
 def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
     move.hold_last_step()
     move.wait_for("grep perform3_done /run/libvirt/qemu/web.xml")
-    move.source.run_ok(f"hacore move {SID} --cancel --no-wait")
+    move.source.operator.cancel_move(SID, no_wait=True)
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
     move.target.run_ok("pkill -CONT -x libvirtd")
     move.check_end(move.target)
 
 
 def test_slow_migration_is_not_stalled(move: Move) -> None:
-    move.source.run_ok(f"hacore set {SID} --set stall_timeout=12")
+    move.source.operator.set(SID, set={"stall_timeout": 12})
     move.begin()
-    move.source.run_ok(f"hacore set {SID} --set stall_timeout= --no-wait")
+    move.source.operator.set(SID, set={"stall_timeout": ""}, no_wait=True)
     move.check_end(move.target)
 
 
 @pytest.mark.parametrize("side", ["target", "source"])
 def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
     """A stopped QEMU answers libvirt as little as one that waits for its disk."""
-    move.source.run_ok(f"hacore set {SID} --set stall_timeout=12")
+    move.source.operator.set(SID, set={"stall_timeout": 12})
     move.begin()
     move.wait_for("virsh domjobinfo web | grep -E 'Data processed: +([6-9]|1[0-9]).* MiB'")
-    getattr(move, side).run_ok(f"pkill -STOP -f '{QEMU}'; hacore set {SID} --set stall_timeout= --no-wait")
+    stalled = move.source if side == "source" else move.target
+    stalled.run_ok(f"pkill -STOP -f '{QEMU}'")
+    stalled.operator.set(SID, set={"stall_timeout": ""}, no_wait=True)
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
-    move.wait_for("hacore status --json | grep 'interrupted it.*no progress for 12 s'")
+    move.cluster.wait_for_warning(move.source, WarningCode.MOVE_INTERRUPTED, SID, quote("no progress for") + " 12 s")
     move.source.run_ok(f"pkill -CONT -f '{QEMU}'")
     move.check_end(move.source)
 
@@ -173,15 +192,21 @@ def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
 def test_target_that_could_start_the_guest_by_itself_is_refused(move: Move) -> None:
     move.source.run_ok("virsh dumpxml --migratable web > /srv/shared/web.xml")
     move.target.run_ok("virsh define /srv/shared/web.xml")
-    failure = move.source.run(f"hacore move {SID} {move.target.name} --timeout {MAX_WAIT_S}")
-    assert "could start it, too" in failure.stderr
-    move.target.run_ok(failure.stderr.rpartition("could start it, too")[2].split("`")[1])
+    with pytest.raises(CommandError) as failure:
+        move.source.operator.move(SID, move.target.name, timeout=MAX_WAIT_S)
+    _, reason, advice = failure.value.message.rpartition(quote("could start it, too"))
+    assert reason, failure.value
+    move.target.run_ok(advice.split("`")[1])
     move.check_end(move.source)
 
 
 def test_guest_that_was_migrated_by_hand_is_not_started_a_second_time(move: Move) -> None:
     move.source.run_ok(f"{FULL_SPEED}; virsh migrate --live web qemu+ssh://{move.target.name}/system")
-    move.wait_for("hacore status | grep 'migrated without hacore'")
+
+    def is_reported(status: ClusterStatus) -> bool:
+        return any(quote("migrated without hacore") in warning.text for warning in status.warnings)
+
+    move.cluster.wait_for_status(move.source, "the warning", is_reported)
     move.cluster.wait_for("the end of the copy", lambda: not move.target.has_process(QEMU))
     assert not move.source.has_process(QEMU)
     move.source.run_ok("rm /var/lib/hacore/services/*.guest")
@@ -192,7 +217,8 @@ def test_guest_that_was_migrated_by_hand_is_not_started_a_second_time(move: Move
 def test_guest_outlives_the_beginning_of_a_shutdown(move: Move, policy: str) -> None:
     """systemd must leave the guest, libvirtd and ssh to hacore, also without libvirt-guests."""
     _, shutdowns = move.client.disk.read_counters()
-    move.source.run_ok(f"hacore cluster set shutdown_policy={policy}; {FULL_SPEED}; systemctl poweroff --no-block")
+    move.source.operator.set_settings({"shutdown_policy": policy})
+    move.source.run_ok(f"{FULL_SPEED}; systemctl poweroff --no-block")
     move.cluster.wait_until_off(move.source)
     was_rebooted = move.client.wait_for_answer(move.target).boot != move.boot
     move.source.power_off()

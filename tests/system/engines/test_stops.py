@@ -1,24 +1,38 @@
 """Containers and guests count as stopped, and leave their node, only when they have ended."""
 
+from contextlib import suppress
+from typing import Unpack
+
 import pytest
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import ServiceState
+from tests.support.cluster_operator import CommandError, ServiceOptions, expect_error, has_condition, quote
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineCluster
 
 pytestmark = LAB_MARKS
 
-CONTAINER = f"--set parameters.image={IMAGE} --set 'parameters.run_cmd=work app'"
-SLOW_STOP = "--stop-timeout 2 --holds container:app"
-AGENT_OPTIONS = {"docker": CONTAINER, "docker-compose": "--set parameters.dirpath=/srv/app"}
+CONTAINER = {"parameters.image": IMAGE, "parameters.run_cmd": "work app"}
+AGENT_SETTINGS = {"docker": CONTAINER, "docker-compose": {"parameters.dirpath": "/srv/app"}}
 
 
-def start(cluster: EngineCluster, sid: str, options: str = "") -> None:
-    cluster.add(sid, options)
-    cluster.wait_for("the start", lambda: cluster.a.is_running("app") and "running" in cluster.read_state(sid))
+def start(cluster: EngineCluster, sid: str, **options: Unpack[ServiceOptions]) -> None:
+    cluster.add(sid, **options)
+    cluster.wait_for("the start", lambda: cluster.a.is_running("app") and cluster.is_running(sid))
+
+
+def start_slow_container(cluster: EngineCluster, engine: str) -> None:
+    """Start proc:app, whose container outlasts its stop timeout."""
+    command = f"exec {engine} run --rm --name app {IMAGE} work app slow"
+    start(cluster, "proc:app", stop_timeout=2, holds=["container:app"], command=command)
 
 
 def check_move(cluster: EngineCluster, sid: str) -> None:
     """Request a move to b, which may fail; the service must not run twice."""
-    cluster.a.run(f"hacore move {sid} b --no-wait")
+    with suppress(CommandError):
+        cluster.a.operator.move(sid, "b", no_wait=True)
     failure = "journalctl -u hacore | grep 'node=a from=relocate'"
     cluster.wait_for(
         "the end of the move",
@@ -27,35 +41,45 @@ def check_move(cluster: EngineCluster, sid: str) -> None:
     assert len(cluster.list_copies("app")) < 2, f"it runs twice\n{cluster.describe()}"
 
 
-@pytest.mark.parametrize("agent", AGENT_OPTIONS)
+@pytest.mark.parametrize("agent", AGENT_SETTINGS)
 def test_container_of_a_stopped_engine_does_not_run_twice(cluster: EngineCluster, agent: str) -> None:
     cluster.write_project("app")
-    start(cluster, "ocf:app", f"--set agent=heartbeat:{agent} {AGENT_OPTIONS[agent]}")
+    start(cluster, "ocf:app", set={"agent": f"heartbeat:{agent}", **AGENT_SETTINGS[agent]})
     cluster.a.run_ok("systemctl stop docker.socket docker")
-    warning = "hacore status | grep 'cannot be monitored'"
-    cluster.wait_for("a move or a warning", lambda: cluster.b.is_running("app") or cluster.b.has(warning))
+
+    def has_warned() -> bool:
+        warnings = cluster.b.operator.list_warnings()
+        return has_condition(warnings, WarningCode.SERVICE_PROBLEM, "ocf:app", quote("cannot be monitored"))
+
+    cluster.wait_for("a move or a warning", lambda: cluster.b.is_running("app") or has_warned())
     check_move(cluster, "ocf:app")
 
 
 def test_guest_that_ignores_its_shutdown_is_not_reported_as_stopped(cluster: EngineCluster) -> None:
     cluster.a.define_guest("app")
     cluster.a.write_unit("app", ONESHOT, "ExecStart=virsh start app", "ExecStop=virsh shutdown app")
-    assert "the type libvirt" in cluster.a.run("hacore add unit:app --node a").stderr
-    start(cluster, "unit:app", "--stop-timeout 3 --holds guest:app")
-    cluster.a.run("hacore stop unit:app --no-wait")
-    cluster.wait_for("the end of the stop", lambda: {"stopped", "error"} & {*cluster.read_state("unit:app")})
-    assert "error" in cluster.read_state("unit:app") or not cluster.a.is_running("app"), cluster.describe()
+    with expect_error(ErrorKind.REFUSED, quote("the type libvirt")):
+        cluster.a.operator.add("unit:app", node="a")
+    start(cluster, "unit:app", stop_timeout=3, holds=["guest:app"])
+    cluster.a.operator.stop("unit:app", no_wait=True)
+
+    def has_stop_ended(status: ClusterStatus) -> bool:
+        is_shown_as_stopped = status.service_states["unit:app"] is ServiceState.STOPPED
+        return is_shown_as_stopped or status.services["unit:app"].state in {"stopped", "error"}
+
+    status = cluster.wait_for_status(cluster.b, "the end of the stop", has_stop_ended)
+    assert status.services["unit:app"].state == "error" or not cluster.a.is_running("app"), cluster.describe()
 
 
 def test_container_whose_stop_command_fails_does_not_run_twice(cluster: EngineCluster) -> None:
     cluster.write_project("app")
-    start(cluster, "unit:app", "--stop-timeout 3 --holds container:app")
+    start(cluster, "unit:app", stop_timeout=3, holds=["container:app"])
     cluster.a.run_ok("rm /srv/app/docker-compose.yml")
     check_move(cluster, "unit:app")
 
 
 def test_container_that_outlasts_its_client_does_not_run_twice(cluster: EngineCluster) -> None:
-    start(cluster, "proc:app", f"{SLOW_STOP} --command 'exec docker run --rm --name app {IMAGE} work app slow'")
+    start_slow_container(cluster, "docker")
     check_move(cluster, "proc:app")
 
 
@@ -65,30 +89,34 @@ def test_container_of_a_script_keeps_its_service_running_on_the_node(cluster: En
         machine.write("/srv/app/run", "cd /srv/app; docker compose $1")
         machine.write_unit("app", ONESHOT, "ExecStart=sh /srv/app/run 'up -d'", "ExecStop=sh /srv/app/run down")
     start(cluster, "unit:app")
-    cluster.wait_for_success(cluster.b, "hacore status | grep 'hacore node dismiss container:app'")
-    assert "may belong to it" in cluster.b.run("hacore move unit:app b").stderr
+    cluster.wait_for_warning(cluster.b, WarningCode.SIDE_EFFECT, "unit:app", "hacore node dismiss container:app")
+    with expect_error(ErrorKind.REFUSED, quote("may belong to it")):
+        cluster.b.operator.move("unit:app", "b")
     assert cluster.a.is_running("app")
-    cluster.b.run_ok("hacore set unit:app --holds container:app; hacore move unit:app b")
+    cluster.b.operator.set("unit:app", holds=["container:app"])
+    cluster.b.operator.move("unit:app", "b")
     cluster.wait_until_on_b("app")
     assert not cluster.a.is_running("app")
 
 
 def test_container_of_the_podman_agent_stays_in_its_scope(cluster: EngineCluster) -> None:
-    cluster.add("ocf:app", f"--set agent=heartbeat:podman {CONTAINER}")
+    cluster.add("ocf:app", set={"agent": "heartbeat:podman", **CONTAINER})
     failures = "journalctl -u hacore | grep operation_failed"
-    cluster.wait_for("the start", lambda: "running" in cluster.read_state("ocf:app") or cluster.a.has(failures))
+    cluster.wait_for("the start", lambda: cluster.is_running("ocf:app") or cluster.a.has(failures))
     assert not cluster.a.run(failures).stdout
     assert "/libpod-" in cluster.a.run_ok("podman exec app true; cat /proc/$(pgrep -x work)/cgroup")
-    cluster.a.run_ok("hacore move ocf:app b")
+    cluster.a.operator.move("ocf:app", "b")
     cluster.wait_until_on_b("app")
     assert not cluster.a.is_running("app")
 
 
 def test_killed_podman_container_starts_again_on_its_node(cluster: EngineCluster) -> None:
-    start(cluster, "proc:app", f"{SLOW_STOP} --command 'exec podman run --rm --name app {IMAGE} work app slow'")
-    cluster.a.run("hacore stop proc:app")
-    cluster.wait_for_state("proc:app", "stopped")
+    start_slow_container(cluster, "podman")
+    with suppress(CommandError):
+        cluster.a.operator.stop("proc:app")
+    cluster.wait_for_state("proc:app", ServiceState.STOPPED)
     assert not cluster.a.is_running("app")
-    cluster.a.run("hacore start proc:app")
+    with suppress(CommandError):
+        cluster.a.operator.start("proc:app")
     cluster.wait_for("the second start", lambda: cluster.list_copies("app"))
     assert cluster.a.is_running("app"), cluster.describe()

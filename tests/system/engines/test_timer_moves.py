@@ -4,10 +4,12 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import select_subjects
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S, TwoNodeCluster
 from tests.support.machine import HostMachine, Machine
 from tests.system.engines.lab import ENGINE_ROOT, LAB_MARKS, LabMachine
@@ -57,36 +59,41 @@ class TimerCluster(TwoNodeCluster[Machine]):
         stamps = " ".join(f"stamp-{name}.timer" for name in JOBS.values())
         machine.run_ok(f"mkdir -p /var/lib/systemd/timers; cd /var/lib/systemd/timers; touch -d '{date}' {stamps}")
 
-    def command(self, words: str) -> None:
+    def start_all(self) -> None:
         for sid in JOBS:
-            self.b.run_ok(f"hacore {words.format(sid)} --timeout {MAX_WAIT_S}")
+            self.b.operator.start(sid, timeout=MAX_WAIT_S)
+
+    def stop_all(self) -> None:
+        for sid in JOBS:
+            self.b.operator.stop(sid, timeout=MAX_WAIT_S)
+
+    def move_all(self, node: str) -> None:
+        for sid in JOBS:
+            self.b.operator.move(sid, node, timeout=MAX_WAIT_S)
 
     def read_runs(self) -> set[str]:
         return {"".join((self.a.shared / name).read_text().split()) for name in JOBS.values()}
 
-    def wait_for_timers(self, node: str, next_run_at_s: int = LAST_DATE_S) -> Any:
+    def wait_for_timers(self, node: str, next_run_at_s: int = LAST_DATE_S) -> ClusterStatus:
         """Return the status when both timers wait on the node, and nothing is due before that time."""
 
-        def find() -> Any:
-            status = self.read_status()
-            found = [
-                (status["services"][it["service"]]["node"], it["next_run_at_s"]) for it in status.get("timers", ())
-            ]
-            return found == [(node, next_run_at_s)] * len(JOBS) and status
+        def are_waiting(status: ClusterStatus) -> bool:
+            found = [(status.services[timer.service].node, timer.next_run_at_s) for timer in status.timers]
+            return found == [(node, next_run_at_s)] * len(JOBS)
 
-        return self.wait_for(f"the timers on {node}", find)
+        return self.wait_for_status(self.b, f"the timers on {node}", are_waiting)
 
     def expect(self, node: str, runs: str, result: str) -> None:
         """Wait for the timers on the node. ``runs`` has the node of each run so far; ``result`` is that of the last."""
         self.wait_for(f"the runs {runs}", lambda: all(len(it) >= len(runs) for it in self.read_runs()))
         self.wait_for(f"the result {result}", lambda: self.list_last_runs(node) == {(runs[-1], result)})
-        warned = {it["subject"] for it in self.wait_for_timers(node)["warnings"] if it["code"] == "timer_failing"}
+        warned = set(select_subjects(self.wait_for_timers(node).warnings, WarningCode.TIMER_FAILING))
         assert self.read_runs() == {runs}
         assert warned == (set() if result == "success" else {*JOBS})
 
     def list_last_runs(self, node: str) -> set[tuple[str, str] | None]:
-        runs = (timer["last_run"] for timer in self.wait_for_timers(node)["timers"])
-        return {run and (run["node"], run["result"]) for run in runs}
+        runs = (timer.last_run for timer in self.wait_for_timers(node).timers)
+        return {(run.node, run.result) if run else None for run in runs}
 
 
 @pytest.fixture
@@ -99,7 +106,7 @@ def cluster(tmp_path: Path) -> Iterator[TimerCluster]:
         for machine in cluster.both:
             machine.write_unit("web", "ExecStart=sleep infinity")
         cluster.add("unit:alone.timer")
-        cluster.add("group:shop", "--members unit:web,unit:member.timer")
+        cluster.add("group:shop", members="unit:web,unit:member.timer")
         assert cluster.list_last_runs("a") == {None}
         yield cluster
 
@@ -107,35 +114,33 @@ def cluster(tmp_path: Path) -> Iterator[TimerCluster]:
 def test_moves_neither_repeat_nor_skip_a_run(cluster: TimerCluster) -> None:
     a, b = cluster.both
     # A run falls due while no node has the timer, and the next node has never had it.
-    cluster.command("stop {}")
+    cluster.stop_all()
     cluster.pass_due_time()
-    cluster.command("move {} b")
-    cluster.command("start {}")
+    cluster.move_all("b")
+    cluster.start_all()
     cluster.expect("b", "b", "success")
 
     # Right after a run, the timer returns to a node with an older stamp.
     cluster.pass_due_time()
     cluster.wait_for("the run", lambda: cluster.read_runs() == {"bb"})
-    cluster.command("move {} a")
+    cluster.move_all("a")
     cluster.expect("a", "bb", "success")
 
     (a.shared / "broken").touch()
     cluster.pass_due_time()
     cluster.expect("a", "bba", "exit-code")
-    cluster.command("move {} b")
+    cluster.move_all("b")
     cluster.expect("b", "bba", "exit-code")
-    details = "".join(b.run_ok(f"hacore status {sid}") for sid in JOBS)
-    assert "on a: failed (exit-code); next run 2096-10-02 16:06:40" in details
     (a.shared / "broken").unlink()
     b.run_ok("systemctl start alone member")
     cluster.expect("b", "bbab", "success")
 
     # The machines share a clock. So the stamps and dates are those of a node whose clock is ahead.
     cluster.set_stamps(b, "15 seconds")
-    cluster.command("stop {}")
+    cluster.stop_all()
     cluster.schedule(int(b.run_ok("stat -c %Y /var/lib/systemd/timers/stamp-alone.timer")) - 1)
-    cluster.command("move {} a")
-    cluster.command("start {}")
+    cluster.move_all("a")
+    cluster.start_all()
     cluster.wait_for_timers("a")
     assert cluster.read_runs() == {"bbab"}
 

@@ -9,12 +9,14 @@ from __future__ import annotations
 import shlex
 import subprocess
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from hacore.core.documents.schema import lrm_of, resources_of, status_of
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux import procfs
+from tests.support.cluster_operator import Operator
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import MAX_WAIT_S
 from tests.support.disk_faults import shut_file_system_down
@@ -85,6 +87,14 @@ class GuideCluster(NamespaceCluster):
         done = self._run_script(self.enter(node), f'hacore() {{ {hacore} "$@"; }}{STAND_INS}{script}')
         assert done.returncode == 0, f"{node}: {script}\n{done.stdout}{done.stderr}{self.format_timeline()}"
         return done.stdout
+
+    def log_in(self, node: str) -> Operator:
+        """Return an operator on this node. That of ``operate`` sees neither the node's files nor its network."""
+
+        def run(words: Sequence[str]) -> subprocess.CompletedProcess[str]:
+            return self._run_script(self.enter(node), shlex.join(self.hacore_command(node, *words)))
+
+        return Operator(run, self.format_timeline)
 
     def run_on_client(self, script: str) -> str:
         """Run a script outside the nodes until it succeeds, and return its output."""

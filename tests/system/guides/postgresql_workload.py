@@ -102,11 +102,11 @@ class Workload(Client):
 
     def maintain(self, node: str) -> None:
         """Move the group away by maintenance, after which it returns."""
-        self.cluster.run_on(node, f"hacore node drain {node} --no-wait")
+        self.cluster.log_in(node).drain(node, no_wait=True)
         other = self.cluster.wait_for_move(GROUP, node)
         self.wait_for_rows()
-        self.cluster.run_on(node, f"hacore node resume {node} --no-wait")
+        self.cluster.log_in(node).resume_node(node, no_wait=True)
         self.cluster.wait_for_move(GROUP, other)
 
     def update(self, node: str) -> None:
-        self.cluster.run_on(node, f"hacore node update {node} -- true")
+        self.cluster.log_in(node).update_node(node, "true")

@@ -1,7 +1,5 @@
 """Types the guides for groups and virtual addresses as they are written, and injects faults."""
 
-import json
-import re
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -10,11 +8,15 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.vocabulary import ServiceState
 from hacore.core.protocol.durations import Timing
+from tests.support.cluster_operator import quote
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_control_groups
+from tests.support.repository import ROOT
 from tests.system.guides.guide_cluster import GuideCluster
 from tests.system.guides.postgresql_workload import GROUP, PSQL, Workload
 
@@ -26,8 +28,8 @@ needs_postgresql = needs(PSQL, "/usr/lib/postgresql/15/bin/postgres")
 
 
 def count_crashes(cluster: GuideCluster) -> Counter[str]:
-    group = json.loads(cluster.run_on("node1", "hacore status --json"))["services"]["group:shop"]
-    return Counter({"group:shop": group["exits"], **{it["id"]: it["exits"] for it in group["members"]}})
+    group = cluster.log_in("node1").status().services[GROUP]
+    return Counter({GROUP: group.exits, **{member.id: member.exits for member in group.members}})
 
 
 @pytest.fixture
@@ -51,16 +53,21 @@ def test_virtual_ip(tmp_path: Path) -> None:
 @needs("nginx", "curl")
 def test_web_server(cluster: GuideCluster) -> None:
     assert cluster.follow("web-server.md") == "served by node2\n"
-    assert "group:web is running on node2. It moved from" in cluster.operator.why("group:web").text
-    cluster.run_on(
-        "node2",
-        "hacore stop group:web --timeout 60\n"
-        "hacore add proc:app --node node2 --command 'exec sleep 1000' --state stopped\n"
-        "hacore cluster rule boot proc:app --after group:web --strict; hacore start proc:app --no-wait",
-    )
-    why = "hacore why proc:app"
-    cluster.wait_for("the wait", lambda: "starts after group:web" in " ".join(cluster.run_on("node2", why).split()))
-    cluster.run_on("node2", "hacore start group:web")
+    operator = cluster.log_in("node2")
+    answer = operator.why("group:web")
+    assert answer.state == ServiceState.RUNNING
+    assert quote("moved from") + " node1 to node2" in answer.text
+    operator.stop("group:web", timeout=60)
+    operator.add("proc:app", node="node2", command="exec sleep 1000", state="stopped")
+    operator.add_rule("boot", "proc:app", after="group:web", strict=True)
+    operator.start("proc:app", no_wait=True)
+
+    def is_waiting() -> bool:
+        answer = operator.why("proc:app")
+        return WarningCode.WAITS_FOR_SERVICE in answer.obstacles and "group:web" in answer.text
+
+    cluster.wait_for("the wait", is_waiting)
+    operator.start("group:web")
     cluster.settle()
     cluster.power_off("node2")
     cluster.wait_for_move("proc:app", "node2")
@@ -82,9 +89,10 @@ def test_nfs(cluster: GuideCluster) -> None:
 def test_drill(cluster: GuideCluster) -> None:
     cluster.follow("postgresql.md")
     cluster.run_on("node3", "rm /dev/disk/by-id/SHARED")
-    output = cluster.run_on("node1", "! hacore drill group:shop --yes")
-    assert "move to node3: FAILED" in output
-    assert re.findall(r"move to (\w+): running", output) == ["node1", "node2"]
+    (report,) = cluster.log_in("node1").drill(GROUP)
+    assert not report.passed
+    assert [move.node for move in report.moves if move.problem] == ["node3"]
+    assert [move.node for move in report.moves if not move.problem] == ["node1", "node2"]
     assert cluster.find_mounts() == cluster.find_address() == {"node2"}
 
 
@@ -116,13 +124,12 @@ def test_postgresql(cluster: GuideCluster) -> None:
 @needs_postgresql
 def test_restore_of_postgresql(cluster: GuideCluster) -> None:
     def list_copies() -> list[tuple[str, str, list[str]]]:
-        copies = json.loads(cluster.run_on("node1", "hacore status --json"))["second_copies"]
-        return [(copy["node"], copy["state"], copy["members"]) for copy in copies]
+        copies = cluster.log_in("node1").status().second_copies
+        return [(copy.node, copy.state, copy.members) for copy in copies]
 
     psql = f"PGPASSWORD=change-me psql -XAt -h {cluster.address} -U shop -c"
-    backup, *restore = dict(read_sections(Path(__file__).parents[3] / "docs/howto/postgresql.md"))[
-        "Back up and restore"
-    ]
+    sections = dict(read_sections(ROOT / "docs/howto/postgresql.md"))
+    backup, *restore = sections["Back up and restore"]
     cluster.follow("postgresql.md")
     cluster.run_on("node2", backup)
     cluster.run_on_client(f"{psql} 'UPDATE orders SET id = 1'")
@@ -132,7 +139,8 @@ def test_restore_of_postgresql(cluster: GuideCluster) -> None:
     assert cluster.run_on_client(f"{psql} 'SELECT id FROM orders'") == "0\n"
     assert list_copies() == []
 
-    cluster.run_on("node2", f"hacore stop {GROUP}; mount /dev/disk/by-id/SHARED /srv/shop")
+    cluster.log_in("node2").stop(GROUP)
+    cluster.run_on("node2", "mount /dev/disk/by-id/SHARED /srv/shop")
     cluster.wait_for("the report of the mount", lambda: list_copies() == [("node2", "stopped", ["ocf:shop-disk"])])
     assert not cluster.find_mounts()
 
@@ -140,7 +148,7 @@ def test_restore_of_postgresql(cluster: GuideCluster) -> None:
 @needs_postgresql
 def test_paused_postgresql_is_restarted_alone(cluster: GuideCluster) -> None:
     cluster.follow("postgresql.md")
-    cluster.run_on("node1", "hacore set group:shop --set shop-db.monitor_timeout=5 --set shop-db.stop_timeout=15")
+    cluster.log_in("node1").set(GROUP, set={"shop-db.monitor_timeout": 5, "shop-db.stop_timeout": 15})
     paused = cluster.run_on("node2", "head -1 /srv/shop/data/postmaster.pid").strip()
     cluster.run_on("node2", f"kill -STOP {paused}")
     cluster.wait_for("the restart", lambda: +count_crashes(cluster) == {"group:shop": 1, "ocf:shop-db": 1})
@@ -154,7 +162,7 @@ def test_isolated_node_kills_its_group_without_a_reset(tmp_path: Path) -> None:
         cluster.settings["watchdog_s"] = 16
         cluster.start()
         cluster.follow("postgresql.md")
-        cluster.run_on("node1", f"hacore set {GROUP} --if-isolated kill")  # the shared disk is a local directory here
+        cluster.log_in("node1").set(GROUP, if_isolated="kill")  # the shared disk is a local directory here
         workload = Workload(cluster)
         with workload.run():
             workload.survive(workload.isolate)

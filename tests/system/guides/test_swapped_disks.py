@@ -1,10 +1,14 @@
 """/dev/sdb is the shared disk on node1, but another disk on node2, where the operator types the commands."""
 
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import Resource
+from tests.support.cluster_operator import CommandError, has_warning, quote
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_control_groups
@@ -25,23 +29,29 @@ def test_advice_comes_from_the_node_that_has_the_mount(tmp_path: Path) -> None:
         cluster.run_on("node1", f"ln -s disk/by-id/SHARED /dev/sdb; mkfs.ext4 -q -U {SHARED_UUID} /dev/sdb")
         cluster.run_on("node2", f"mknod /dev/sdb b 7 {other.removeprefix('/dev/loop')}")
 
-        def read_refusal(command: str) -> str:
-            return cluster.run_on("node2", f"! hacore {command} 2>&1")
+        operator = cluster.log_in("node2")
 
-        add = "add proc:new --command true --disk /dev/sdb:/srv/new"
-        assert OTHER_UUID in read_refusal(f"{add} --node node2")
-        refusal = read_refusal(f"{add} --node node1")
-        assert ("can be another disk" in refusal, OTHER_UUID in refusal) == (True, False)
+        def read_refusal(command: Callable[[], object]) -> str:
+            with pytest.raises(CommandError) as refusal:
+                command()
+            return refusal.value.message
+
+        add = partial(operator.add, "proc:new", command="true", disk="/dev/sdb:/srv/new")
+        assert OTHER_UUID in read_refusal(lambda: add(node="node2"))
+        refusal = read_refusal(lambda: add(node="node1"))
+        assert (quote("can be another disk") in refusal, OTHER_UUID in refusal) == (True, False)
 
         parameters = {"device": "/dev/sdb", "directory": "/srv/data", "fstype": "ext4"}
         config = {"agent": "heartbeat:Filesystem", "parameters": parameters}
         cluster.configure({SID: Resource("node1", shared_storage=False, config=config)})
-        cluster.wait_for("the advice", lambda: SHARED_UUID in cluster.run_on("node2", "hacore status --json"))
-        assert SHARED_UUID in read_refusal(f"set {SID} --set parameters.device=/dev/sdc")
-        assert SHARED_UUID in read_refusal(f"set {SID} --set parameters.device=UUID={OTHER_UUID}")
+        cluster.wait_for(
+            "the advice", lambda: has_warning(operator.status(), WarningCode.UNSTABLE_DISK_NAME, SID, SHARED_UUID)
+        )
+        assert SHARED_UUID in read_refusal(lambda: operator.set(SID, set={"parameters.device": "/dev/sdc"}))
+        assert SHARED_UUID in read_refusal(lambda: operator.set(SID, set={"parameters.device": f"UUID={OTHER_UUID}"}))
 
-        cluster.run_on("node2", f"hacore set {SID} --set parameters.device=UUID={SHARED_UUID} --restart now")
+        operator.set(SID, set={"parameters.device": f"UUID={SHARED_UUID}"}, restart="now")
         assert "Mount count: 1 " in " ".join(cluster.run_on("node1", "tune2fs -l /dev/sdb").split())
-        cluster.run_on("node2", f"hacore move {SID} node2")
+        operator.move(SID, "node2")
         assert cluster.find_mounts() == {"node2"}
         assert not Path("/proc/fs/ext4", Path(other).name).exists()

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.api.status_reader import ClusterStatus
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
@@ -83,10 +84,12 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 def wait_until_running(cluster: Cluster, programs: Programs, machine: ServerMachine, exits: int = 0) -> None:
     """Wait until hacore and the kernel show all services on the machine, each with this number of noticed crashes."""
 
-    def has_all() -> bool:
-        shown = cluster.read_status().get("services", {})
-        states = {sid: (it["node"], it["running"], it["exits"], it["unmonitored"]) for sid, it in shown.items()}
+    def has_all(status: ClusterStatus) -> bool:
+        states = {
+            sid: (service.node, service.running, service.exits, service.unmonitored)
+            for sid, service in status.services.items()
+        }
         is_reported = all(states.get(sid) == (machine.name, True, exits, None) for sid in programs)
         return is_reported and {names[0] for names in programs.values()} <= machine.list_programs()
 
-    cluster.wait_for(f"all services on {machine.name}, with {exits} exits", has_all)
+    cluster.wait_for_status(cluster.b, f"all services on {machine.name}, with {exits} exits", has_all)

@@ -2,9 +2,14 @@
 
 import re
 from concurrent.futures import ThreadPoolExecutor
+from typing import Unpack
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.checks import HEALTHY
+from tests.support.cluster_operator import CommandError, ServiceOptions, expect_error, quote, select_subjects
 from tests.system.packages.servers import (
     SERVER_MARKS,
     Cluster,
@@ -55,10 +60,12 @@ FREQUENT_BACKUPS = "[Timer]\nOnCalendar=\nOnCalendar=*:*:0/5\nRandomizedDelaySec
 SLOW_BACKUP = "[Service]\nExecStartPost=env --ignore-signal=TERM /usr/local/bin/slow-dump 1000\nTimeoutStopSec=3"
 
 
-def add_as_advised(cluster: Cluster, sid: str, options: str = "") -> str:
+def add_as_advised(cluster: Cluster, sid: str, **options: Unpack[ServiceOptions]) -> str:
     """Add a service on b, after doing once what its refusal says; return the id with which it was added."""
-    add = f"hacore add {{}} --node b --no-wait {options}"
-    refusal = cluster.b.run(add.format(sid)).stderr
+    options["no_wait"] = True
+    with pytest.raises(CommandError) as error:
+        cluster.b.operator.add(sid, node="b", **options)
+    refusal = error.value.message
     advice = re.search(r"on ([a-z, ]+), run `([^`]+)`", refusal)
     assert advice, refusal
     for machine in cluster.both:
@@ -66,7 +73,7 @@ def add_as_advised(cluster: Cluster, sid: str, options: str = "") -> str:
             machine.run_ok(advice[2])
     if renamed := re.search(r"so use (unit:[\w@-]+)", refusal):
         sid = renamed[1]
-    cluster.b.run_ok(add.format(sid))
+    cluster.b.operator.add(sid, node="b", **options)
     return sid
 
 
@@ -103,21 +110,25 @@ def test_units_around_a_service(cluster: Cluster) -> None:
     add_as_advised(cluster, "unit:postgresql")
     wait_until_running(cluster, {"unit:postgresql": ("postgres",)}, b)
 
-    assert "unit:postgresql manages" in b.run("hacore add unit:postgresql@15-main").stderr
-    assert "systemctl list-unit-files" in b.run("hacore add unit:nosuch").stderr
+    with expect_error(ErrorKind.REFUSED, "unit:postgresql " + quote("manages")):
+        b.operator.add("unit:postgresql@15-main")
+    with expect_error(ErrorKind.REFUSED, "systemctl list-unit-files"):
+        b.operator.add("unit:nosuch")
 
     a.run_ok("pg_ctlcluster 15 main start")
-    cluster.wait_for_success(b, "hacore status | grep 'second copy'")
+    cluster.wait_for_warning(b, WarningCode.SECOND_COPY_ENDED, "unit:postgresql")
     cluster.wait_for("the end of the second copy", lambda: "postgres" not in a.list_programs())
 
-    add_as_advised(cluster, "unit:nfs-server", "--state stopped")  # the kernel's server cannot run in a namespace
+    add_as_advised(cluster, "unit:nfs-server", state="stopped")  # the kernel's server cannot run in a namespace
 
     for machine in cluster.both:
         machine.write_unit("rules", "Type=oneshot", "RemainAfterExit=yes", "ExecStart=true")
-    assert "not monitored" in b.run_ok("hacore add unit:rules --node b 2>&1")
-    cluster.wait_for_success(b, "hacore status | grep 'unit:rules .*running.*not monitored'")
-    b.run_ok("hacore set unit:rules --health-command true")
-    cluster.wait_for_success(b, "hacore status unit:rules | grep 'Health: *healthy'")
+    added = b.operator.add("unit:rules", node="b")
+    assert select_subjects(added.warnings, WarningCode.NOT_MONITORED) == ["unit:rules"]
+    cluster.wait_for("its start", lambda: cluster.is_running("unit:rules"))
+    cluster.wait_for_status(b, "the note", lambda status: status.services["unit:rules"].unmonitored == "no process")
+    b.operator.set("unit:rules", health_command="true")
+    cluster.wait_for_status(b, "its health", lambda status: status.services["unit:rules"].health == HEALTHY)
 
 
 @pytest.mark.parametrize("is_enabled_first", [False, True], ids=["enabled-after-add", "enabled-before-add"])
@@ -136,7 +147,7 @@ def test_backup_timer_of_postgresql_moves_with_the_server(cluster: Cluster, is_e
         if not is_enabled_first:
             b.run_ok(f"systemctl enable --now {timer}")
         cluster.wait_for("a running backup", lambda: "slow-dump" in b.list_programs())
-        b.run_ok("hacore move unit:postgresql a --no-wait")
+        b.operator.move("unit:postgresql", "a", no_wait=True)
         wait_until_running(cluster, programs, a)
         assert not b.has(f"systemctl is-active {timer}")
         assert a.has(f"systemctl is-active {timer}") == is_enabled_first
@@ -151,7 +162,7 @@ def test_events_of_a_service_without_output_are_in_order(cluster: Cluster) -> No
     wait = "until journalctl --unit=hacore --grep=r0.third > /dev/null; do sleep 0.2; done"
     script = f"systemd-cat timeout 60 sh -c 'for word in first second third; do echo drbd:r0 $word; done; {wait}'"
     cluster.a.run_ok(f"echo $$ > /sys/fs/cgroup/system.slice/hacore.service/cgroup.procs; {script}; journalctl --sync")
-    assert re.findall(r"drbd:r0 (\w+)", cluster.a.run_ok("hacore logs drbd:r0 --lines 2")) == ["second", "third"]
+    assert re.findall(r"drbd:r0 (\w+)", cluster.a.operator.logs("drbd:r0", lines=2)) == ["second", "third"]
 
 
 def test_job_of_a_timer_never_runs_twice(cluster: Cluster) -> None:
@@ -164,11 +175,11 @@ def test_job_of_a_timer_never_runs_twice(cluster: Cluster) -> None:
         )
         machine.write("/etc/systemd/system/dpkg-db-backup.service.d/slow.conf", slow_job)
         machine.run_ok("cp /bin/sleep /usr/local/bin/slow-job; systemctl daemon-reload")
-    sid = add_as_advised(cluster, "unit:dpkg-db-backup.timer", "--stop-timeout 5")
+    sid = add_as_advised(cluster, "unit:dpkg-db-backup.timer", stop_timeout=5)
     programs = {sid: ("slow-job",)}
     with forbid_double_runs(cluster.both, programs):
         wait_until_running(cluster, programs, b)
-        b.run_ok(f"hacore move {sid} a --no-wait")
+        b.operator.move(sid, "a", no_wait=True)
         wait_until_running(cluster, programs, a)
         cluster.net.unplug(0)
         wait_until_running(cluster, programs, b)

@@ -2,9 +2,13 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Unpack
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
+from hacore.core.protocol.requests import PACKAGE_UPGRADE
+from tests.support.cluster_operator import ServiceOptions, has_condition
 from tests.system.packages.servers import (
     SERVER_MARKS,
     Cluster,
@@ -31,13 +35,13 @@ dpkg-deb -Znone --build . /root/mariadb.deb
 """Builds the installed package again, because the machines have no mirror. Its postinst can be held."""
 APT = "apt-get install -y --reinstall --allow-downgrades /root/mariadb.deb"
 DPKG = "dpkg -i /root/mariadb.deb"
-GROUP = "--members proc:first,unit:mariadb --set 'first.command=echo >> /run/starts; exec sleep 9999'"
+GROUP = ServiceOptions(members="proc:first,unit:mariadb", set={"first.command": "echo >> /run/starts; exec sleep 9999"})
 
 
-def add_mariadb(cluster: Cluster, sid: str, options: str = "") -> dict[str, tuple[str, ...]]:
+def add_mariadb(cluster: Cluster, sid: str, **options: Unpack[ServiceOptions]) -> dict[str, tuple[str, ...]]:
     cluster.run_on_both("systemctl disable --now mariadb mariadb.socket")
     cluster.a.run_ok(REPACK)
-    cluster.add(sid, options)
+    cluster.add(sid, **options)
     return {sid: ("mariadbd",)}
 
 
@@ -47,8 +51,8 @@ def hold_upgrade(cluster: Cluster, machine: ServerMachine, sid: str, command: st
     machine.run_ok("rm -f /run/paused /run/upgraded; touch /run/pause")
     machine.run_ok(f"systemd-run --setenv DEBIAN_FRONTEND=noninteractive sh -c '{command} && touch /run/upgraded'")
     cluster.wait_for_success(machine, "test -e /run/paused")
-    cluster.wait_for_success(cluster.b, "hacore status | grep 'until its package upgrade has ended'")
-    assert not cluster.read_status()["services"][sid]["running"]
+    cluster.wait_for_warning(cluster.b, WarningCode.WAITS_FOR_OPERATION, sid, PACKAGE_UPGRADE)
+    assert not cluster.b.operator.status().services[sid].running
     yield
     machine.run_ok("sleep 8")  # for a wrong start
     assert not any("mariadbd" in each.list_programs() for each in cluster.both)
@@ -57,31 +61,35 @@ def hold_upgrade(cluster: Cluster, machine: ServerMachine, sid: str, command: st
     cluster.wait_for_success(machine, "test -e /run/upgraded")
 
 
-@pytest.mark.parametrize(("sid", "options"), [("unit:mariadb", ""), ("group:db", GROUP)], ids=["unit", "group"])
-def test_upgrade_is_no_failure(cluster: Cluster, sid: str, options: str) -> None:
+@pytest.mark.parametrize(("sid", "options"), [("unit:mariadb", {}), ("group:db", GROUP)], ids=["unit", "group"])
+def test_upgrade_is_no_failure(cluster: Cluster, sid: str, options: ServiceOptions) -> None:
     a = cluster.a
-    programs = add_mariadb(cluster, sid, f"{options} --health-command 'mariadb-admin ping'")
+    programs = add_mariadb(cluster, sid, **options | ServiceOptions(health_command="mariadb-admin ping"))
     with hold_upgrade(cluster, a, sid, APT):
         pass
     wait_until_running(cluster, programs, a)
     assert not a.has("journalctl -u hacore | grep -E 'service_exited|_failed'"), cluster.describe()
 
     with hold_upgrade(cluster, a, sid, DPKG):
-        a.run_ok("hacore node update --installed")  # as hacore's own postinst does
+        a.operator.switch_to_installed()  # as hacore's own postinst does
     wait_until_running(cluster, programs, a)
 
-    a.run_ok(f"DEBIAN_FRONTEND=noninteractive hacore node update a -- {APT} < /dev/null && mariadb-admin ping")
+    a.operator.update_node("a", "env", "DEBIAN_FRONTEND=noninteractive", *APT.split())
+    a.run_ok("mariadb-admin ping")
     wait_until_running(cluster, programs, a)
     assert not options or a.run_ok("cat /run/starts") == "\n"
 
 
-@pytest.mark.parametrize("command", ["hacore move unit:mariadb b --no-wait", "systemctl stop --no-block hacore"])
-def test_service_leaves_only_after_the_postinst_that_starts_it(cluster: Cluster, command: str) -> None:
+@pytest.mark.parametrize("cause", ["move", "shutdown"])
+def test_service_leaves_only_after_the_postinst_that_starts_it(cluster: Cluster, cause: str) -> None:
     programs = add_mariadb(cluster, "unit:mariadb")
     cluster.a.run_ok("touch /run/restart")
     with forbid_double_runs(cluster.both, programs):
         with hold_upgrade(cluster, cluster.a, "unit:mariadb", DPKG):
-            cluster.a.run_ok(command)
+            if cause == "move":
+                cluster.a.operator.move("unit:mariadb", "b", no_wait=True)
+            else:
+                cluster.a.run_ok("systemctl stop --no-block hacore")
         wait_until_running(cluster, programs, cluster.b)
 
 
@@ -91,7 +99,7 @@ def test_all_nodes_warn_of_a_fallback_to_softdog(cluster: Cluster) -> None:
     load = f"mkdir {sysfs}; echo 0 > {sysfs}/nowayout; echo Software Watchdog > {sysfs}/identity"
     a.write("/usr/local/sbin/modprobe", f"#!/bin/sh\n{load}")  # the kernel is shared
     a.run_ok("chmod +x /usr/local/sbin/modprobe; mount -t tmpfs tmpfs /sys/class/watchdog; systemctl restart hacore")
-    cluster.wait_for_success(b, "hacore status | grep 'a lacks its hardware watchdog'")
-    b.run_ok("hacore doctor | grep 'a lacks its hardware watchdog'")
+    cluster.wait_for_warning(b, WarningCode.WATCHDOG_FALLBACK, "a")
+    assert has_condition(b.operator.doctor(), WarningCode.WATCHDOG_FALLBACK, "a")
     a.run_ok("umount /sys/class/watchdog; systemctl reload hacore")
-    cluster.wait_for("the end of the warning", lambda: "softdog" not in b.run_ok("hacore status"))
+    cluster.wait_for("the end of the warning", lambda: not b.operator.warnings(WarningCode.WATCHDOG_FALLBACK))

@@ -10,6 +10,7 @@ from __future__ import annotations
 import compileall
 import os
 import re
+import shlex
 import shutil
 import signal
 import socket
@@ -24,11 +25,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore import Cluster
-from hacore.admin.api.status_reader import ClusterStatus
-from hacore.node.stores import StoreError
 from tests.support import waiting
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
+from tests.support.cluster_operator import Operator
+from tests.support.clusters.process_cluster import operate
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.cluster import make_members
 from tests.support.etcd.member import needs_etcd
@@ -179,6 +179,17 @@ class Server:
         assert code == 0, f"{self.name}: {script}\n{output}"
         return output
 
+    @property
+    def operator(self) -> Operator:
+        """An operator who is logged in on this server as root."""
+        return Operator(self._run_hacore)
+
+    def _run_hacore(self, words: Sequence[str]) -> subprocess.CompletedProcess[str]:
+        # The shell has only one channel, and the answer must not be mixed with the messages.
+        code, stdout = self.try_run(f"{shlex.join(['hacore', *words])} 2> /run/operator.stderr")
+        stderr = self.run("cat /run/operator.stderr") if code else ""
+        return subprocess.CompletedProcess(words, code, stdout, stderr)
+
 
 class Lab(ExitStack):
     """The servers alpha and beta, which are off at first."""
@@ -221,11 +232,10 @@ class Lab(ExitStack):
         for server in self.servers:
             server.wait_until_up()
 
-    def read_status(self) -> ClusterStatus | None:
-        """Return the status as on the witness, which costs the servers nothing; None while etcd has no leader."""
-        with suppress(StoreError), Cluster.open(self.path) as cluster:
-            return cluster.status()
-        return None
+    @property
+    def operator(self) -> Operator:
+        """An operator on the witness, whose commands cost the servers nothing."""
+        return operate(self.path)
 
     def end_closed_connections(self) -> None:
         """End the connections that DRBD has closed while its peer did not answer. Needs the replication link.

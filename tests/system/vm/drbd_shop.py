@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator
 
+from hacore.admin.explain.codes import WarningCode
+from tests.support.cluster_operator import select_subjects
 from tests.support.processes import run_in_background
 from tests.system.guides.postgresql_workload import GROUP, Client
 from tests.system.vm.drbd_lab import Lab, Server, wait_for
@@ -14,8 +16,8 @@ class Shop(Client):
         super().__init__(lab.address, timeout_s=10)
         self.lab = lab
 
-    def wait_for_warning(self, code: str) -> None:
-        wait_for(code, lambda: (status := self.lab.read_status()) and code in {it.code for it in status.warnings})
+    def wait_for_warning(self, code: WarningCode) -> None:
+        wait_for(code, lambda: select_subjects(self.lab.operator.list_warnings(), code))
 
     def wait_for_rows(self, server: Server) -> None:
         wait_for(f"the group on {server.name}", lambda: server.holds == {"primary", "address"})
@@ -26,7 +28,7 @@ class Shop(Client):
         """Wait until the group runs with two current replicas, and return its server."""
 
         def is_settled() -> bool:
-            if not (status := self.lab.read_status()):
+            if not (status := self.lab.operator.try_status()):
                 return False
             links = [replica.is_current and replica.device and replica.device.link for replica in status.replicas]
             return links == ["connected"] * 2 and status.services[GROUP].running
@@ -73,7 +75,7 @@ def open_shop(shop: Shop) -> Iterator[Shop]:
 def lose_the_only_current_server(shop: Shop, primary: Server) -> None:
     """Let the primary confirm rows alone, and switch it off."""
     shop.lab.break_replication()
-    shop.wait_for_warning("replica_outdated")
+    shop.wait_for_warning(WarningCode.REPLICA_OUTDATED)
     shop.wait_for_rows(primary)
     primary.power_off()
-    shop.wait_for_warning("no_suitable_node")
+    shop.wait_for_warning(WarningCode.NO_SUITABLE_NODE)

@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
 from hacore.core.operations.driver import ServiceError, StartRefusedError
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from tests.support.cluster_operator import expect_error, quote
 from tests.support.service_handle import fails
 from tests.system.vm.drbd_lab import LAB_MARKS, MAX_WAIT_S, SHELL_PORT, Lab, Server, wait_for
 
@@ -89,7 +91,8 @@ def test_unsafe_option_in_the_kernel_is_refused(lab: Lab, alpha: RemoteDriver) -
     alpha("start")
     lab.alpha.run("drbdsetup disk-options 0 --fencing=dont-care")
     assert "the kernel lacks" in alpha("read_replica").risk
-    assert "the kernel lacks" in lab.alpha.try_run(f"hacore add {SID}")[1], "a running primary is not adopted"
+    with expect_error(ErrorKind.REFUSED, quote("the kernel lacks")):  # a running primary is not adopted
+        lab.alpha.operator.add(SID)
     lab.alpha.run("drbdadm adjust shop")
 
 

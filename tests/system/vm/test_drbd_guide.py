@@ -5,6 +5,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.checks import HEALTHY
+from tests.support.cluster_operator import expect_error, quote, select_subjects
 from tests.system.engines.guide import ROUNDS
 from tests.system.guides.postgresql_workload import GROUP
 from tests.system.vm.drbd_lab import LAB_MARKS, Lab, wait_for
@@ -37,7 +41,7 @@ class TestFaults:
     def test_broken_link(self, shop: Shop, round_number: int) -> None:
         primary = shop.check()
         shop.lab.break_replication()
-        shop.wait_for_warning("replica_outdated")
+        shop.wait_for_warning(WarningCode.REPLICA_OUTDATED)
         shop.reconnect(primary)
 
 
@@ -58,17 +62,20 @@ def test_stale_secondary_is_refused_while_the_current_disk_is_missing(shop: Shop
     stale = primary.peer
     primary.boot()
     shop.wait_for_rows(primary)
-    primary.run(f"hacore stop {GROUP} --timeout 300; drbdadm detach shop")
+    primary.operator.stop(GROUP, timeout=300)
+    primary.run("drbdadm detach shop")
     shop.lab.net.heal()
     wait_for("the connection", lambda: stale.run("drbdadm dstate shop").startswith("UpToDate/Diskless"))
 
     def is_reported() -> bool:
-        status = shop.lab.read_status()
+        status = shop.lab.operator.try_status()
         return bool(status and all(it.device and it.device.link == "connected" for it in status.replicas))
 
     wait_for("a check of the connected replicas", is_reported)
-    assert "no current replica" in stale.try_run("hacore node claim drbd:shop")[1]
-    primary.run(f"drbdadm disconnect shop; drbdadm adjust shop; hacore start {GROUP} --no-wait")
+    with expect_error(ErrorKind.REFUSED, quote("no current replica")):
+        stale.operator.claim("drbd:shop")
+    primary.run("drbdadm disconnect shop; drbdadm adjust shop")
+    primary.operator.start(GROUP, no_wait=True)
     shop.check()
 
 
@@ -86,26 +93,26 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     The health check hangs meanwhile, which must not restart the database.
     """
     primary = shop.check()
-    check = "--health-command 'date > /srv/shop/check; sync /srv/shop/check' --health-interval 1"
-    primary.run(f"hacore set {GROUP} --health-member shop-db {check}")
-    wait_for("the health check", lambda: " healthy" in primary.run(f"hacore status {GROUP}"))
+    check = "date > /srv/shop/check; sync /srv/shop/check"
+    primary.operator.set(GROUP, health_member="shop-db", health_command=check, health_interval=1)
+    wait_for("the health check", lambda: primary.operator.status().services[GROUP].health == HEALTHY)
     database = primary.run("pgrep --oldest postgres")
     primary.run("mv /usr/bin/hacore /usr/bin/hacore.real")
     wrapper = '#!/bin/sh\n[ "$1 $2" != "node claim" ] && exec hacore.real "$@"'
     primary.run(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
     shop.lab.break_replication()
-    shop.wait_for_warning("replica_suspended")
+    shop.wait_for_warning(WarningCode.REPLICA_SUSPENDED)
     wait_for("the failure", lambda: "helper broken" in primary.run("dmesg | tail"))
     time.sleep(45)  # longer than three timeouts of the check
-    shop.wait_for_warning("service_locked")
+    shop.wait_for_warning(WarningCode.SERVICE_LOCKED)
     primary.run("mv /usr/bin/hacore.real /usr/bin/hacore")
     shop.reconnect(primary)
     assert primary.run("pgrep --oldest postgres") == database
-    primary.run(f"hacore set {GROUP} --health-member shop-db --no-healthcheck")
+    primary.operator.set(GROUP, health_member="shop-db", no_healthcheck=True)
 
 
 def test_doctor_warns_that_this_kernel_aborts_no_connections(shop: Shop) -> None:
-    assert "kernel_no_tcp_abort" in shop.lab.alpha.try_run("hacore doctor --json")[1]
+    assert select_subjects(shop.lab.alpha.operator.doctor(), WarningCode.KERNEL_NO_TCP_ABORT)
 
 
 def test_new_disk(shop: Shop) -> None:
@@ -118,7 +125,7 @@ def test_new_disk(shop: Shop) -> None:
     # The status may still have the report about the former disk.
     wait_for("the resync", lambda: secondary.run("drbdadm dstate shop").startswith("UpToDate/"))
     shop.settle()
-    secondary.run(f"hacore move {GROUP} {secondary.name} --timeout 300")
+    secondary.operator.move(GROUP, secondary.name, timeout=300)
     assert shop.check() is secondary
 
 
@@ -127,20 +134,21 @@ def test_accepted_loss_and_split_brain(shop: Shop, disk: str) -> None:
     """This also shows that the checks of the other tests can fail."""
     lab = shop.lab
     if shop.check() is lab.beta:
-        lab.alpha.run(f"hacore move {GROUP} alpha --timeout 300")
+        lab.alpha.operator.move(GROUP, "alpha", timeout=300)
     lose_the_only_current_server(shop, lab.alpha)
     if disk == "Outdated":
         lab.beta.run("drbdadm outdate shop")
     lab.type_section("The current server is lost")
     if disk == "Outdated":
-        wait_for("the advice", lambda: "DRBD refuses the disk" in lab.beta.run("hacore status"))
+        advice = quote("DRBD refuses the disk")
+        wait_for("the advice", lambda: any(advice in warning.text for warning in lab.beta.operator.status().warnings))
         lab.type_section("DRBD refuses the disk")
     shop.wait_for_rows(lab.beta)
     lost = shop.find_lost_rows()
     assert lost
     lab.net.heal()
     lab.alpha.boot()
-    shop.wait_for_warning("replica_split_brain")
+    shop.wait_for_warning(WarningCode.REPLICA_SPLIT_BRAIN)
     assert lab.violations
     assert all(violation.endswith(" []") for violation in lab.violations), "only beta is primary"
     lab.type_section("Split brain")

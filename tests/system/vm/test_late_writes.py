@@ -23,6 +23,7 @@ from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
+from tests.support.cluster_operator import CommandError, Operator, quote
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.etcd.member import EtcdMember
 from tests.support.etcd.network import Network, needs_namespaces
@@ -155,16 +156,17 @@ class GuestCluster:
         self.add_service(f'if [ "$HACORE_NODE_NAME" = alpha ]; then {on_alpha}; else {on_beta}; fi', **options)
         self.await_letter("a")
 
-    def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
-        command = hacore_command(self.directory, *words, "--timeout", str(MAX_WAIT_S))
-        return run_captured(command, cwd=ROOT)
+    @property
+    def operator(self) -> Operator:
+        """An operator on beta, whose commands may take as long as the emulated guest needs."""
+        return Operator(lambda words: run_captured(hacore_command(self.directory, *words), cwd=ROOT))
 
     def await_letter(self, letter: str) -> None:
         self.wait_until(lambda: self.disk.read_letter() == letter)
 
     def move_to_beta(self) -> None:
         """Move the writer, and wait until it has written there."""
-        assert self.run_hacore("move", SID, "beta").returncode == 0
+        self.operator.move(SID, "beta", timeout=MAX_WAIT_S)
         self.await_letter("b")
 
     def await_return(self) -> None:
@@ -263,9 +265,9 @@ def repair_multipath(cluster: GuestCluster, script: str) -> None:
 def test_move_waits_for_a_write_in_a_multipath_map(multipath: GuestCluster) -> None:
     multipath.add_disk_writer(f"-i io_uring {MAP}")
     cut_multipath(multipath, FAIL_PATH)
-    move = multipath.run_hacore("move", SID, "beta")
-    assert move.returncode != 0
-    assert f"pending writes to {MAP}" in move.stderr
+    with pytest.raises(CommandError) as failure:
+        multipath.operator.move(SID, "beta", timeout=MAX_WAIT_S)
+    assert quote("pending writes") + f" to {MAP}" in failure.value.message
     assert multipath.disk.read_letter() == "a"
     repair_multipath(multipath, REINSTATE_PATH)
     multipath.wait_until(lambda: multipath.is_running_on("alpha"))
@@ -286,7 +288,7 @@ def fence_without_paths(cluster: GuestCluster) -> None:
     """Remove the only path of the map from alpha, as a pulled cable does, and fence alpha until beta has written."""
     cluster.add_disk_writer(f"-i io_uring {MAP}", if_isolated="kill")
     cut_multipath(cluster, f"{format_reload(NO_PATH)}; echo virtio2 > {VIRTIO_DISKS}/unbind; [ ! -e /dev/vdb ]")
-    assert cluster.run_hacore("node", "fence", "alpha", "--yes").returncode == 0
+    cluster.operator.fence("alpha", timeout=MAX_WAIT_S)
     cluster.await_letter("b")
 
 

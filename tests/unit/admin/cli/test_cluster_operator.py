@@ -24,6 +24,7 @@ from tests.support.cluster_operator import (
     RuleOptions,
     ServiceOptions,
     expect_error,
+    has_condition,
     select_subjects,
 )
 from tests.support.clusters.process_cluster import operate
@@ -95,17 +96,21 @@ def test_status_without_the_store(operator: Operator, monkeypatch: pytest.Monkey
         operator.status()
     assert operator.try_status() is None
     assert operator.outage() == Outage()
+    assert operator.list_warnings() == []
 
 
 def test_warnings_have_codes(operator: Operator) -> None:
     assert list(operator.warnings(WarningCode.LOCAL_CLUSTER_STOPPED)) == [""]
     assert operator.warnings(WarningCode.NODE_OFFLINE) == {}
+    assert has_condition(operator.list_warnings(), WarningCode.LOCAL_CLUSTER_STOPPED, "")
 
 
 def test_doctor_answers_despite_a_failure(host: HealthyHost) -> None:
     operator = host.cluster.operator
     host.write("node = 1")
     assert len(select_subjects(operator.doctor(), WarningCode.CONFIG_INVALID)) == 1
+    with pytest.raises(CommandError):
+        operator.pass_doctor()
 
 
 def test_configuration(cluster: FakeCluster, operator: Operator) -> None:
@@ -177,6 +182,7 @@ def test_updates(cluster: FakeCluster, operator: Operator) -> None:
     cluster.put(UPDATE, {"node": "node1"})
     operator.clear_update("node1")
     assert cluster.value(UPDATE) is None
+    assert not operator.switch_to_installed().changed
 
 
 def test_membership(cluster: FakeCluster, operator: Operator) -> None:
@@ -185,8 +191,23 @@ def test_membership(cluster: FakeCluster, operator: Operator) -> None:
     assert operator.timing().settings["timing.store_timeout"] == "1s"
     operator.add_node("node4")
     assert cluster.value(MEMBERS) == [*NODES, "node4"]
-    operator.remove_node("node4")
+    assert operator.remove_node("node4").nodes == NODES
     assert cluster.value(MEMBERS) == NODES
+
+
+def test_commands_that_set_up_a_machine(operator: Operator, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each gets as far as the first check of the machine, because the cluster's directory is not that of the units."""
+    assert operator.back_up(tmp_path / "backup").changed
+    with expect_error(ErrorKind.INVALID_INPUT):  # the nodes have no addresses
+        operator.restore(tmp_path / "backup")
+    with expect_error(ErrorKind.REFUSED):
+        operator.recover()
+    with expect_error(ErrorKind.REFUSED):
+        operator.remove_node("node3", stolen=True)
+    (tmp_path / "ssh").symlink_to("/bin/false")
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    with expect_error(ErrorKind.FAILED, "root@alpha"):
+        operator.join("root@alpha", name="node4", replace=True)
 
 
 def test_fence_devices(operator: Operator, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -234,12 +255,12 @@ def test_logs(cluster: FakeCluster) -> None:
     log.parent.mkdir(parents=True)
     log.write_text("served\n")
     operator = operate(cluster.directory)  # the command replaces its process
-    assert operator.logs(WEB).endswith("served\n")
+    assert operator.logs(WEB, lines=1).endswith("served\n")
 
 
 def test_documents(cluster: FakeCluster, operator: Operator) -> None:
     operator.replace_document(RESOURCES, WEB, "max_restart", value=3)
-    assert operator.read_document(RESOURCES, WEB, "max_restart") == 3
+    assert operator.read_document(RESOURCES, WEB, "max_restart", secrets=True) == 3
     operator.delete_document(RESOURCES, WEB, "max_restart")
     assert cluster.resources[WEB] == resource("node1")
     with expect_error(ErrorKind.REFUSED):  # SQLite needs no repair
