@@ -18,6 +18,7 @@ UNTYPED_FILES = {
     "blackbox/lab.py": "it builds its operator",
     "blackbox/machines.py": "it runs a daemon",
     "cli/test_corosync.py": "it runs a daemon",
+    "cli/test_json_streams.py": "it follows a stream",
     "cli/test_logs.py": "it follows a log",
     "cli/test_metrics_server.py": "it runs a server",
     "cli/test_on_etcd.py": "it uses an editor",
