@@ -148,9 +148,13 @@ class MemberEditor(StoreConnection):
         self.check_member(node)
         old = machine_of(read(self.store), node)
         registration = Registration(node, identify_machine(self.directory, node), is_confirmed=True)
-        while not try_to_register(self.directory, registration):
+
+        def forget_other_hardware() -> None:
+            # This precedes the registration, after which a repeated command would find only this machine.
+            if old and old.instance != registration.machine.instance and not registration.machine.has_hardware_of(old):
+                self._report_dropped_devices(write_configuration(self, lambda new: new.forget_machine(node)), node)
+
+        while not try_to_register(self.directory, registration, forget_other_hardware):
             time.sleep(POLL_INTERVAL_S)
-        if old and old.instance != registration.machine.instance and not registration.machine.has_hardware_of(old):
-            self._report_dropped_devices(write_configuration(self, lambda new: new.forget_machine(node)), node)
         record_command(self.store, f"node add {node} --replace", node)
         return registration.machine

@@ -48,14 +48,17 @@ def identify_machine(directory: Path, node: str) -> MachineBoot:
     return MachineBoot(instance, socket.gethostname(), *load_config(directory).store.identify_place(directory))
 
 
-def try_to_register(directory: Path, registration: Registration) -> bool:
+def try_to_register(directory: Path, registration: Registration, prepare: Callable[[], None] | None = None) -> bool:
     """Return whether the machine is registered now; otherwise this must be called again.
 
+    ``prepare`` is called once the earlier machine counts as off, before the registration is written.
     Raises MachineRefusedError, StoreError, ConfigError or TimingError.
     """
     try:
         snapshot = require_readable_timing(read_documents(directory, ""))
         request = registration.decide(snapshot, now_s())
+        if request is not None and prepare:
+            prepare()
         return request is not None and _commit(directory, request)
     except MachineRefusedError:
         _commit(directory, registration.report_refusal(snapshot, time_of_day_s()))

@@ -1,6 +1,7 @@
 """``hacore node add`` and ``hacore node remove``."""
 
 from itertools import count
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -10,6 +11,7 @@ from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
 from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, dump, lrm_key, machine_key
 from hacore.core.protocol.locks import SWITCHED_OFF, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.requests import Unavailable
 from hacore.node.runtime.joining import identify_machine
 from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, make_record, make_stored_rule, resource
@@ -124,19 +126,44 @@ def test_device_of_a_node_that_has_rejoined_after_a_recovery_is_dropped(cluster:
     assert list_remains(cluster) == set()
 
 
-@pytest.mark.parametrize(("old_firmware", "remains"), [("other", set()), ("own", EVERYTHING)])
-def test_replacement_inherits_only_from_its_own_hardware(
-    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, old_firmware: str, remains: set[str]
-) -> None:
-    retire_node3(cluster)
+def pretend_replacement(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, old_firmware: str) -> None:
+    """Let this machine have the firmware "own", and the silent machine of node3 the given one."""
     own = replace(identify_machine(cluster.directory, "node3"), firmware_id="own")
     monkeypatch.setattr("hacore.admin.api.members.identify_machine", lambda *_: own)
     monkeypatch.setattr("hacore.admin.api.members.POLL_INTERVAL_S", 0)
     monkeypatch.setattr("hacore.node.runtime.joining.now_s", count(0, 100).__next__)
     cluster.put(machine_key("node3"), dump(replace(own, instance="earlier", firmware_id=old_firmware)))
+
+
+@pytest.mark.parametrize(("old_firmware", "remains"), [("other", set()), ("own", EVERYTHING)])
+def test_replacement_inherits_only_from_its_own_hardware(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, old_firmware: str, remains: set[str]
+) -> None:
+    retire_node3(cluster)
+    pretend_replacement(cluster, monkeypatch, old_firmware)
     answers = [decode_answer(cluster.run("node add node3 --replace --yes --json"), Change) for _ in range(2)]
     assert [answer.changed for answer in answers] == [True, False]
     assert list_remains(cluster) == remains
+
+
+def test_repeated_replacement_inherits_nothing_after_an_outage(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    retire_node3(cluster)
+    pretend_replacement(cluster, monkeypatch, "other")
+    with patch("hacore.admin.api.store_access.commit_change", return_value=Unavailable("no leader")):
+        cluster.run_expecting(1, "node add node3 --replace --yes")
+    cluster.run_ok("node add node3 --replace --yes")
+    assert list_remains(cluster) == set()
+
+
+def test_refused_replacement_drops_nothing(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    retire_node3(cluster)
+    pretend_replacement(cluster, monkeypatch, "other")
+    beats = count()
+    with patch("time.sleep", lambda _: cluster.put(heartbeat_key("node3"), {"beat": next(beats)})):
+        assert "another machine" in cluster.run_expecting(1, "node add node3 --replace --yes").stderr
+    assert list_remains(cluster) == EVERYTHING
 
 
 def test_export_names_the_rule_that_has_a_removed_node(cluster: FakeCluster) -> None:
