@@ -453,6 +453,7 @@ class Lrm(Daemon):
 
     @performs(protocol.RELEASE_LOCK)
     def _release_lock(self) -> RequestGenerator[None]:
+        yield from self.copies.report_ended_jobs()  # after a shutdown, no further round writes them to the history
         yield from self._write_lock(Lock.from_document(self.lease.lock).release())
 
     @performs(protocol.LIST_PEERS)
@@ -544,7 +545,8 @@ class Lrm(Daemon):
 
     def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:
         published = COPIES_REPORT.read(self.snapshot, self.node)
-        self.copies.reports = published | self.copies.reports
+        is_of_this_boot = is_from_this_boot(self.snapshot, COPIES_REPORT.key(self.node), self.node)
+        yield from self.copies.restore(published, is_of_this_boot=is_of_this_boot)
         is_fresh = self.quorate and self.public_state != "lost_agent_lock"
         yield from self.copies.run_round(self.duties, self.now_s, self._renewal_s, is_fresh=is_fresh)
         return COPIES_REPORT.make_writes(self.node, self.copies.reports, published)

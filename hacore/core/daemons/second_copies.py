@@ -202,9 +202,18 @@ class SecondCopies(Struct):
                 del self.reports[sid]
             elif is_allowed or (sid in ended and ended[sid].code == "absent"):
                 yield from self.report(Outcome("", sid, ""), "gone")
-        yield from self._report_ended_jobs()
+        yield from self.report_ended_jobs()
 
-    def _report_ended_jobs(self) -> RequestGenerator[None]:
+    def restore(self, published: Mapping[str, CopyReport], *, is_of_this_boot: bool) -> RequestGenerator[None]:
+        """Continue the reports of earlier process runs."""
+        for sid in sorted(published.keys() - self.reports.keys()):
+            self.reports[sid] = published[sid]
+            # No search covers the node's own services, and an idle LRM runs no worker that could end this report.
+            if self._may_run_on_own_node(sid) and not is_of_this_boot:
+                yield from self.report(Outcome("", sid, ""), "gone")
+
+    def report_ended_jobs(self) -> RequestGenerator[None]:
+        """Report the copies that workers have found or ended."""
         while self._ended_jobs:
             job, outcome = self._ended_jobs.pop(0)
             if outcome.unstarted_parts:

@@ -5,7 +5,7 @@ import pytest
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.schema import Resource, machine_key
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 SID, NODE = "ct:1", "n1"
@@ -62,6 +62,23 @@ def test_failed_stop_is_reported_until_the_service_ends(cluster: SimulatedCluste
     if end == "gone":
         cluster.stop_by_hand(SID, NODE)
     wait_for_reports(cluster, "found", "stuck", end)
+
+
+def test_power_loss_ends_the_warning_about_a_failed_stop(cluster: SimulatedCluster) -> None:
+    cluster.block_stops(SID)
+    cluster.start_by_hand(SID, NODE)
+    wait_for_reports(cluster, "found", "stuck")
+    cluster.power_off(NODE)
+    cluster.sim.write(machine_key(NODE), {"instance": "next boot"})
+    cluster.boot(NODE)
+    wait_for_reports(cluster, "found", "stuck", "gone")
+    assert list_codes(cluster) == [WarningCode.SECOND_COPY_ENDED]
+
+
+def test_last_stop_of_a_shutdown_is_in_the_history(cluster: SimulatedCluster) -> None:
+    cluster.start_by_hand(SID, NODE)
+    cluster.shut_down(NODE)
+    wait_for_reports(cluster, "found", "stopped")
 
 
 def test_ordinary_stops_are_not_reported(cluster: SimulatedCluster) -> None:
