@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from tests.system.sites.clients import Client, HttpClient
 from tests.system.sites.namespace_site import NamespaceSite
-from tests.system.sites.site import Change, Part
+from tests.system.sites.site import HANG_COMMAND, Change, Part, hang_unit
 
 SHOP = "group:shop"
 KIOSK = "group:kiosk"
@@ -19,6 +19,12 @@ mkdir -p /run/image/bin; cp /usr/bin/busybox /run/image/bin
 for name in sh sleep cat touch sync httpd wc; do ln -sf busybox /run/image/bin/$name; done
 tar -cC /run/image . | {engine} import -c 'ENV PATH=/bin' -"""
 
+HANG_PROJECT = Change(
+    f"sed -i.good 's/command: touch.*/command: {HANG_COMMAND}/' /opt/orders/compose.yaml",
+    "mv /opt/orders/compose.yaml.good /opt/orders/compose.yaml",
+)
+HANG_POD = hang_unit("kiosk-pod")
+
 
 class ContainerSite(NamespaceSite):
     """Each event hits both applications."""
@@ -29,13 +35,9 @@ class ContainerSite(NamespaceSite):
     disks = ("SHOP", "KIOSK")
 
     crash = Change(f"pkill -KILL -f '{SHOP_SERVER}|{KIOSK_SERVER}'")
-    hang_start = Change(  # in the containers that prepare the data
-        r"""cd /opt/orders; sed -i.good -E 's/command: \[?touch.*/command: [sleep, "86398"]/' compose.yaml pod.yaml""",
-        """cd /opt/orders; mv compose.yaml.good compose.yaml; mv pod.yaml.good pod.yaml
-        pkill -KILL -xf 'sleep 86398' || true""",
-    )
-    # A unit of Quadlet is generated, so systemctl refuses to enable it. Its restart fails on a standby.
-    enable_and_restart = Change("systemctl enable docker; systemctl restart docker; systemctl restart kiosk || true")
+    hang_start = Change(f"{HANG_PROJECT.script}\n{HANG_POD.script}", f"{HANG_PROJECT.undo}\n{HANG_POD.undo}")
+    # A unit of Quadlet is generated, so systemctl refuses to enable it.
+    enable_and_restart = Change("systemctl enable docker; systemctl restart docker; systemctl restart kiosk-pod")
 
     def adapt_guide(self) -> dict[str, str]:
         return {f"{engine} pull": IMPORT_IMAGE.format(engine=engine) for engine in ("docker", "podman")}

@@ -28,6 +28,8 @@ EXAMPLES = ROOT / "docs/examples/sites"
 ACTIVE = "alpha"
 """The node that has all services when an event begins."""
 
+HANG_COMMAND = "sleep 86398"
+
 HOOK_PORT = 8099
 ENABLE_NOTIFICATIONS = f"""
 (umask 077; echo json://10.0.0.254:{HOOK_PORT}/ > /etc/hacore/notify.urls)
@@ -57,10 +59,10 @@ class Change:
 def hang_unit(unit: str) -> Change:
     """Return the change after which the start of a service unit does not return."""
     directory = f"/etc/systemd/system/{unit}.service.d"
-    drop_in = r"[Service]\nExecStartPre=sleep 86398\n"
+    drop_in = rf"[Service]\nExecStartPre={HANG_COMMAND}\n"
     return Change(
         f"mkdir -p {directory}; printf '{drop_in}' > {directory}/hang.conf; systemctl daemon-reload",
-        f"rm {directory}/hang.conf; systemctl daemon-reload; pkill -xf 'sleep 86398' || true",
+        f"rm {directory}/hang.conf; systemctl daemon-reload; pkill -KILL -xf '{HANG_COMMAND}' || true",
     )
 
 
@@ -134,6 +136,7 @@ class Site(ABC):
         self.cluster = self.create_machines()
         self.power = {name: Power(machine, partial(self.cut_power, name)) for name, machine in self.machines.items()}
         self.parts = self.list_parts()
+        self.cleanup.callback(lambda: print(self.cluster.describe()))
         self._posts = self.cleanup.enter_context(collect_posts(self.cluster.net.outside, HOOK_PORT))
         self.form_cluster()
         self.run_on(self.nodes, ENABLE_NOTIFICATIONS)
