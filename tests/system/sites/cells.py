@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack, suppress
 
 from hacore.admin.explain.vocabulary import NodeState
+from hacore.core.documents.schema import join_names
 from hacore.linux.clock import now_s
 from tests.support.cluster_operator import CommandError
 from tests.system.sites.events import Event
@@ -16,7 +17,8 @@ from tests.system.sites.watch import Watch, poll, shows_running
 KNOWN_FAILURE_LIMIT_S = 90.0
 PATIENT_LIMIT_S = 300.0
 """Times are not asserted, so a cell that is expected to pass may take long."""
-SELF_REPAIR_S = 15.0
+BRIEF_PATIENCE_S = 15.0
+"""How long a repair waits for hacore once the verdict is clear."""
 
 
 def run_cell(site: Site, event: Event, site_name: str, event_name: str) -> Result:
@@ -33,7 +35,7 @@ def run_cell(site: Site, event: Event, site_name: str, event_name: str) -> Resul
         notifications = site.list_notifications()[earlier:]
     if watch.evidence:
         print(site.cluster.describe())
-    _repair(site, repairs)
+    _repair(site, watch, repairs)
 
     lost_writes = sum(len(client.take_lost()) for client in site.clients)
     if lost_writes:
@@ -57,30 +59,37 @@ def _gather_services(site: Site) -> None:
 
 
 def _judge_end(site: Site, watch: Watch) -> None:
-    """Report if the site has not become whole by itself. The clients keep writing while a node returns."""
-    if not watch.is_served():
+    """Report if the site has not become whole by itself."""
+    switched_off = [name for name, power in site.power.items() if not power.is_switched_on()]
+    if watch.is_steady() and not switched_off and not _are_nodes_online(site):
+        if not poll(lambda: _are_nodes_online(site), now_s() + PATIENT_LIMIT_S, 2):
+            watch.report(Failure.NEEDED_PERSON, "a node did not return")
+        watch.wait_until_served()  # the return may disturb the services
+    if not watch.is_steady():
         watch.report(Failure.NEEDED_PERSON, "a client was not served again")
         return
-    if switched_off := [name for name, power in site.power.items() if not power.is_switched_on()]:
-        watch.report(Failure.NEEDED_PERSON, f"{switched_off} stayed switched off")
-    elif not poll(lambda: _are_nodes_online(site), now_s() + PATIENT_LIMIT_S, 2):
-        watch.report(Failure.NEEDED_PERSON, "a node did not return")
+    if switched_off:
+        watch.report(Failure.NEEDED_PERSON, f"{join_names(switched_off)} stayed switched off")
     watch.check_places()
 
 
-def _repair(site: Site, repairs: ExitStack) -> None:
+def _repair(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """End the event's faults. If that is not enough, stop and start all services."""
     for power in site.power.values():
         power.switch_on()
     site.cluster.wait_for("all machines", lambda: all(power.is_up() for power in site.power.values()))
     repairs.close()
     site.cluster.wait_for("all nodes", lambda: _are_nodes_online(site))
-    if not poll(lambda: _is_healthy(site), now_s() + SELF_REPAIR_S, 2):
-        for sid in reversed(site.services):
-            site.operator.stop(sid)
-        for sid in site.services:
-            with suppress(CommandError):  # the first attempt may fail where the last one has
-                site.operator.start(sid)
-        site.cluster.wait_for("the repair", lambda: _is_healthy(site))
+    patience_s = BRIEF_PATIENCE_S if Failure.NEEDED_PERSON in watch.evidence else PATIENT_LIMIT_S
+    if poll(lambda: _is_healthy(site), now_s() + patience_s, 2):
+        return
+    watch.report(Failure.NEEDED_PERSON, "the services had to be stopped and started")
+    for sid in reversed(site.services):
+        site.operator.stop(sid)
+    for sid in site.services:
+        with suppress(CommandError):  # the first attempt may fail where the last one has
+            site.operator.start(sid)
+    site.cluster.wait_for("the repair", lambda: _is_healthy(site))
 
 
 def _are_nodes_online(site: Site) -> bool:

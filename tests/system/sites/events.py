@@ -16,7 +16,7 @@ from hacore import __version__
 from tests.system.deploy.machines import NAMES
 from tests.system.sites.power import FIRMWARE_S
 from tests.system.sites.results import Failure
-from tests.system.sites.site import ACTIVE, Change, Site
+from tests.system.sites.site import ACTIVE, HANG_COMMAND, Change, Site
 from tests.system.sites.watch import TRUTH_S, Watch
 
 Event: TypeAlias = Callable[[Site, Watch, ExitStack], None]
@@ -93,6 +93,7 @@ def hung_start(site: Site, watch: Watch, repairs: ExitStack) -> None:
         _change(site, later, site.hang_start, ACTIVE)
         _change(site, repairs, site.crash, ACTIVE)
         repairs.push(later.pop_all())  # the hang must end first
+    site.cluster.wait_for_success(site.machines[ACTIVE], f"pgrep -xf '{HANG_COMMAND}'")
     watch.wait_until_served()
 
 

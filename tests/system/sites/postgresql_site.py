@@ -68,7 +68,7 @@ class PostgresqlSite(NamespaceSite):
 
     def list_repeated_jobs(self) -> list[str]:
         runs = Counter(self._dumps.read_text().split())
-        self._dumps.write_text("")
+        self._dumps.write_text("".join(f"{minute}\n" for minute in runs))
         return ["dump" for count in runs.values() if count > 1]
 
 

@@ -29,8 +29,8 @@ class KnownFailure(Struct, frozen=True):
     """How a cell fails today, and why. A cell with failures that occur only ``sometimes`` is a race."""
 
     cause: str
-    always: frozenset[Failure] = frozenset()
-    sometimes: frozenset[Failure] = frozenset()
+    always: set[Failure] = set()
+    sometimes: set[Failure] = set()
 
 
 class Outage(Struct, frozen=True):

@@ -88,6 +88,7 @@ def keeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SiteKeeper]:
 def judge(result: Result, request: pytest.FixtureRequest) -> None:
     """Hand the row to the table, and compare it with the list of known failures."""
     request.node.user_properties.append(("result", msgspec.json.encode(result).decode()))
+    print(result)  # for a run with -s, which shows no table until its end
     assert not result.surprise
     if result.known and result.evidence:
         pytest.xfail(result.known.cause)

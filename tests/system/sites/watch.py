@@ -11,6 +11,7 @@ from functools import partial
 
 from hacore.admin.api.status_reader import ClusterStatus
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.documents.schema import join_names
 from hacore.linux.clock import now_s
 from tests.support.processes import run_in_background
 from tests.system.sites.clients import Client
@@ -51,6 +52,7 @@ class Watch:
         self._deadline_s = math.inf
         self._began_s = now_s()
         self._confirmations_s: dict[str, list[float]] = {client.name: [] for client in site.clients}
+        self._served_since_s = dict.fromkeys(self._confirmations_s, self._began_s)
         self._last_copy_s = -math.inf
         self._stopped = threading.Event()
 
@@ -69,19 +71,20 @@ class Watch:
         """Whether all clients are served at present."""
         return all(self._measure_wait_s(client) < MAX_GAP_S for client in self._site.clients)
 
+    def is_steady(self) -> bool:
+        """Whether all clients have been served for STEADY_S without an interruption."""
+        return self.is_served() and now_s() - max(self._served_since_s.values()) >= STEADY_S
+
     def wait_until_served(self, within_s: float = math.inf) -> bool:
-        """Wait until the clients are served steadily, by one copy. Return whether they are served in the end."""
+        """Wait until the clients have been served steadily from now on, by one copy. Return :meth:`is_steady`."""
         asked_s = now_s()
         self._deadline_s = min(self._deadline_s, asked_s + self._limit_s)
-        unserved_s = asked_s
 
-        def is_steady() -> bool:
-            nonlocal unserved_s
-            if not self.is_served():
-                unserved_s = now_s()
-            return now_s() - max(unserved_s, self._last_copy_s) >= STEADY_S
+        def is_settled() -> bool:
+            return self.is_steady() and now_s() - max(asked_s, self._last_copy_s) >= STEADY_S
 
-        return poll(is_steady, min(self._deadline_s, asked_s + within_s)) or self.is_served()
+        poll(is_settled, min(self._deadline_s, asked_s + within_s))
+        return self.is_steady()
 
     def measure_outages(self) -> dict[str, Outage]:
         """Return each client's outage so far."""
@@ -106,7 +109,7 @@ class Watch:
             node = status.services[part.service].node
             if not shows_running(status, part.service) or node not in holders:
                 state = status.service_states[part.service]
-                return f"{part.service} is shown as {state} on {node}, but {holders} have the {part.name}"
+                return f"{part.service} is shown as {state} on {node}, but the {part.name} is on {holders}"
         return ""
 
     def _measure_wait_s(self, client: Client) -> float:
@@ -117,6 +120,8 @@ class Watch:
     def _write(self, client: Client) -> None:
         while not self._stopped.is_set():
             if client.write_next():
+                if self._measure_wait_s(client) >= MAX_GAP_S:
+                    self._served_since_s[client.name] = now_s()
                 self._confirmations_s[client.name].append(now_s())
             self._stopped.wait(WRITE_INTERVAL_S)
 
@@ -127,7 +132,7 @@ class Watch:
                 # The second look excludes a move between the looks at two machines.
                 if len(holders) > 1 and self._site.find_holders(part) == holders:
                     self._last_copy_s = now_s()
-                    self.report(Failure.RAN_TWICE, f"{holders} had the {part.name}")
+                    self.report(Failure.RAN_TWICE, f"{join_names(holders)} had the {part.name}")
 
     def _compare_status(self) -> None:
         while not self._stopped.wait(STATUS_INTERVAL_S):
