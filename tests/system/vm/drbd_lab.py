@@ -1,22 +1,18 @@
 """Two servers with a kernel each, and a witness.
 
-A server is Debian 12 with systemd on User-mode Linux, which needs no KVM and is several times faster than an emulated
-processor. Its kernel is a process, so a kill loses all that it has not written to its disks. It has a second disk and a
-second network for DRBD, and softdog resets it. Its member of etcd runs outside, and gets the same faults.
+A server is Debian 12 on User-mode Linux. It has a second disk and a second network for DRBD, and softdog resets it. Its
+member of etcd runs outside, and gets the same faults.
 """
 
 from __future__ import annotations
 
 import compileall
-import os
 import re
 import shlex
 import shutil
-import signal
 import socket
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
@@ -36,15 +32,14 @@ from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.needs import needs, require
 from tests.support.plugins import locate_libraries, write_metadata
-from tests.support.processes import run_command
 from tests.support.repository import ROOT
+from tests.support.uml import KERNEL, Kernel
 
 DEBIAN = BUILD_DIR.with_name("drbd")
-KERNEL = DEBIAN / "usr/bin/linux.uml"
 GUIDE = ROOT / "docs/howto/postgresql-drbd.md"
 LAB_MARKS = [
     *(pytest.mark.vm, pytest.mark.timeout(7200), needs_etcd, needs_namespaces),
-    needs(str(KERNEL), "insmod", "mkfs.ext4", "psql", "/dev/net/tun"),
+    needs(str(DEBIAN / KERNEL), "mkfs.ext4", "psql", "/dev/net/tun"),
     require("Python 3.11, whose packages the servers use", is_met=sys.version_info[:2] == (3, 11)),
 ]
 
@@ -68,6 +63,31 @@ endpoints = {endpoints}
 [watchdog]
 device = "/dev/watchdog1"
 """
+PREPARE = r"""
+mkdir -p srv/hacore
+mount --bind "$software" srv/hacore
+if [ ! -e etc/installed ]; then
+    ln -sf /dev/null etc/systemd/system/systemd-logind.service
+    rm -f etc/systemd/system/multi-user.target.wants/etcd.service
+    cp srv/hacore/units/* usr/lib/systemd/system/
+    echo 'import sys; sys.path.insert(0, "/srv/hacore")' > usr/lib/python3/dist-packages/hacore.pth
+    printf '#!/usr/bin/python3 -P\nfrom hacore.admin.cli import main\nmain()\n' > usr/bin/hacore
+    printf '#!/bin/sh\nshift 2; dpkg --status "$@" > /dev/null\n' > usr/local/bin/apt-get
+    chmod +x usr/bin/hacore usr/local/bin/apt-get
+fi
+"""
+SETUP = """
+mkdir -p /dev/disk/by-id
+ln -s /dev/ubdb /dev/disk/by-id/LOCAL
+ip address add {address}/24 dev eth0
+ip address add {replication}/24 dev eth1
+ip link set eth0 up
+ip link set eth1 up
+(
+    until systemctl --quiet is-active basic.target; do sleep 1; done
+    exec busybox nc -ll -p {port} -e /usr/bin/env --default-signal bash --login -e
+) &
+"""
 RESET_SCRIPT = Path(__file__).with_name("reset_connection.py").read_text()
 
 
@@ -82,16 +102,40 @@ class Server:
     def __init__(self, lab: Lab, name: str, namespaces: tuple[int, int]) -> None:
         self.name, self.namespaces, self.member = name, namespaces, lab.members.get(namespaces[1])
         self.address = lab.net.address(namespaces[0])
-        self.system_disk, self.data_disk = lab.path / f"{name}.system", lab.path / f"{name}.data"
-        self.holds: set[str] = set()
-        """What the kernel's messages show: "primary" while DRBD has that role, and "address" for the virtual one."""
-        self.is_on = self.was_reset = False
-        """Whether softdog has expired. That switches the server off, because this kernel cannot reboot then."""
-        self._lab, self._kernel, self._has_halted = lab, ExitStack(), False
+        self.data_disk = lab.path / f"{name}.data"
+        self.is_on = False
+        """Whether it has power, which a reset does not change."""
+        self._lab = lab
+        self._is_primary = False
+        number = namespaces[0]
         for link in (0, 1):
-            lab.net.add_tap(namespaces[0], link)
-        run_command("mkfs.ext4", "-q", self.system_disk, "1G")
+            lab.net.add_tap(number, link)
         self.replace_data_disk()
+
+        options = [f"ubdb={self.data_disk}"]
+        options += [f"eth{link}=tuntap,tap{link},02:00:00:00:0{link}:0{number}" for link in (0, 1)]
+        setup = SETUP.format(address=self.address, replication=f"192.0.2.{number + 1}", port=SHELL_PORT)
+        variables = {"name": name, "prepare": PREPARE, "setup": setup, "software": str(lab.software)}
+        path = lab.path / f"{name}.system"
+        path.mkdir()
+        self._kernel = Kernel(
+            DEBIAN,
+            path,
+            lab.net.command_prefix(number),
+            options=options,
+            variables=variables,
+            report=self._read_console,
+        )
+
+    @property
+    def holds(self) -> set[str]:
+        """What the kernel's messages show: "primary" while DRBD has that role, and "address" for the virtual one."""
+        facts = {"primary": self._is_primary, "address": self._lab.address in self._kernel.addresses}
+        return {fact for fact, is_true in facts.items() if is_true and self._kernel.is_running}
+
+    @property
+    def was_reset(self) -> bool:
+        return self._kernel.was_reset
 
     @property
     def peer(self) -> Server:
@@ -102,24 +146,8 @@ class Server:
             disk.truncate(DISK_BYTES)
 
     def power_on(self) -> None:
-        lab, number, self.was_reset, self._has_halted = self._lab, self.namespaces[0], False, False
-        # Each system call switches between two processes of the host, which takes half as long on one CPU.
-        cpus = sorted(os.sched_getaffinity(0))
-        command = [*lab.net.command_prefix(number), "taskset", "--cpu-list", str(cpus[number % len(cpus)])]
-        command += [str(KERNEL), "mem=768M", "con=null", "ssl=null", "con0=null,fd:1"]
-        command += [f"uml_dir={lab.path}", f"ubda={self.system_disk}", f"ubdb={self.data_disk}"]
-        command += [f"eth{link}=tuntap,tap{link},02:00:00:00:0{link}:0{number}" for link in (0, 1)]
-        command += ["rootfstype=hostfs", "ro", f"init={Path(__file__).with_name('boot_server.sh')}", "loglevel=7"]
-        command += ["printk.devkmsg=on", f"debian={DEBIAN}", f"software={lab.software}", f"name={self.name}"]
-        command += [f"address={self.address}", f"replication=192.0.2.{number + 1}"]
-        kernel = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True
-        )
-        reader = threading.Thread(target=self._read_console, args=(kernel,))
-        reader.start()
-        self._kernel.enter_context(kernel)
-        self._kernel.callback(reader.join)
-        self._kernel.callback(os.killpg, kernel.pid, signal.SIGKILL)
+        self._is_primary = False
+        self._kernel.power_on()
         self.is_on = True
         if self.member:
             self.member.start()
@@ -131,30 +159,19 @@ class Server:
     def power_off(self) -> None:
         if self.member:
             self.member.kill()
-        self._kernel.close()
+        self._kernel.power_off()
         self.is_on = False
-        self.holds.clear()
         self._lab.record(self, "power is off")
 
     def shut_down(self) -> None:
         self.run("systemd-run --on-active=1 systemctl poweroff")
-        wait_for(f"{self.name} to power off", lambda: self._has_halted)
+        wait_for(f"{self.name} to power off", lambda: self._kernel.has_shut_down)
         self.power_off()
 
-    def _read_console(self, kernel: subprocess.Popen[bytes]) -> None:
-        assert kernel.stdout
-        for line in (raw.decode(errors="replace").strip() for raw in kernel.stdout):
-            if "softdog: Initiating system reboot" in line:
-                os.killpg(kernel.pid, signal.SIGKILL)
-                self.holds.clear()
-                self.was_reset = True
-            elif re.search("reboot: (Power down|System halted)", line):
-                self._has_halted = True
-            elif role := re.search(r" role\( \w+ -> (\w+) \)", line):
-                (self.holds.add if role[1] == "Primary" else self.holds.discard)("primary")
-            elif f" inet {self._lab.address}/" in line:
-                (self.holds.discard if "Deleted" in line else self.holds.add)("address")
-            self._lab.record(self, line)
+    def _read_console(self, line: str) -> None:
+        if role := re.search(r" role\( \w+ -> (\w+) \)", line):
+            self._is_primary = role[1] == "Primary"
+        self._lab.record(self, line)
 
     def wait_until_up(self) -> None:
         def answers() -> bool:
