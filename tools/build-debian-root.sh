@@ -9,10 +9,12 @@
 #   tools/build-debian-root.sh pacemaker    Debian 13 with Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
 #   tools/build-debian-root.sh switch       Debian 13 with systemd, Pacemaker and PostgreSQL, for `make test-deploy`; 900 MB
 #   tools/build-debian-root.sh sites        Debian 13 with PostgreSQL, HAProxy, Docker and Podman, for `make sites`; 1.2 GB
+#   tools/build-debian-root.sh nfs          Debian 13 with User-mode Linux, LVM and the NFS server, for `make sites`; 600 MB
 set -eu
 suite=trixie
 downloads="" # packages that apt can later install without a network
 agents=""    # the same, without their recommended packages
+newer=""     # packages from the next release of Debian
 case ${1:-} in
 debian12 | debian13)
     agents="fence-agents-ipmilan fence-agents-redfish fence-agents-virsh"
@@ -41,15 +43,22 @@ switch)
     packages="systemd systemd-sysv dbus iproute2 procps psmisc kmod gawk e2fsprogs openssh-server python3
 pacemaker pacemaker-cli-utils corosync sbd resource-agents postgresql"
     downloads="etcd-server etcd-client" ;;
-*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|sites" >&2 && exit 2 ;;
+nfs)
+    packages="systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs openssh-server curl python3
+etcd-server etcd-client resource-agents lvm2 nfs-kernel-server"
+    newer=user-mode-linux ;; # Debian 13's has no seccomp mode, without which programs start too slowly for the default timing
+*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|sites|nfs" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1) # if there is none: mmdebstrap's default
+list=/etc/apt/sources.list.d/newer.list
+install_newer="echo deb ${mirror:-http://deb.debian.org/debian} forky main > $list; apt-get update; apt-get install -y --no-install-recommends $newer/forky; rm $list"
 mkdir -p "$(dirname "$root")"
 rm -rf --one-file-system "$root.new"
 unshare --mount mmdebstrap --variant=apt --include="$(echo $packages)" --dpkgopt=force-unsafe-io \
     ${downloads:+--skip=cleanup/apt "--customize-hook=chroot \"\$1\" apt-get install -y --install-recommends --download-only $downloads"} \
     ${agents:+"--customize-hook=chroot \"\$1\" apt-get install -y --no-install-recommends --download-only ipmitool $agents"} \
+    ${newer:+"--customize-hook=chroot \"\$1\" sh -ec '$install_newer'"} \
     --aptopt='Acquire::Check-Valid-Until "false"' $suite "$root.new" $mirror
 mv "$root.new" "$root"
