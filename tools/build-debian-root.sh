@@ -46,7 +46,7 @@ pacemaker pacemaker-cli-utils corosync sbd resource-agents postgresql"
 nfs)
     packages="systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs openssh-server curl python3
 etcd-server etcd-client resource-agents lvm2 nfs-kernel-server"
-    newer=user-mode-linux ;; # Debian 13's has no seccomp mode, without which programs start too slowly for the default timing
+    newer=user-mode-linux ;; # for its seccomp mode, in which programs start more than twice as fast
 *) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|sites|nfs" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1

@@ -42,7 +42,7 @@ NAMES = ("alpha", "beta", "gamma", "delta")
 THREE = ["alpha", "beta", "gamma"]
 MAX_WAIT_S = 180.0
 
-PREPARE = """
+PREPARE_FILES = """
 printf "$subnet.%s %s\\n" 1 alpha 2 beta 3 gamma 4 delta > etc/hosts
 echo "127.0.0.1 localhost" >> etc/hosts
 mkdir -p root/.ssh
@@ -51,6 +51,8 @@ cp "$shared/key.pub" root/.ssh/authorized_keys
 printf 'StrictHostKeyChecking no\\nUserKnownHostsFile /dev/null\\nLogLevel error\\n' > root/.ssh/config
 printf '[global]\\nno-index = true\\nfind-links = /srv/shared/wheels\\n' > etc/pip.conf
 echo 'export DEBIAN_FRONTEND=noninteractive NEEDRESTART_MODE=a' > etc/profile.d/unattended.sh
+"""
+PREPARE = f"""{PREPARE_FILES}
 ln -s /proc/self/fd dev/fd
 
 # The kernel is shared. So an empty file system hides the watchdog until a stand-in for modprobe is called.

@@ -19,6 +19,9 @@ READ_TIMEOUT_S = 30
 class Client(ABC):
     """A client that is served only while all of ``services`` work."""
 
+    reconnect_s = 3.0
+    """How long it may take to notice that the services are back."""
+
     def __init__(self, name: str, services: Sequence[str]) -> None:
         self.name = name
         self.services = services

@@ -92,10 +92,6 @@ class NamespaceSite(Site):
 
     # ------------------------------------------------------------------------------------------------------- parts
 
-    def address_part(self, service: str, number: int) -> Part:
-        address = self.address(number)
-        return Part(f"address 10.0.0.{number}", service, lambda machine: machine.has_address(address))
-
     def mount_part(self, service: str, disk: str) -> Part:
         return Part(f"disk {disk}", service, partial(self._has_mounted, disk))
 

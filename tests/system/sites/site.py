@@ -174,6 +174,10 @@ class Site(ABC):
         """Return the address that is 10.0.0.NUMBER in the guide."""
         return f"{self.cluster.net.subnet}.{number}"
 
+    def address_part(self, service: str, number: int) -> Part:
+        address = self.address(number)
+        return Part(f"address 10.0.0.{number}", service, lambda machine: machine.has_address(address))
+
     def run_on(self, names: Iterable[str], script: str) -> None:
         """Run a script on several machines at once, as a configuration tool does. It must succeed on each."""
         with ThreadPoolExecutor() as pool:

@@ -23,14 +23,15 @@ from tests.system.sites.container_site import ContainerSite
 from tests.system.sites.events import Event
 from tests.system.sites.haproxy_site import HaproxySite
 from tests.system.sites.namespace_site import SITES_ROOT
+from tests.system.sites.nfs_site import NFS_ROOT, NfsSite
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedSite
 from tests.system.sites.results import Result
 from tests.system.sites.site import Site
 
 pytestmark = [
     *(pytest.mark.slow, pytest.mark.timeout(1800), needs_namespaces, *needs_machines),
-    needs("dh", "ssh-keygen", "psql", "/dev/loop-control", python="pyghmi"),
-    require("the root file system of the sites", is_met=SITES_ROOT.exists()),
+    needs("dh", "ssh-keygen", "psql", "/dev/loop-control", "/dev/net/tun", python="pyghmi"),
+    require("the root file systems of the sites", is_met=SITES_ROOT.exists() and NFS_ROOT.exists()),
 ]
 
 RELEASE_0_3 = "4a59b715"
@@ -41,6 +42,7 @@ YEAR: list[Event] = [
     *(events.bad_standby, events.lost_disk, events.hung_start, events.enable_restart),
 ]
 SITES: dict[str, tuple[type[Site], list[Event]]] = {
+    "nfs": (NfsSite, YEAR),
     "postgresql": (PostgresqlSite, YEAR),
     "pair": (PairSite, YEAR),
     "containers": (ContainerSite, YEAR),

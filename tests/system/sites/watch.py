@@ -142,7 +142,8 @@ class Watch:
 
     def _compare_with_clients(self, status: ClusterStatus, waiting: list[Client]) -> None:
         # A service that has just come back may be shown before its client has tried again.
-        self._stopped.wait(MAX_GAP_S)
+        if self._stopped.wait(max(client.reconnect_s for client in waiting)):
+            return
         for client in waiting:
             if self._measure_wait_s(client) > TRUTH_S and all(shows_running(status, sid) for sid in client.services):
                 names = " and ".join(client.services)
