@@ -25,6 +25,7 @@ def run_cell(site: Site, event: Event, site_name: str, event_name: str) -> Resul
     """Return what the event has cost. Afterwards the site works again; otherwise this raises an error."""
     known = KNOWN_FAILURES.get(f"{site_name}-{event_name}")
     _gather_services(site)
+    exits = _count_exits(site)
     earlier = len(site.list_notifications())
     watch = Watch(site, KNOWN_FAILURE_LIMIT_S if known else PATIENT_LIMIT_S)
     repairs = ExitStack()
@@ -36,6 +37,8 @@ def run_cell(site: Site, event: Event, site_name: str, event_name: str) -> Resul
     if watch.evidence:
         print(site.cluster.describe())
     _repair(site, watch, repairs)
+    if _count_exits(site) != exits:
+        _restart_services(site)  # otherwise the crashes of several cells would add up to a crash loop
 
     lost_writes = sum(len(client.take_lost()) for client in site.clients)
     if lost_writes:
@@ -84,12 +87,20 @@ def _repair(site: Site, watch: Watch, repairs: ExitStack) -> None:
     if poll(lambda: _is_healthy(site), now_s() + patience_s, 2):
         return
     watch.report(Failure.NEEDED_PERSON, "the services had to be stopped and started")
+    _restart_services(site)
+
+
+def _restart_services(site: Site) -> None:
     for sid in reversed(site.services):
         site.operator.stop(sid)
     for sid in site.services:
         with suppress(CommandError):  # the first attempt may fail where the last one has
             site.operator.start(sid)
-    site.cluster.wait_for("the repair", lambda: _is_healthy(site))
+    site.cluster.wait_for("the restart", lambda: _is_healthy(site))
+
+
+def _count_exits(site: Site) -> int:
+    return sum(service.exits for service in site.operator.status().services.values())
 
 
 def _are_nodes_online(site: Site) -> bool:

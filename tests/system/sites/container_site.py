@@ -36,8 +36,10 @@ class ContainerSite(NamespaceSite):
 
     crash = Change(f"pkill -KILL -f '{SHOP_SERVER}|{KIOSK_SERVER}'")
     hang_start = Change(f"{HANG_PROJECT.script}\n{HANG_POD.script}", f"{HANG_PROJECT.undo}\n{HANG_POD.undo}")
-    # A unit of Quadlet is generated, so systemctl refuses to enable it.
-    enable_and_restart = Change("systemctl enable docker; systemctl restart docker; systemctl restart kiosk-pod")
+    # A unit of Quadlet is generated, so systemctl refuses to enable it. A standby lacks the pod's address.
+    enable_and_restart = Change(
+        "systemctl enable docker; systemctl restart docker; systemctl restart kiosk-pod || true"
+    )
 
     def adapt_guide(self) -> dict[str, str]:
         return {f"{engine} pull": IMPORT_IMAGE.format(engine=engine) for engine in ("docker", "podman")}

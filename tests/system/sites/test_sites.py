@@ -25,8 +25,9 @@ from tests.system.sites.haproxy_site import HaproxySite
 from tests.system.sites.namespace_site import SITES_ROOT
 from tests.system.sites.nfs_site import NFS_ROOT, NfsSite
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedSite
-from tests.system.sites.results import Result
-from tests.system.sites.site import Site
+from tests.system.sites.results import Failure, Result
+from tests.system.sites.site import ACTIVE, Site
+from tests.system.sites.watch import Watch
 
 pytestmark = [
     *(pytest.mark.slow, pytest.mark.timeout(1800), needs_namespaces, *needs_machines),
@@ -102,6 +103,28 @@ def test_cell(name: str, event: Event, keeper: SiteKeeper, package: Path, reques
     judge(keeper.run(kind, package, partial(run_cell, event=event, site_name=name, event_name=event.__name__)), request)
 
 
+def plant_failures(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Put the database's address on a second node, and lose commits that were confirmed before they were written."""
+    site.cluster.wait_for_success(site.machines[ACTIVE], "test -s /var/lib/postgresql/dump.sql")  # the job works
+    address = site.address(51)
+    with site.machines["gamma"].change(f"ip address add {address} dev lo", f"ip address flush dev lo to {address}"):
+        site.cluster.wait_for("the second address", lambda: Failure.RAN_TWICE in watch.evidence)
+    psql = "runuser -u postgres -- psql -c 'ALTER SYSTEM SET synchronous_commit = off' -c 'SELECT pg_reload_conf()'"
+    site.run_on([ACTIVE], f"{psql}; pkill -STOP -f '^postgres: .*walwriter'")
+    database = site.clients[0]
+    enough = len(database.confirmed) + 10
+    site.cluster.wait_for("further commits", lambda: len(database.confirmed) > enough)
+    events.power_loss(site, watch, repairs)
+
+
+@pytest.mark.xdist_group("postgresql")
+def test_watch_finds_planted_failures(keeper: SiteKeeper, package: Path) -> None:
+    result = keeper.run(PostgresqlSite, package, partial(run_cell, event=plant_failures, site_name="", event_name=""))
+    keeper.close()  # its database is no longer safe
+    assert result.evidence.keys() == {Failure.RAN_TWICE, Failure.LOST_WRITES}
+
+
+@pytest.mark.xdist_group("update")
 @require("the git history with release 0.3.0", is_met=HAS_RELEASE)
 def test_update(keeper: SiteKeeper, package: Path, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     released = build_package(export_build(RELEASE_0_3, tmp_path))
