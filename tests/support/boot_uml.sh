@@ -28,6 +28,8 @@ mkdir $softdog
 echo Software Watchdog > $softdog/identity
 echo 0 > $softdog/nowayout
 ip -4 -oneline monitor address > /dev/kmsg &
+journalctl --boot --follow --lines=all --output=cat --identifier=systemd --identifier=hacore |
+    grep --line-buffered -E 'signal|Main process|Killing' > /dev/kmsg &
 END
     printf '%s\n' "$setup" >> usr/local/bin/lab
     cat > etc/systemd/system/lab.service <<END

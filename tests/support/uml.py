@@ -17,6 +17,7 @@ from contextlib import ExitStack, suppress
 from itertools import count
 from pathlib import Path
 
+from tests.support.daemon_deaths import DaemonDeaths
 from tests.support.processes import run_command
 
 BOOT_SCRIPT = Path(__file__).with_name("boot_uml.sh").read_text()
@@ -52,6 +53,8 @@ class Kernel:
         self.has_shut_down = False
         self.addresses: set[str] = set()
         """Its IPv4 addresses, as the console has shown them since the last boot."""
+        self.deaths = DaemonDeaths()
+        self._console: list[str] = []
         self._report = report
         self._running = ExitStack()
         self._lock = threading.Lock()
@@ -83,6 +86,7 @@ class Kernel:
             start_new_session=True,
         )
         self.is_running = True
+        self._is_killed = False
         self.was_reset = False
         self.has_shut_down = False
         reader = threading.Thread(target=self._read_console)
@@ -95,6 +99,11 @@ class Kernel:
         with self._lock:
             self._running.close()
 
+    def close(self) -> None:
+        """Power it off, and fail if it or a daemon has died of a signal that the test has not sent, in any boot."""
+        self.power_off()
+        self.deaths.check("\n".join(self._console))
+
     def type_line(self, line: str) -> None:
         """Type a line on /dev/tty1, unless the kernel is off."""
         assert self._process.stdin
@@ -103,6 +112,7 @@ class Kernel:
                 os.write(self._process.stdin.fileno(), f"{line}\n".encode())
 
     def _kill(self) -> None:
+        self._is_killed = True
         os.killpg(self._process.pid, signal.SIGKILL)
         self.is_running = False
 
@@ -121,5 +131,10 @@ class Kernel:
                     self.addresses.discard(address[1])
                 else:
                     self.addresses.add(address[1])
+            self._console.append(line)
             self._report(line)
+        if not self._is_killed:
+            end = os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOWAIT)  # its group is killed below
+            if end and end.si_code != os.CLD_EXITED:
+                self._console.append(f"daemon linux.uml was killed by signal {end.si_status}")
         self._kill()  # after a panic

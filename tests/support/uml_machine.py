@@ -100,7 +100,8 @@ class UmlMachine(Machine):
         self._kernel = Kernel(
             root, self._lab, command_prefix, options=options, variables=variables, report=self._record
         )
-        self._cleanup.callback(self._kernel.power_off)
+        self.deaths = self._kernel.deaths
+        self._cleanup.callback(self._kernel.close)
         self.boot()
 
     def boot(self, target: str = "multi-user.target") -> None:

@@ -126,6 +126,7 @@ class Server:
             variables=variables,
             report=self._read_console,
         )
+        lab.callback(self._kernel.close)
 
     @property
     def holds(self) -> set[str]:
