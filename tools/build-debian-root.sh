@@ -53,7 +53,7 @@ root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1) # if there is none: mmdebstrap's default
 list=/etc/apt/sources.list.d/newer.list
-install_newer="echo deb ${mirror:-http://deb.debian.org/debian} forky main > $list; apt-get update; apt-get install -y --no-install-recommends $newer/forky; rm $list"
+install_newer="head -n 1 /etc/apt/sources.list | sed s/$suite/forky/ > $list; apt-get update; apt-get install -y --no-install-recommends $newer/forky; rm $list"
 mkdir -p "$(dirname "$root")"
 rm -rf --one-file-system "$root.new"
 unshare --mount mmdebstrap --variant=apt --include="$(echo $packages)" --dpkgopt=force-unsafe-io \
