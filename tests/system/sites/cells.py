@@ -111,10 +111,12 @@ def _are_nodes_online(site: Site) -> bool:
 
 
 def _is_healthy(site: Site) -> bool:
-    """Whether the clients are served, and `status` shows that all services run and that a node can be lost."""
+    """Whether the clients are served, and `status` shows that all services run, and could fail over."""
     if not all(client.write_next() for client in site.clients):
         return False
     status = site.operator.try_status()
     if not status or not status.summary.can_lose_node:
+        return False
+    if any(check.state != "passing" for node in status.nodes.values() for check in node.checks.values()):
         return False
     return all(shows_running(status, sid) for sid in status.services)

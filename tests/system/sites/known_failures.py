@@ -2,27 +2,52 @@
 
 from tests.system.sites.results import Failure, KnownFailure
 
-KNOWN_FAILURES: dict[str, KnownFailure] = {
+PERSON = Failure.NEEDED_PERSON
+
+WAITS_FOR_REBOOT = KnownFailure(
+    "the default shutdown policy keeps services on a node that reboots", {Failure.INTERRUPTED}
+)
+CANNOT_UNMOUNT = KnownFailure("the agent Filesystem does not unmount a disk whose device is gone", {PERSON})
+WAITS_FOR_START = KnownFailure("a start may take many minutes, and no other node is tried meanwhile", {PERSON})
+STARTS_ON_STANDBYS = KnownFailure(
+    "nothing keeps systemd from starting a unit on a standby; hacore stops that copy only afterwards",
+    {Failure.RAN_TWICE},
+)
+
+KNOWN_FAILURES = {
+    "postgresql-reboot": WAITS_FOR_REBOOT,
+    "postgresql-lost_disk": CANNOT_UNMOUNT,
+    "postgresql-hung_start": WAITS_FOR_START,
+    "postgresql-enable_restart": STARTS_ON_STANDBYS,
+    "pair-reboot": WAITS_FOR_REBOOT,
+    "pair-cut_cable": KnownFailure("hacore does not switch on a machine that it has switched off", {PERSON}),
+    "pair-bad_standby": KnownFailure(
+        "nothing checks that a standby sees the disk; and when alpha is back, the database leaves it without a start",
+        {Failure.FALSE_STATUS, PERSON},
+    ),
+    "pair-lost_disk": CANNOT_UNMOUNT,
+    "pair-hung_start": WAITS_FOR_START,
+    "pair-enable_restart": STARTS_ON_STANDBYS,
+    "containers-reboot": WAITS_FOR_REBOOT,
+    "containers-lost_disk": KnownFailure(
+        "the monitor of the agent Filesystem errs once the device is gone, so the groups are left alone", {PERSON}
+    ),
+    "containers-hung_start": WAITS_FOR_START,
+    "haproxy-reboot": WAITS_FOR_REBOOT,
     "nfs-reboot": KnownFailure(
         "the default shutdown policy keeps the group on a node that reboots, which can take longer than the watch",
         always={Failure.INTERRUPTED},
-        sometimes={Failure.NEEDED_PERSON},
+        sometimes={PERSON},
     ),
     "nfs-bad_standby": KnownFailure(
         "nothing checks that a standby sees the volume group; the way back to alpha can take longer than the watch",
         always={Failure.FALSE_STATUS},
-        sometimes={Failure.NEEDED_PERSON},
+        sometimes={PERSON},
     ),
     "nfs-lost_disk": KnownFailure(
         "the monitors of the volume group and the mount do no I/O, and the server still accepts connections",
-        always={Failure.NEEDED_PERSON, Failure.NOT_NOTIFIED, Failure.FALSE_STATUS},
+        {PERSON, Failure.NOT_NOTIFIED, Failure.FALSE_STATUS},
     ),
-    "nfs-hung_start": KnownFailure(
-        "hacore waits an hour for the start of a unit, and systemd has no limit for one of the type oneshot",
-        always={Failure.NEEDED_PERSON},
-    ),
-    "nfs-enable_restart": KnownFailure(
-        "nothing keeps systemd from starting the server on the standby; hacore stops that copy only afterwards",
-        always={Failure.RAN_TWICE},
-    ),
+    "nfs-hung_start": WAITS_FOR_START,
+    "nfs-enable_restart": STARTS_ON_STANDBYS,
 }
