@@ -137,7 +137,7 @@ test-vm: setup ## Test watchdogs, late writes and DRBD in virtual machines: see 
 
 JOBS := 2
 sites: setup ## Measure real sites at their clients, as root; CELLS=pair-reboot selects cells: see docs/sites.md
-	@$(BIN)/pytest -v -n $(JOBS) --dist loadgroup --no-loadscope-reorder -m slow $(SITE_TESTS) $(if $(CELLS),-k "$(CELLS)")
+	@$(BIN)/pytest -v -n $(JOBS) --dist loadscope --no-loadscope-reorder -m slow $(SITE_TESTS) $(if $(CELLS),-k "$(CELLS)")
 
 deb: ## Build the package for Debian 12 and 13 into dist/; needs debhelper and python3-venv
 	@tools/build-deb.sh

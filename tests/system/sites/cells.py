@@ -21,9 +21,10 @@ BRIEF_PATIENCE_S = 15.0
 """How long a repair waits for hacore once the verdict is clear."""
 
 
-def run_cell(site: Site, event: Event, site_name: str, event_name: str) -> Result:
-    """Return what the event has cost. Afterwards the site works again; otherwise this raises an error."""
-    known = KNOWN_FAILURES.get(f"{site_name}-{event_name}")
+def run_cell(site: Site, event: Event, cell: str) -> Result:
+    """Return what the event has cost in the cell SITE-EVENT. Raises an error if the site cannot be repaired."""
+    site_name, _, event_name = cell.partition("-")
+    known = KNOWN_FAILURES.get(cell)
     _gather_services(site)
     exits = _count_exits(site)
     earlier = len(site.list_notifications())

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
+from typing import TypeAlias
 
 import msgspec
 import pytest
@@ -35,6 +36,8 @@ pytestmark = [
     require("the root file systems of the sites", is_met=SITES_ROOT.exists() and NFS_ROOT.exists()),
 ]
 
+Judge: TypeAlias = Callable[[type[Site], Event], None]
+
 RELEASE_0_3 = "4a59b715"
 HAS_RELEASE = run_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
 
@@ -42,36 +45,24 @@ YEAR: list[Event] = [
     *(events.crash, events.move, events.networkd, events.reboot, events.power_loss, events.cut_cable),
     *(events.bad_standby, events.lost_disk, events.hung_start, events.enable_restart),
 ]
-SITES: dict[str, tuple[type[Site], list[Event]]] = {
-    "nfs": (NfsSite, YEAR),
-    "postgresql": (PostgresqlSite, YEAR),
-    "pair": (PairSite, YEAR),
-    "containers": (ContainerSite, YEAR),
-    "haproxy": (HaproxySite, [event for event in YEAR if event is not events.lost_disk]),
-}
-CELLS = [
-    pytest.param(name, event, id=f"{name}-{event.__name__}", marks=pytest.mark.xdist_group(name))
-    for name, (_, year) in SITES.items()
-    for event in year
-]
 
 
 class SiteKeeper:
     """Keeps one site from cell to cell, because a set-up takes longer than most events."""
 
-    def __init__(self, paths: pytest.TempPathFactory) -> None:
+    def __init__(self, paths: pytest.TempPathFactory, package: Path) -> None:
+        self.package = package
         self._paths = paths
         self._cleanup = ExitStack()
         self._site: Site | None = None
 
-    def run(self, kind: type[Site], package: Path, cell: Callable[[Site], Result]) -> Result:
-        """Run a cell on a site of this kind. After an error, the next cell gets a new site."""
+    def run(self, kind: type[Site], event: Event, cell: str) -> Result:
+        """Run a cell, and set the site up first if necessary. After an error, the next cell gets a new site."""
         try:
-            if not self._site or type(self._site) is not kind:
-                self.close()
-                self._site = kind(self._paths.mktemp("site"), self._cleanup, package)
+            if not self._site:
+                self._site = kind(self._paths.mktemp("site"), self._cleanup, self.package)
                 self._site.set_up()
-            return cell(self._site)
+            return run_cell(self._site, event, cell)
         except BaseException:
             self.close()
             raise
@@ -81,26 +72,29 @@ class SiteKeeper:
         self._cleanup.close()
 
 
-@pytest.fixture(scope="module")
-def keeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SiteKeeper]:
-    keeper = SiteKeeper(tmp_path_factory)
-    yield keeper
-    keeper.close()
+@pytest.fixture(scope="class")
+def keeper(tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[SiteKeeper]:
+    with closing(SiteKeeper(tmp_path_factory, package)) as keeper:
+        yield keeper
 
 
-def judge(result: Result, request: pytest.FixtureRequest) -> None:
-    """Hand the row to the table, and compare it with the list of known failures."""
-    request.node.user_properties.append(("result", msgspec.json.encode(result).decode()))
-    print(result)  # for a run with -s, which shows no table until its end
-    assert not result.surprise
-    if result.known and result.evidence:
-        pytest.xfail(result.known.cause)
+@pytest.fixture
+def judge(keeper: SiteKeeper, request: pytest.FixtureRequest) -> Judge:
+    """A function that runs the test's cell, hands its row to the table, and compares that with the known failures."""
+
+    def judge_cell(kind: type[Site], event: Event) -> None:
+        result = keeper.run(kind, event, request.node.callspec.id)
+        request.node.user_properties.append(("result", msgspec.json.encode(result).decode()))
+        assert not result.surprise
+        if result.known and result.evidence:
+            pytest.xfail(result.known.cause)
+
+    return judge_cell
 
 
-@pytest.mark.parametrize(("name", "event"), CELLS)
-def test_cell(name: str, event: Event, keeper: SiteKeeper, package: Path, request: pytest.FixtureRequest) -> None:
-    kind, _ = SITES[name]
-    judge(keeper.run(kind, package, partial(run_cell, event=event, site_name=name, event_name=event.__name__)), request)
+def each_event(site: str, year: Sequence[Event] = YEAR) -> pytest.MarkDecorator:
+    """Return the mark that makes one test per cell, with the id SITE-EVENT."""
+    return pytest.mark.parametrize("event", year, ids=[f"{site}-{event.__name__}" for event in year])
 
 
 def plant_failures(site: Site, watch: Watch, repairs: ExitStack) -> None:
@@ -117,16 +111,47 @@ def plant_failures(site: Site, watch: Watch, repairs: ExitStack) -> None:
     events.power_loss(site, watch, repairs)
 
 
-@pytest.mark.xdist_group("postgresql")
-def test_watch_finds_planted_failures(keeper: SiteKeeper, package: Path) -> None:
-    result = keeper.run(PostgresqlSite, package, partial(run_cell, event=plant_failures, site_name="", event_name=""))
-    keeper.close()  # its database is no longer safe
-    assert result.evidence.keys() == {Failure.RAN_TWICE, Failure.LOST_WRITES}
+# One class per site, the longest first, because xdist gives each class to one worker.
 
 
-@pytest.mark.xdist_group("update")
-@require("the git history with release 0.3.0", is_met=HAS_RELEASE)
-def test_update(keeper: SiteKeeper, package: Path, tmp_path: Path, request: pytest.FixtureRequest) -> None:
-    released = build_package(export_build(RELEASE_0_3, tmp_path))
-    cell = partial(run_cell, event=partial(events.update, package), site_name="postgresql", event_name="update")
-    judge(keeper.run(ReleasedSite, released, cell), request)
+class TestNfs:
+    @each_event("nfs")
+    def test_cell(self, judge: Judge, event: Event) -> None:
+        judge(NfsSite, event)
+
+
+class TestPostgresql:
+    @each_event("postgresql")
+    def test_cell(self, judge: Judge, event: Event) -> None:
+        judge(PostgresqlSite, event)
+
+    def test_watch_finds_planted_failures(self, keeper: SiteKeeper) -> None:
+        result = keeper.run(PostgresqlSite, plant_failures, "postgresql-planted")
+        keeper.close()  # its database is no longer safe
+        assert result.evidence.keys() == {Failure.RAN_TWICE, Failure.LOST_WRITES}
+
+
+class TestPair:
+    @each_event("pair")
+    def test_cell(self, judge: Judge, event: Event) -> None:
+        judge(PairSite, event)
+
+
+class TestContainers:
+    @each_event("containers")
+    def test_cell(self, judge: Judge, event: Event) -> None:
+        judge(ContainerSite, event)
+
+
+class TestHaproxy:
+    @each_event("haproxy", [event for event in YEAR if event is not events.lost_disk])
+    def test_cell(self, judge: Judge, event: Event) -> None:
+        judge(HaproxySite, event)
+
+
+class TestUpdate:
+    @require("the git history with release 0.3.0", is_met=HAS_RELEASE)
+    @pytest.mark.parametrize("release", [RELEASE_0_3], ids=["postgresql-update"])
+    def test_cell(self, judge: Judge, keeper: SiteKeeper, package: Path, release: str, tmp_path: Path) -> None:
+        keeper.package = build_package(export_build(release, tmp_path))
+        judge(ReleasedSite, partial(events.update, package))
