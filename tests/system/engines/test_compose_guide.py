@@ -1,4 +1,4 @@
-"""Types docs/howto/compose.md as it is written, and injects faults while a client writes."""
+"""Types docs/howto/compose.md as it is written, and stops dockerd while a client writes. `make sites` loses nodes."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -9,7 +9,7 @@ import pytest
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.checks import HEALTHY
 from tests.support.cluster_operator import quote
-from tests.system.engines.guide import ROUNDS, Workload, cut_power, follow, isolate, stop_units
+from tests.system.engines.guide import ROUNDS, Workload, follow, stop_units
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine
 
 pytestmark = LAB_MARKS
@@ -63,4 +63,4 @@ def test_guide_survives_faults(cluster: EngineCluster) -> None:
         read=lambda: ask(address, None, 60),
         parts={"server": lambda it: it.has_process("^httpd"), "address": lambda it: it.has_address(address)},
     )
-    workload.check_faults([cut_power, isolate, stop_engine, crash_without_engine])
+    workload.check_faults([stop_engine, crash_without_engine])

@@ -115,7 +115,7 @@ def test_postgresql(cluster: GuideCluster) -> None:
         cluster.wait_for("a new mount", lambda: find_starts()[4:] == ["ocf:shop-disk", "ocf:shop-db"])
         cluster.wait_for("the count", lambda: count_crashes(cluster)["ocf:shop-disk"] == 1)
         # Maintenance is first, because services return late to a node that has failed recently.
-        for fault in (workload.maintain, workload.update, workload.kill, workload.isolate):
+        for fault in (workload.maintain, workload.update, workload.kill):
             workload.survive(fault)
     assert not workload.find_lost_rows()
     assert not workload.overlaps

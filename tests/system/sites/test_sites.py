@@ -111,7 +111,8 @@ def plant_failures(site: Site, watch: Watch, repairs: ExitStack) -> None:
     events.power_loss(site, watch, repairs)
 
 
-# One class per site, the longest first, because xdist gives each class to one worker.
+# One class per site, the longest first, because xdist gives each class to one worker. Its mark for groups does not
+# work: see findings/xdist-ignores-groups-with-pytest-9.2.sh.
 
 
 class TestNfs:
