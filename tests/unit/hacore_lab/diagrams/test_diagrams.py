@@ -18,7 +18,6 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.core.protocol.tables import lrm_table, node_table
 from hacore_lab.cli import protocol_commands
-from hacore_lab.cli.protocol_commands import diagram
 from hacore_lab.diagrams.dot import (
     COLOURS,
     DECISION,
@@ -412,29 +411,31 @@ def test_without_a_renderer_the_error_says_what_to_install(tmp_path: Path, monke
 
 # ----------------------------------------------------------------------------------------------------- the command
 
+DIAGRAM = ["protocol", "diagram"]
+
 
 def test_command_draws_and_checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(protocol_commands, "TABLES", {"room": ROOM})
     monkeypatch.chdir(tmp_path)
-    first = invoke(diagram)
+    first = invoke(main, DIAGRAM)
     assert (first.exit_code, len(first.output.splitlines())) == (0, 4)
-    assert invoke(diagram).output == "all files are up to date\n"
-    assert invoke(diagram, ["--check"]).exit_code == 0
+    assert invoke(main, DIAGRAM).output == "all files are up to date\n"
+    assert invoke(main, [*DIAGRAM, "--check"]).exit_code == 0
     Path("diagrams/room.md").unlink()
-    check = invoke(diagram, ["--check"])
+    check = invoke(main, [*DIAGRAM, "--check"])
     assert (check.exit_code, check.output.splitlines()[0]) == (1, "room.md: missing")
     assert not Path("diagrams/room.md").exists()
-    assert invoke(diagram).output == "diagrams/room.md\n"
+    assert invoke(main, DIAGRAM).output == "diagrams/room.md\n"
 
 
 def test_command_draws_only_the_changed_tables_of_an_export(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     export = invoke(main, ["protocol", "tables", "--json"]).output
     Path("diagrams.json").write_text(export)
-    unchanged = invoke(diagram, ["--tables", "diagrams.json"])
+    unchanged = invoke(main, [*DIAGRAM, "--tables", "diagrams.json"])
     assert (unchanged.exit_code, "does not differ" in unchanged.output) == (1, True)
     Path("diagrams.json").write_text(export.replace(str(node_table.DRAINED), "LRM_MAINTENANCE"))
-    assert invoke(diagram, ["--tables", "diagrams.json"]).exit_code == 0
+    assert invoke(main, [*DIAGRAM, "--tables", "diagrams.json"]).exit_code == 0
     assert {path.name for path in tmp_path.iterdir()} == {"diagrams.json", "diagrams-diagrams"}
     assert {path.stem for path in tmp_path.glob("*/*")} == {"README", "node"}
     assert "**changed guard**" in Path("diagrams-diagrams/node.md").read_text()
@@ -450,7 +451,7 @@ def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setitem(sys.modules, "graphviz", None)
     for name in ("dot", "render"):
         monkeypatch.delitem(sys.modules, f"hacore_lab.diagrams.{name}")
-    result = invoke(diagram)
+    result = invoke(main, DIAGRAM)
     assert (result.exit_code, result.output) == (
         1,
         "Error: graphviz is not installed: pip install '.[diagrams]' in hacore's sources\n",
