@@ -445,7 +445,7 @@ def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.chdir(tmp_path)
     with monkeypatch.context() as without:
         install_fake_programs(tmp_path, without, [], [])
-        result = invoke(main, ["protocol", "diagram"])
+        result = invoke(main, DIAGRAM)
     assert result.exit_code == 1
     assert "pip install '.[diagrams]' in hacore's sources" in result.output
     monkeypatch.setitem(sys.modules, "graphviz", None)
@@ -454,7 +454,7 @@ def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.Monke
     result = invoke(main, DIAGRAM)
     assert (result.exit_code, result.output) == (
         1,
-        "Error: graphviz is not installed: pip install '.[diagrams]' in hacore's sources\n",
+        "hacore: graphviz is not installed: pip install '.[diagrams]' in hacore's sources\n",
     )
 
 
