@@ -41,6 +41,8 @@ class RecordStep:
     old: ServiceRecord
     row: Row
     new: ServiceRecord
+    is_node_lost: bool
+    """Whether the old node was seen to be lost, or had no state. Its fencing may give it one later in the decision."""
 
 
 @dataclass(frozen=True)
@@ -61,8 +63,9 @@ class DecisionRun:
 
         def recording(round_state: RoundState, sid: str) -> Row:
             old = deepcopy(round_state.status.services[sid])
+            is_node_lost = old.node in cluster.observations.lost or old.node not in round_state.status.nodes
             row = step(round_state, sid)
-            taken.append(RecordStep(sid, old, row, deepcopy(round_state.status.services[sid])))
+            taken.append(RecordStep(sid, old, row, deepcopy(round_state.status.services[sid]), is_node_lost))
             return row
 
         with patch.object(services, "step", recording):
@@ -75,9 +78,6 @@ class DecisionRun:
 
     def lrm(self, node: str) -> LrmStatus:
         return self.cluster.lrms.get(node, LrmStatus())
-
-    def is_lost(self, node: str) -> bool:
-        return node in self.cluster.observations.lost or node not in self.status.nodes
 
     @property
     def fencing_locks(self) -> set[str]:
@@ -166,7 +166,7 @@ def check_frozen_untouched(run: DecisionRun) -> None:
             assert old.running or not new.running
             assert _without_request_id(new) == _without_request_id(old)
         else:
-            off = run.is_lost(old.node) and old.node in run.cluster.observations.powered_off
+            off = step.is_node_lost and old.node in run.cluster.observations.powered_off
             assert (off and new.state == "recovery") or (
                 new.state in {"started", "request_stop"} and published.mode == "active"
             )
@@ -199,9 +199,8 @@ def check_no_move_while_running(run: DecisionRun) -> None:
 def check_error_untouched(run: DecisionRun) -> None:
     for step in run.steps:
         if step.old.state == "error" != step.new.state:
-            is_lost = run.is_lost(step.old.node)
-            assert step.new.state == ("fence" if is_lost else "request_stop")
-            assert is_lost or run.cluster.resources[step.sid].state == "disabled"
+            assert step.new.state == ("fence" if step.is_node_lost else "request_stop")
+            assert step.is_node_lost or run.cluster.resources[step.sid].state == "disabled"
 
 
 def check_fence_marks(run: DecisionRun) -> None:
