@@ -334,3 +334,25 @@ def test_side_effect_without_an_owner_requires_a_reset(state: str) -> None:
     (reason,) = duties.list_reset_reasons()
     assert "mount:/srv" in reason
     assert replace(duties, configured={"proc:0": Resource("n1", dismissed=["mount:/srv"])}).list_reset_reasons() == ()
+
+
+# --------------------------------------------------------------------------------------------------------- adoption
+
+
+@each_state
+def test_only_a_new_service_is_adopted_on_its_own_node(state: str) -> None:
+    assert duties_in(state).is_adopted("proc:0") == (state == "new")
+
+
+def test_service_without_a_usable_record_here_counts_as_adopted() -> None:
+    assert node_duties().is_adopted("proc:0")
+    assert duties_in("stopped", "n2").is_adopted("proc:0")
+    assert duties_in(UNREADABLE).is_adopted("proc:0")
+
+
+@pytest.mark.parametrize(
+    ("followed", "wanted", "is_adopted"), [(True, "started", True), (True, "stopped", False), (False, "stopped", True)]
+)
+def test_stopped_service_that_was_followed_is_not_adopted(followed: bool, wanted: Any, is_adopted: bool) -> None:
+    duties = node_duties(record_in("new", followed=followed), configured={"proc:0": Resource("n1", state=wanted)})
+    assert duties.is_adopted("proc:0") == is_adopted

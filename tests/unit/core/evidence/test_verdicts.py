@@ -145,3 +145,9 @@ DOWN = Unit("a.service", "inactive", links=UnitLinks(consists_of=("b.service",),
 def test_upgrade(activity: PackageActivity, units: list[Unit], was_started: bool, is_upgraded: bool) -> None:
     software = Software(("program",), ("unit",), units)
     assert is_being_upgraded(activity, software, frozenset, was_started=was_started) == is_upgraded
+
+
+@pytest.mark.parametrize("observation", EXAMPLES)
+def test_only_the_kernel_shows_a_held_resource(observation: Evidence) -> None:
+    judgement = judge("proc:a", (STOPPED, observation), STARTED)
+    assert judgement.has_held_resource == (observation == HeldResource("mounted"))
