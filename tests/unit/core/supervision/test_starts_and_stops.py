@@ -391,3 +391,17 @@ def test_waiting_member_never_starts_with_former_settings(changed: list[str], co
     node.config |= {name: {"name": f"new {name}"} for name in changed}
     node.end_check("disk", "passed")
     assert node.work("watch", checks=DISK_CHECK) == (code, changes)
+
+
+# --------------------------------------------------------------------------------------------------- starts by hand
+
+
+def test_stop_names_the_part_that_hacore_has_not_started() -> None:
+    assert ScriptedNode("disk", "db", disk=RUNS).run("stopped").unstarted_parts == ("ocf:disk",)
+
+
+def test_start_names_such_a_part_only_if_it_has_stopped_that_part() -> None:
+    assert ScriptedNode("disk", "db", disk=RUNS).run("started").unstarted_parts == ()
+    node = ScriptedNode("disk", "db", disk=RUNS)
+    node.make_fail("start db")
+    assert node.run("started").unstarted_parts == ("ocf:disk",)
