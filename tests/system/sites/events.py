@@ -93,6 +93,7 @@ def hung_start(site: Site, watch: Watch, repairs: ExitStack) -> None:
         _change(site, later, site.hang_start, ACTIVE)
         _change(site, repairs, site.crash, ACTIVE)
         repairs.push(later.pop_all())  # the hang must end first
+    watch.start_limit()
     site.cluster.wait_for_success(site.machines[ACTIVE], f"pgrep -xf '{HANG_COMMAND}'")
     watch.wait_until_served()
 

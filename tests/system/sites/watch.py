@@ -75,15 +75,21 @@ class Watch:
         """Whether all clients have been served for STEADY_S without an interruption."""
         return self.is_served() and now_s() - max(self._served_since_s.values()) >= STEADY_S
 
+    def start_limit(self) -> None:
+        """Let the time of the watch begin, unless it has begun. The first wait does that, too."""
+        self._deadline_s = min(self._deadline_s, now_s() + self._limit_s)
+
     def wait_until_served(self, within_s: float = math.inf) -> bool:
         """Wait until the clients have been served steadily from now on, by one copy. Return :meth:`is_steady`."""
+        self.start_limit()
         asked_s = now_s()
-        self._deadline_s = min(self._deadline_s, asked_s + self._limit_s)
 
         def is_settled() -> bool:
             return self.is_steady() and now_s() - max(asked_s, self._last_copy_s) >= STEADY_S
 
         poll(is_settled, min(self._deadline_s, asked_s + within_s))
+        # A client that has come back just in time must not count as one that needs a person.
+        poll(lambda: self.is_steady() or not self.is_served(), now_s() + STEADY_S)
         return self.is_steady()
 
     def measure_outages(self) -> dict[str, Outage]:
