@@ -25,7 +25,7 @@ def run_cell(site: Site, event: Event, cell: str) -> Result:
     """Return what the event has cost in the cell SITE-EVENT. Raises an error if the site cannot be repaired."""
     site_name, _, event_name = cell.partition("-")
     known = KNOWN_FAILURES.get(cell)
-    _gather_services(site)
+    gather_services(site)
     exits = _count_exits(site)
     earlier = len(site.list_notifications())
     watch = Watch(site, KNOWN_FAILURE_LIMIT_S if known else PATIENT_LIMIT_S)
@@ -51,7 +51,7 @@ def run_cell(site: Site, event: Event, cell: str) -> Result:
     return Result(site_name, event_name, outages, lost_writes, watch.evidence, notifications, known)
 
 
-def _gather_services(site: Site) -> None:
+def gather_services(site: Site) -> None:
     """Bring all services to ACTIVE, so that a cell is the same whether it runs alone or after others."""
     site.cluster.wait_for("a healthy site", lambda: _is_healthy(site))
     for sid in site.services:

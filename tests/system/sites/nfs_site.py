@@ -5,6 +5,7 @@ The nodes and the client have a kernel each. The witness runs only etcd, so name
 
 from __future__ import annotations
 
+import errno
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -24,6 +25,7 @@ GROUP = "group:nfs"
 WITNESS = "gamma"
 CLIENT = "delta"
 DISK_SIZE = "128M"
+WRITER_UNIT = "nfs-writer"
 WRITER_PORT = 8000
 
 PREPARE_NODE = r"""
@@ -51,6 +53,15 @@ class NfsClient(HttpClient):
     """Passes its records to nfs_writer.py, which holds a lock on a mount of the kernel."""
 
     reconnect_s = 25.0  # the kernel gives its connection up, opens a new one, and reclaims the lock
+
+    def __init__(self, machine: UmlMachine, address: str) -> None:
+        super().__init__("files", [GROUP], f"{address}:{WRITER_PORT}")
+        self._machine = machine
+
+    def has_lost_lock(self) -> bool:
+        """Try a write, and return whether the client's kernel has refused one."""
+        self.write_next()
+        return self._machine.has(f"journalctl --unit {WRITER_UNIT} --grep '\\[Errno {errno.EIO}]'")
 
 
 class NfsSite(Site):
@@ -88,8 +99,9 @@ class NfsSite(Site):
         mount = dict(read_steps(self.guide, {"10.0.0.50": self.address(50)}))["on a client"]
         machine.run_ok(mount)
         shutil.copy(Path(__file__).with_name("nfs_writer.py"), self.cluster.shared)
-        machine.run_ok(f"systemd-run python3 /srv/shared/nfs_writer.py /mnt/files/records {WRITER_PORT}")
-        return [NfsClient("files", self.services, f"{self.cluster.net.address(NAMES.index(CLIENT))}:{WRITER_PORT}")]
+        writer = f"python3 /srv/shared/nfs_writer.py /mnt/files/records {WRITER_PORT}"
+        machine.run_ok(f"systemd-run --unit {WRITER_UNIT} {writer}")
+        return [NfsClient(machine, self.cluster.net.address(NAMES.index(CLIENT)))]
 
     def list_parts(self) -> Sequence[Part]:
         return [

@@ -19,12 +19,12 @@ from tests.support.needs import needs, require
 from tests.support.repository import ROOT
 from tests.system.deploy.machines import build_package
 from tests.system.sites import events
-from tests.system.sites.cells import run_cell
+from tests.system.sites.cells import gather_services, run_cell
 from tests.system.sites.container_site import ContainerSite
 from tests.system.sites.events import Event
 from tests.system.sites.haproxy_site import HaproxySite
 from tests.system.sites.namespace_site import SITES_ROOT
-from tests.system.sites.nfs_site import NFS_ROOT, NfsSite
+from tests.system.sites.nfs_site import GROUP, NFS_ROOT, NfsClient, NfsSite
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedSite
 from tests.system.sites.results import Failure, Result
 from tests.system.sites.site import ACTIVE, Site
@@ -56,13 +56,17 @@ class SiteKeeper:
         self._cleanup = ExitStack()
         self._site: Site | None = None
 
+    def provide(self, kind: type[Site]) -> Site:
+        """Return the site, and set it up first if necessary."""
+        if not self._site:
+            self._site = kind(self._paths.mktemp("site"), self._cleanup, self.package)
+            self._site.set_up()
+        return self._site
+
     def run(self, kind: type[Site], event: Event, cell: str) -> Result:
-        """Run a cell, and set the site up first if necessary. After an error, the next cell gets a new site."""
+        """Run a cell. After an error, the next cell gets a new site."""
         try:
-            if not self._site:
-                self._site = kind(self._paths.mktemp("site"), self._cleanup, self.package)
-                self._site.set_up()
-            return run_cell(self._site, event, cell)
+            return run_cell(self.provide(kind), event, cell)
         except BaseException:
             self.close()
             raise
@@ -119,6 +123,17 @@ class TestNfs:
     @each_event("nfs")
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(NfsSite, event)
+
+    def test_client_is_not_served_after_it_has_lost_its_lock(self, keeper: SiteKeeper) -> None:
+        with closing(keeper):  # the client does not recover
+            site = keeper.provide(NfsSite)
+            gather_services(site)
+            site.run_on(["beta"], "sed -i /scope/d /etc/nfs.conf.d/cluster.conf")
+            site.operator.move(GROUP, "beta")
+            (client,) = site.clients
+            assert isinstance(client, NfsClient)
+            site.cluster.wait_for("a refused write", client.has_lost_lock)
+            assert not client.write_next()
 
 
 class TestPostgresql:
