@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
@@ -31,7 +32,8 @@ from tests.system.sites.site import ACTIVE, Site
 from tests.system.sites.watch import Watch
 
 pytestmark = [
-    *(pytest.mark.slow, pytest.mark.timeout(1800), needs_namespaces, *needs_machines),
+    *(pytest.mark.slow, needs_namespaces, *needs_machines),
+    pytest.mark.timeout(1800, func_only=True),  # the wait for a site's turn does not count
     needs("dh", "ssh-keygen", "psql", "/dev/loop-control", "/dev/net/tun", python="pyghmi"),
     require("the root file systems of the sites", is_met=SITES_ROOT.exists() and NFS_ROOT.exists()),
 ]
@@ -77,7 +79,17 @@ class SiteKeeper:
 
 
 @pytest.fixture(scope="class")
-def keeper(tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[SiteKeeper]:
+def turn(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Wait until the site may run. The NFS site runs alone, and the others run side by side."""
+    # Beside another site, its three kernels were so starved that health checks and calls to the store timed out.
+    mode = fcntl.LOCK_EX if request.cls is TestNfs else fcntl.LOCK_SH
+    with request.path.open() as lock:
+        fcntl.flock(lock, mode)
+        yield
+
+
+@pytest.fixture(scope="class")
+def keeper(tmp_path_factory: pytest.TempPathFactory, package: Path, turn: None) -> Iterator[SiteKeeper]:
     with closing(SiteKeeper(tmp_path_factory, package)) as keeper:
         yield keeper
 
@@ -115,25 +127,8 @@ def plant_failures(site: Site, watch: Watch, repairs: ExitStack) -> None:
     events.power_loss(site, watch, repairs)
 
 
-# One class per site, the longest first, because xdist gives each class to one worker. Its mark for groups does not
-# work: see findings/xdist-ignores-groups-with-pytest-9.2.sh.
-
-
-class TestNfs:
-    @each_event("nfs")
-    def test_cell(self, judge: Judge, event: Event) -> None:
-        judge(NfsSite, event)
-
-    def test_client_is_not_served_after_it_has_lost_its_lock(self, keeper: SiteKeeper) -> None:
-        with closing(keeper):  # the client does not recover
-            site = keeper.provide(NfsSite)
-            gather_services(site)
-            site.run_on(["beta"], "sed -i /scope/d /etc/nfs.conf.d/cluster.conf")
-            site.operator.move(GROUP, "beta")
-            (client,) = site.clients
-            assert isinstance(client, NfsClient)
-            site.cluster.wait_for("a refused write", client.has_lost_lock)
-            assert not client.write_next()
+# One class per site, because xdist gives each class to one worker. Its mark for groups does not work: see
+# findings/xdist-ignores-groups-with-pytest-9.2.sh. The longest sites are first, and the one that runs alone is last.
 
 
 class TestPostgresql:
@@ -171,3 +166,20 @@ class TestUpdate:
     def test_cell(self, judge: Judge, keeper: SiteKeeper, package: Path, release: str, tmp_path: Path) -> None:
         keeper.package = build_package(export_build(release, tmp_path))
         judge(ReleasedSite, partial(events.update, package))
+
+
+class TestNfs:
+    @each_event("nfs")
+    def test_cell(self, judge: Judge, event: Event) -> None:
+        judge(NfsSite, event)
+
+    def test_client_is_not_served_after_it_has_lost_its_lock(self, keeper: SiteKeeper) -> None:
+        with closing(keeper):  # the client does not recover
+            site = keeper.provide(NfsSite)
+            gather_services(site)
+            site.run_on(["beta"], "sed -i /scope/d /etc/nfs.conf.d/cluster.conf")
+            site.operator.move(GROUP, "beta")
+            (client,) = site.clients
+            assert isinstance(client, NfsClient)
+            site.cluster.wait_for("a refused write", client.has_lost_lock)
+            assert not client.write_next()
