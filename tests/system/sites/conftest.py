@@ -1,6 +1,7 @@
 """The package under test, and the table at the end of a run."""
 
 import os
+import shutil
 from pathlib import Path
 
 import msgspec
@@ -16,9 +17,10 @@ RESULTS_FILE = ROOT / "build/sites.json"
 @pytest.fixture(scope="session")
 def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The Debian package of this checkout, or the one that HACORE_TEST_PACKAGE names."""
+    directory = tmp_path_factory.mktemp("package")
     if given := os.environ.get("HACORE_TEST_PACKAGE"):
-        return Path(given).resolve()
-    return build_package(copy_checkout(tmp_path_factory.mktemp("package") / "checkout"))
+        return Path(shutil.copy(given, directory / "hacore_given.deb"))  # the guide installs hacore_*.deb
+    return build_package(copy_checkout(directory / "checkout"))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
