@@ -78,8 +78,8 @@ class SiteKeeper:
         self._cleanup.close()
 
 
-@pytest.fixture(scope="class")
-def turn(request: pytest.FixtureRequest) -> Iterator[None]:
+@pytest.fixture(scope="class", autouse=True)
+def _take_turn(request: pytest.FixtureRequest) -> Iterator[None]:
     """Wait until the site may run. The NFS site runs alone, and the others run side by side."""
     # Beside another site, its three kernels were so starved that health checks and calls to the store timed out.
     mode = fcntl.LOCK_EX if request.cls is TestNfs else fcntl.LOCK_SH
@@ -89,7 +89,7 @@ def turn(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 @pytest.fixture(scope="class")
-def keeper(tmp_path_factory: pytest.TempPathFactory, package: Path, turn: None) -> Iterator[SiteKeeper]:
+def keeper(tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[SiteKeeper]:
     with closing(SiteKeeper(tmp_path_factory, package)) as keeper:
         yield keeper
 
