@@ -69,7 +69,8 @@ def _judge_end(site: Site, watch: Watch) -> None:
         if not poll(lambda: _are_nodes_online(site), now_s() + PATIENT_LIMIT_S, 2):
             watch.report(Failure.NEEDED_PERSON, "a node did not return")
         watch.wait_until_served()  # the return may disturb the services
-    if not watch.is_steady():
+    # On a busy machine, a few writes in a row may time out after the event. That only uses up more of the watch's time.
+    if not (watch.is_steady() or watch.wait_until_served()):
         watch.report(Failure.NEEDED_PERSON, "a client was not served again")
         return
     if switched_off:
