@@ -9,11 +9,14 @@ from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from itertools import count
+from pathlib import Path
 
 from tests.support.processes import try_command
 
 REQUEST_TIMEOUT_S = 2
 READ_TIMEOUT_S = 30
+PSQL = max(map(str, Path("/usr/lib/postgresql").glob("*/bin/psql")), default="psql")
+"""Debian's /usr/bin/psql is a Perl script. With it, each start took 87 ms instead of 16, and starved the sites."""
 
 
 class Client(ABC):
@@ -81,7 +84,7 @@ class SqlClient(Client):
 
     def __init__(self, name: str, services: Sequence[str], address: str) -> None:
         super().__init__(name, services)
-        self._psql = ("psql", "-XAtq", f"host={address} user=shop password=change-me sslmode=disable", "-c")
+        self._psql = (PSQL, "-XAtq", f"host={address} user=shop password=change-me sslmode=disable", "-c")
 
     def write(self, number: int) -> bool:
         with suppress(subprocess.TimeoutExpired):

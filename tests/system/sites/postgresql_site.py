@@ -52,7 +52,10 @@ class PostgresqlSite(NamespaceSite):
         return self.cluster.shared / "dumps"
 
     def adapt_guide(self) -> dict[str, str]:
-        return {"OnCalendar=02:00": "OnCalendar=minutely\nAccuracySec=1s"}
+        return {
+            "OnCalendar=02:00": "OnCalendar=minutely\nAccuracySec=1s",
+            "PGUSER=shop": "PGUSER=shop PATH=/usr/lib/postgresql/17/bin",  # see clients.PSQL
+        }
 
     def create_clients(self) -> Sequence[Client]:
         return SqlClient("database", [DATABASE], self.address(51)), HttpClient("shop", self.services, self.address(50))
