@@ -16,7 +16,7 @@ from tests.support.processes import try_command
 REQUEST_TIMEOUT_S = 2
 READ_TIMEOUT_S = 30
 PSQL = max(map(str, Path("/usr/lib/postgresql").glob("*/bin/psql")), default="psql")
-"""Debian's /usr/bin/psql is a Perl script. With it, each start took 87 ms instead of 16, and starved the sites."""
+"""Debian's /usr/bin/psql is a Perl script. With it, each start took 87 ms instead of 16."""
 
 
 class Client(ABC):
