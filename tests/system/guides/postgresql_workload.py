@@ -12,13 +12,15 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
+from pathlib import Path
 
 from hacore.linux.clock import now_s
 from tests.support.processes import run_in_background
 from tests.system.guides.guide_cluster import GuideCluster
 
 GROUP = "group:shop"
-PSQL = "/usr/lib/postgresql/15/bin/psql"
+PSQL = max(map(str, Path("/usr/lib/postgresql").glob("*/bin/psql")), default="psql")
+"""Debian's /usr/bin/psql is a Perl script. With it, each start took 87 ms instead of 16."""
 WRITE_INTERVAL_S, SAMPLE_INTERVAL_S = 0.1, 0.05
 
 

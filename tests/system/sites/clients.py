@@ -9,14 +9,12 @@ from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from itertools import count
-from pathlib import Path
 
 from tests.support.processes import try_command
+from tests.system.guides.postgresql_workload import PSQL
 
 REQUEST_TIMEOUT_S = 2
 READ_TIMEOUT_S = 30
-PSQL = max(map(str, Path("/usr/lib/postgresql").glob("*/bin/psql")), default="psql")
-"""Debian's /usr/bin/psql is a Perl script. With it, each start took 87 ms instead of 16."""
 
 
 class Client(ABC):

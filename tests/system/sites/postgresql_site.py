@@ -54,7 +54,7 @@ class PostgresqlSite(NamespaceSite):
     def adapt_guide(self) -> dict[str, str]:
         return {
             "OnCalendar=02:00": "OnCalendar=minutely\nAccuracySec=1s",
-            "PGUSER=shop": "PGUSER=shop PATH=/usr/lib/postgresql/17/bin",  # see clients.PSQL
+            "PGUSER=shop": "PGUSER=shop PATH=/usr/lib/postgresql/17/bin",  # skips psql's slow wrapper
         }
 
     def create_clients(self) -> Sequence[Client]:
