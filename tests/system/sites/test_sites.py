@@ -81,7 +81,7 @@ class SiteKeeper:
 @pytest.fixture(scope="class", autouse=True)
 def _take_turn(request: pytest.FixtureRequest) -> Iterator[None]:
     """Wait until the site may run. The NFS site runs alone, and the others run side by side."""
-    # Beside another site, its three kernels got too little CPU time, and calls to the store timed out.
+    # While another site ran, the three NFS machines lacked CPU time, and requests to the store timed out.
     mode = fcntl.LOCK_EX if request.cls is TestNfs else fcntl.LOCK_SH
     with request.path.open() as lock:
         fcntl.flock(lock, mode)
