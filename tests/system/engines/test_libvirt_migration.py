@@ -74,16 +74,22 @@ def move(client: Client) -> Move:
     ("interruption", "was_rebooted"),
     [
         (KILL_VIRSH, False),  # by itself, libvirt would continue
-        ("kill -KILL $(ps -o ppid= -C virsh)", False),
         ("pkill -KILL -x libvirtd", False),
         (KILL_QEMU, True),
     ],
-    ids=["virsh", "lrm", "libvirtd", "qemu"],
+    ids=["virsh", "libvirtd", "qemu"],
 )
 def test_interrupted_copy_leaves_the_guest_on_the_source(move: Move, interruption: str, was_rebooted: bool) -> None:
     move.begin()
     move.source.run_ok(interruption)
     move.check_end(move.source, was_rebooted=was_rebooted)
+
+
+def test_killed_lrm_leaves_the_guest_on_the_source(move: Move) -> None:
+    move.begin()
+    move.source.deaths.expect()
+    move.source.run_ok("kill -KILL $(ps -o ppid= -C virsh)")
+    move.check_end(move.source)
 
 
 def test_stop_during_the_copy_leaves_the_guest_on_the_source(move: Move) -> None:
