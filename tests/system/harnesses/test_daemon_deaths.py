@@ -12,6 +12,7 @@ from hacore.linux.procfs import children
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import ProcessCluster, find_processes
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
+from tests.support.daemon_deaths import DEATH
 from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.etcd.network import needs_namespaces
 from tests.support.machine import HostMachine, needs_machines
@@ -51,6 +52,9 @@ def test_process_cluster_fails(tmp_path: Path) -> None:
         kill_and_wait(cluster.daemon_pid("node1", "lrm"), signal.SIGSEGV)
         kill_and_wait(cluster.host_status()["node2"]["pid"], signal.SIGKILL)
         cluster.send_signal(cluster.daemon_pid("node3", "crm"), signal.SIGKILL)
+        # Until this death is logged, its signal would explain one of the others.
+        console = cluster.home("node3") / "console.log"
+        cluster.wait_for("the report of the CRM's death", lambda: DEATH.search(console.read_text()))
         cluster.wait_for("a new LRM", lambda: cluster.daemon_pids("node1", "lrm"))
         cluster.settle()
         failure = close_with_failure(cleanup)
