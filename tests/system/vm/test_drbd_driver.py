@@ -91,7 +91,7 @@ def test_unsafe_option_in_the_kernel_is_refused(lab: Lab, alpha: RemoteDriver) -
     alpha("start")
     lab.alpha.run("drbdsetup disk-options 0 --fencing=dont-care")
     assert "the kernel lacks" in alpha("read_replica").risk
-    with expect_error(ErrorKind.REFUSED, quote("the kernel lacks")):  # a running primary is not adopted
+    with expect_error(ErrorKind.INVALID_INPUT, quote("the kernel lacks")):  # a running primary is not adopted
         lab.alpha.operator.add(SID)
     lab.alpha.run("drbdadm adjust shop")
 
