@@ -24,6 +24,7 @@ from hacore.admin.api.lasting_stops import refuse_lasting_stops
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import StoreConnection, describe_service
+from hacore.admin.api.update_checks import refuse_unsupported
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.admin.machine.fence_devices import identify_target
@@ -85,6 +86,7 @@ def _check_documents(revision: Revision, mistakes: Mistakes) -> None:
         if not id_.strip() or re.search(r"[\x00-\x1f\x7f-\x9f]", id_):
             with mistakes.at("rules", id_):
                 raise InvalidInputError(f"the rule id {id_!r} is empty or has a control character; choose another")
+    refuse_unsupported(revision, mistakes)
     check_consistency(revision, mistakes)
     check_rules_are_followed(revision, mistakes)
 

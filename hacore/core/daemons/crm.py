@@ -16,7 +16,15 @@ from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
 from hacore.core.documents.progress import LastRound, progress_key
 from hacore.core.documents.rules import CompiledRules
-from hacore.core.documents.schema import STATUS, NodeFailure, dump, members_of, settings_of, status_summary_of
+from hacore.core.documents.schema import (
+    SCHEMA_LEVEL,
+    STATUS,
+    NodeFailure,
+    dump,
+    members_of,
+    settings_of,
+    status_summary_of,
+)
 from hacore.core.documents.service_facts import get_facts_basis
 from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.evidence.reset import find_power_off_limit_s
@@ -442,7 +450,8 @@ class Crm(Daemon):
         if self.is_shutting_down:
             heartbeats[heartbeat_key(self.node)][DEPARTED] = True
             at_s = heartbeats[heartbeat_key(self.node)]["at_s"]
-            heartbeats[progress_key(self.node, self.name)] = dump(LastRound(at_s, is_leaving=True))
+            progress = LastRound(at_s, is_leaving=True, schema_level=SCHEMA_LEVEL)
+            heartbeats[progress_key(self.node, self.name)] = dump(progress)
         return heartbeats
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:

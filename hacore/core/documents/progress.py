@@ -14,6 +14,7 @@ stops, too, the master notices that on its own clock.
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.documents.schema import dump, read_if_valid
 from hacore.core.protocol.durations import Timing
@@ -33,6 +34,8 @@ class LastRound(Struct, frozen=True, omit_defaults=True):
     """Of an LRM: the request ids of the services that it has reported as running, but has not seen running lately."""
     is_leaving: bool = False
     """Of a CRM: whether it was asked to shut down, so that the end of its rounds is no defect."""
+    schema_level: int = 0
+    """The daemon's ``SCHEMA_LEVEL``. Each version rewrites this document, so a rollback lowers the level again."""
 
 
 def progress_key(node: str, daemon: str) -> str:
@@ -49,10 +52,16 @@ def read_progress(snapshot: Snapshot, key: str) -> LastRound | None:
     return read_if_valid(snapshot, key, LastRound)
 
 
+def read_schema_level(snapshot: Snapshot, node: str) -> int:
+    """Return the lower schema level of the node's CRM and LRM when they last ran; 0 if one has reported none."""
+    rounds = [read_progress(snapshot, progress_key(node, daemon)) for daemon in ("crm", "lrm")]
+    return min(last.schema_level if last else 0 for last in rounds)
+
+
 def make_progress_writes(snapshot: Snapshot, key: str, progress: LastRound) -> dict[str, JSON]:
     """Return the write that publishes the progress; none if the published one is good enough."""
     old = read_progress(snapshot, key)
-    if old and old.unconfirmed == progress.unconfirmed and abs(progress.at_s - old.at_s) < REFRESH_S:
+    if old and replace(old, at_s=progress.at_s) == progress and abs(progress.at_s - old.at_s) < REFRESH_S:
         return {}
     return {key: dump(progress)}
 

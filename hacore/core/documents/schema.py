@@ -138,6 +138,8 @@ class Setting(Struct, frozen=True, eq=False):
     minimum: float | None = None
     maximum: float = inf
     """Only together with ``minimum``. Infinity is never allowed."""
+    level: int = 0
+    """The :data:`SCHEMA_LEVEL` that has introduced it. A new setting gets the highest level so far, plus one."""
 
     def check(self, name: str, value: Any) -> None:
         """Raise ValueError if the value is outside the limits."""
@@ -666,6 +668,24 @@ class Settings(Struct, omit_defaults=True):
 
 CLUSTER_SETTINGS = _find_settings(Settings)
 """The stored fields, except timing and fencing. Those that operators set: hacore.admin.api.cluster_settings."""
+
+TYPE_LEVELS: dict[str, int] = {}
+"""Like ``Setting.level``, for each type of service that 0.3.0 lacks."""
+TYPE_KEY_LEVELS: dict[tuple[str, str], int] = {}
+"""Likewise, by type and key."""
+HOLD_LEVELS: dict[str, int] = {}
+"""Likewise, by kind of hold."""
+SCHEMA_LEVEL = max(
+    *(field.setting.level for field in SERVICE_SETTINGS.values()),
+    *(field.setting.level for field in CLUSTER_SETTINGS.values()),
+    *TYPE_LEVELS.values(),
+    *TYPE_KEY_LEVELS.values(),
+    *HOLD_LEVELS.values(),
+)
+"""Which configurations this build supports; 0 for hacore 0.3.0. Commands refuse what is above the level of any node.
+
+The version cannot serve for that, because all builds between two releases have the same one.
+"""
 
 
 class Capacity(Struct):

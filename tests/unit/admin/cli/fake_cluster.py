@@ -23,7 +23,18 @@ from click.testing import CliRunner, Result
 from hacore.admin.cli import main
 from hacore.admin.cli.plan_commands import ConfigurationChange
 from hacore.core.documents.node_reports import PRESENCE_REPORT
-from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, LrmStatus, dump, lrm_key, status_of
+from hacore.core.documents.progress import LastRound, progress_key
+from hacore.core.documents.schema import (
+    MEMBERS,
+    RESOURCES,
+    SCHEMA_LEVEL,
+    SETTINGS,
+    STATUS,
+    LrmStatus,
+    dump,
+    lrm_key,
+    status_of,
+)
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, Committed, Snapshot
@@ -114,6 +125,12 @@ class FakeCluster:
     def configure(self, *sids: str) -> None:
         """Replace all services: the first is on node1, the second on node2, the third on node3."""
         self.put(RESOURCES, dict(zip(sids, map(resource, NODES), strict=False)))
+
+    def mark_updated(self, level: int = SCHEMA_LEVEL) -> None:
+        """Let the daemons of all nodes report this schema level, so that commands accept new settings."""
+        for node in NODES:
+            for daemon in ("crm", "lrm"):
+                self.put(progress_key(node, daemon), dump(LastRound(0.0, schema_level=level)))
 
     def put_record(self, sid: str, record: JSON, **status: JSON) -> None:
         """Replace the master's status by one with this record, and these further fields."""

@@ -29,6 +29,7 @@ def spell_option(name: str, value: JSON) -> str:
 @pytest.mark.parametrize("name", SERVICE_SETTINGS)
 def test_option_is_exported_and_applied(cluster: FakeCluster, name: str) -> None:
     value = choose_other_value(SERVICE_SETTINGS[name])
+    cluster.mark_updated()
     cluster.configure("proc:a")
     cluster.run_ok(f"set proc:a {spell_option(name, value)}")
     file = cluster.write_file(cluster.run_ok("export"))

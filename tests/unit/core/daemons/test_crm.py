@@ -499,10 +499,15 @@ def test_master_reports_the_stalled_crm_of_another_online_node(crm: CrmBench, ex
     assert reports.get("defects/n3") == (None if excuse else {"stalled crm": describe_stall("crm")})
 
 
-def test_departing_crm_announces_the_end_of_its_rounds(crm: CrmBench) -> None:
+def test_departing_crm_announces_the_end_of_its_rounds(crm: CrmBench, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.core.daemons.crm.SCHEMA_LEVEL", 9)
     crm.signal("shutdown")
     writes = crm.serve(crm.daemon.make_heartbeat())
-    assert writes["heartbeat/n1/crm"] == {"at_s": writes[heartbeat_key("n1")]["at_s"], "is_leaving": True}
+    assert writes["heartbeat/n1/crm"] == {
+        "at_s": writes[heartbeat_key("n1")]["at_s"],
+        "is_leaving": True,
+        "schema_level": 9,
+    }
 
 
 # ---------------------------------------------------------------------------------------------------------- fencing

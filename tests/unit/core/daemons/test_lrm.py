@@ -986,20 +986,21 @@ def test_answer_ends_the_retries(lrm: LrmBench) -> None:
         assert bool(lrm.jobs.retries.failed_starts_s) == (code == "retry")
 
 
-def test_renewal_has_the_time_of_the_last_complete_round(lrm: LrmBench) -> None:
+def test_renewal_has_the_time_of_the_last_complete_round(lrm: LrmBench, monkeypatch: pytest.MonkeyPatch) -> None:
     def renew(at_s: float) -> object:
         lrm.read(at_s=at_s)
         lrm.perform(RENEW_LOCK)
         return lrm.get("heartbeat/n1/lrm")
 
+    monkeypatch.setattr("hacore.core.daemons.base.SCHEMA_LEVEL", 9)
     lrm.answers[WallClock] = lambda _: lrm.now_s + 1000.01
     lrm.put(OWN_STATUS, STARTED)
     assert renew(101) is None
     lrm.perform(HEARTBEAT)
-    assert renew(110) == {"at_s": 1101, "unconfirmed": ["7"]}
+    assert renew(110) == {"at_s": 1101, "unconfirmed": ["7"], "schema_level": 9}
     lrm.interrupt()
     lrm.perform(HEARTBEAT)
-    assert renew(115) == {"at_s": 1101, "unconfirmed": ["7"]}
+    assert renew(115) == {"at_s": 1101, "unconfirmed": ["7"], "schema_level": 9}
     assert "heartbeat/n1/lrm" not in lrm.get_first(Transact).writes
 
 
