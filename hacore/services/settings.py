@@ -72,6 +72,11 @@ class TypeSettings(Struct, frozen=True, kw_only=True):
         return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
 
     @classmethod
+    def list_types(cls) -> dict[str, Any]:
+        """Return the declared type of each setting."""
+        return {name: field.type for name, field in _list_fields(cls).items()}
+
+    @classmethod
     def get_timeout_s(cls, config: Config, key: str) -> float:
         """Return a timeout that has a default; the default also replaces an invalid value."""
         return get_duration_s(config, key, _list_fields(cls)[key].default)

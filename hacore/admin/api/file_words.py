@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from typing import Any
 
 import msgspec
 
@@ -55,15 +56,16 @@ COMMON_KEYS = ("node", *SERVICE_SETTINGS, "health", "holds", *OWN_RULES)
 # ------------------------------------------------------------------------------------------------------- durations
 
 
-def list_type_fields(sid: str) -> list[str]:
-    """Return the stored names of the settings of a service's type. Those of durations end in ``_s``."""
+def list_type_fields(sid: str) -> dict[str, Any]:
+    """Return the declared type of each setting of a service's type, by stored name. Durations end in ``_s``."""
     from hacore.core.operations.driver import ServiceError
     from hacore.services.registry import find_driver
 
-    names = ["stop_timeout_s"]
+    kinds: dict[str, Any] = {"stop_timeout_s": float}
     with suppress(ServiceError):  # the validation of the service reports an unknown type
-        names += (name for form in find_driver(sid).settings for name in form.__struct_fields__)
-    return names
+        for form in find_driver(sid).settings:
+            kinds |= form.list_types()
+    return kinds
 
 
 def _show_durations(table: JSON, fields: Collection[str] = Check.__struct_fields__) -> JSON:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api.disk_name_checks import adopt_corrections
 from hacore.admin.api.file_words import OWN_RULES, list_type_fields
+from hacore.admin.api.setting_text import SettingText, parse_setting_text
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import refuse_masks
@@ -59,12 +60,7 @@ def apply_options(sid: str, resource: Resource, options: ServiceOptions) -> Reso
     members = [*resource.part_ids(), *options.get("members", ())]
     sections = {member.partition(":")[2]: member for member in members}
     for key, value in options.get("settings", {}).items():
-        *tables, name = _split_key(key, sections)
-        part = sections.get(".".join(tables)) if tables else sid
-        if part and f"{name}_s" in list_type_fields(part):
-            _set_path(config, [*tables, f"{name}_s"], None if value is None else parse_duration(value))
-        else:
-            _set_path(config, [*tables, name], value)
+        _change_setting(config, sid, sections, key, value)
     for key, path in options.get("secrets", {}).items():
         if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
             raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
@@ -76,6 +72,22 @@ def apply_options(sid: str, resource: Resource, options: ServiceOptions) -> Reso
         return msgspec.convert({**dump(resource), **options, **changed}, Resource)
     except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
         raise ArgumentError(f"invalid option: {problem}") from None
+
+
+def _change_setting(config: dict[str, JSON], sid: str, sections: Mapping[str, str], key: str, value: JSON) -> None:
+    """Store one of ``settings`` in ``config``. ``sections`` has the ids of a group's parts by their names."""
+    path = _split_key(key, sections)
+    section = []
+    if len(path) > 1 and path[0] in sections:
+        sid = sections[path[0]]
+        section.append(path.pop(0))
+    if len(path) == 1 and f"{path[0]}_s" in list_type_fields(sid):
+        path[0] += "_s"
+        if value is not None:
+            value = parse_duration(value)
+    elif isinstance(value, SettingText):
+        value = parse_setting_text(sid, path, str(value))
+    _set_path(config, [*section, *path], value)
 
 
 def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSON]:

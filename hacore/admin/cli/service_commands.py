@@ -6,14 +6,13 @@ import os
 import re
 import signal
 import subprocess
-from contextlib import suppress
 from typing import Any, Literal
 
 import click
-import msgspec
 from msgspec.structs import asdict
 
 from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, STORED_STATES
+from hacore.admin.api.setting_text import SettingText
 from hacore.admin.cli.api_calls import Wait, open_cluster
 from hacore.admin.cli.completion import Service, complete_node, complete_service
 from hacore.admin.cli.json_output import is_json, without_json
@@ -26,7 +25,7 @@ from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 
 
 def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any] | None:
-    """Split each ``KEY=VALUE``. The value is parsed as JSON if possible, else kept as text; "" becomes None."""
+    """Split each ``KEY=VALUE``. An empty value becomes None."""
     settings: dict[str, Any] = {}
     for text in texts:
         key, equals, value = text.partition("=")
@@ -35,9 +34,7 @@ def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...
         if re.fullmatch(r"(?!environment\.|parameters\.)([^.]+\.)?\w+_timeout_s", key):
             raise click.BadParameter(f"write {key.removesuffix('_s')}, with a unit, such as 30s")
         settings.pop(key, None)  # settings are applied in order
-        settings[key] = value or None
-        with suppress(msgspec.DecodeError, UnicodeEncodeError, RecursionError):
-            settings[key] = msgspec.json.decode(value)
+        settings[key] = SettingText(value) or None
     return settings or None
 
 
@@ -163,7 +160,7 @@ SERVICE is TYPE:NAME. Below each type are its settings, for --set KEY=VALUE. A p
 \b
 {{types}}
 
-A VALUE that is valid JSON is parsed as JSON; to store a number as text, quote it twice. Other users of this machine can
+A VALUE has the type of its KEY: text stays as you type it, and a list is given in JSON. Other users of this machine can
 read command lines, so pass passwords as --secret KEY=FILE: FILE contains only the password, and must exist on every
 node. KEY is environment.NAME or parameters.NAME.
 

@@ -24,9 +24,9 @@ def test_add_writes_what_was_given(populated_cluster: FakeCluster) -> None:
     assert populated_cluster.resources == {**others, "proc:new": added}
 
 
-def test_settings_are_json_or_text(cluster: FakeCluster) -> None:
+def test_settings_are_set_and_removed(cluster: FakeCluster) -> None:
     cluster.run_ok(
-        f"{ADD} --set environment.A=text --set stop_timeout=2.5 --set directory=/srv/a=b --set", 'environment.B="1"'
+        f"{ADD} --set environment.A=text --set stop_timeout=2.5 --set directory=/srv/a=b --set environment.B=1"
     )
     config = cluster.resources["proc:new"]["config"]
     assert config.pop("environment") == {"A": "text", "B": "1"}
@@ -36,9 +36,36 @@ def test_settings_are_json_or_text(cluster: FakeCluster) -> None:
     assert config == {"command": "exec ./new", "directory": "/srv/a=b", "environment": {"B": "1"}}
 
 
-def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
-    cluster.run_ok("add ocf:x --node node1 --set agent=no:such --set parameters.a=1e999")
-    assert cluster.resources["ocf:x"]["config"] == {"agent": "no:such", "parameters": {"a": "1e999"}}
+@pytest.mark.parametrize("text", ["8080", "1.10", "true", "null", '"quoted"', '["a"]', '{"file": "/etc/a"}'])
+def test_text_is_stored_as_typed(cluster: FakeCluster, text: str) -> None:
+    cluster.run_ok(f"{ADD} --set", f"environment.PORT={text}")
+    assert cluster.resources["proc:new"]["config"]["environment"] == {"PORT": text}
+
+
+@pytest.mark.parametrize(
+    ("setting", "stored"),
+    [
+        ("parameters.a=1e999", {"parameters": {"a": "1e999"}}),
+        ("parameters.a=1.10", {"parameters": {"a": "1.10"}}),
+        ("parameters.a=24", {"parameters": {"a": 24}}),
+        ('parameters={"a": 1}', {"parameters": {"a": 1}}),
+        ("require_link=0", {"require_link": "0"}),
+        ("check_level=10", {"check_level": 10}),
+        ("validate=false", {"validate": False}),
+    ],
+)
+def test_setting_is_parsed_by_its_type(cluster: FakeCluster, setting: str, stored: dict[str, object]) -> None:
+    cluster.run_ok("add ocf:x --node node1 --set agent=no:such --set", setting)
+    assert cluster.resources["ocf:x"]["config"] == {"agent": "no:such", **stored}
+
+
+def test_setting_of_a_member_is_parsed_by_its_type(cluster: FakeCluster) -> None:
+    cluster.run_ok(
+        "add group:x --node node1 --members proc:a,proc:b --set a.command=true --set", 'b.command=["sleep", "9"]'
+    )
+    config = cluster.resources["group:x"]["config"]
+    assert config["a"] == {"command": "true"}
+    assert config["b"] == {"command": ["sleep", "9"]}
 
 
 @pytest.mark.parametrize(
