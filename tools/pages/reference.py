@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping
-from datetime import timedelta
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,7 @@ import click
 import msgspec
 from msgspec.structs import replace
 
-from hacore.admin.api.cluster_settings import PRESET, SETTINGS, TIMING, find_preset, format_default, is_duration
+from hacore.admin.api.cluster_settings import PRESET, SETTINGS, TIMING, find_preset
 from hacore.admin.api.file_words import STATE_MEANINGS
 from hacore.admin.api.metrics import METRICS
 from hacore.admin.cli import main
@@ -118,19 +117,21 @@ def _format_default(field: Any) -> str:
 
 def _declared_table(settings: Mapping[str, SettingField]) -> Iterable[str]:
     rows = []
-    for name, it in settings.items():
-        shown = "" if it.default == "" else f"`{str(it.default).lower()}`"
-        rows.append((f"`{name}`", shown, _describe_values(it.type, it.setting), it.setting.help))
+    for field in settings.values():
+        default = str(field.show(field.default)).lower()
+        shown = f"`{default}`" if default else ""
+        rows.append((f"`{field.key}`", shown, _describe_values(field), field.setting.help))
     return markdown_table(("setting", "default", "values", "meaning"), rows)
 
 
-def _describe_values(kind: type, setting: Setting) -> str:
+def _describe_values(field: SettingField) -> str:
+    setting = field.setting
     if setting.choices:
         return "<br>".join(f"`{value}`: {meaning}" for value, meaning in setting.choices.items())
     names: dict[type, str] = {bool: "`true`, `false`", int: "integer", float: "number", str: "text"}
-    if kind is timedelta:
+    if field.is_duration:
         return "duration"
-    name = names[kind]
+    name = names[field.type]
     return name if setting.minimum is None else f"{name}, from {setting.minimum:g}"
 
 
@@ -145,13 +146,7 @@ def _settings_page() -> Iterator[str]:
     yield from ("", "## Cluster", "")
     yield "`hacore cluster set` changes these settings. In the cluster file, they are in the table `settings`."
     yield ""
-    yield from _declared_table(
-        {
-            name: replace(field, type=timedelta, default=format_default(name)) if is_duration(name) else field
-            for name, field in SETTINGS.items()
-            if not name.startswith(TIMING)
-        }
-    )
+    yield from _declared_table({name: field for name, field in SETTINGS.items() if not name.startswith(TIMING)})
     yield from ("", "## Timing", "")
     yield "These settings can be [changed on a running cluster](../howto/change-timing.md)."
     yield "The defaults depend on the store. hacore derives all other timeouts: see `hacore cluster timing --verbose`."
@@ -160,7 +155,7 @@ def _settings_page() -> Iterator[str]:
     rows = []
     for name, field in SETTINGS.items():
         if name == PRESET:
-            meaning = f"{field.setting.help}<br>{_describe_values(str, field.setting)}"
+            meaning = f"{field.setting.help}<br>{_describe_values(field)}"
             rows.append((f"`{name}`", *(f"`{find_preset(timing)}`" for timing in timings), meaning))
         elif name.startswith(TIMING):
             defaults = (f"`{format_duration(timing[field.name])}`" for timing in timings)

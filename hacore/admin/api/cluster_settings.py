@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from hacore.core.documents.schema import CLUSTER_SETTINGS, Setting, SettingField, Settings, dump
-from hacore.core.documents.time_units import format_duration, parse_duration
+from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS, SETTING_NAMES, Timing, TimingError
 from hacore.core.protocol.requests import JSON
@@ -42,7 +42,7 @@ _TIMING_DURATIONS = {
     "reboot_timeout": ("reboot_s", "How long services wait for a node that reboots, before they start elsewhere."),
 }
 SETTINGS: Mapping[str, SettingField] = {
-    **{name.removesuffix("_s"): field for name, field in CLUSTER_SETTINGS.items() if name not in _FINE_TUNING},
+    **{field.key: field for name, field in CLUSTER_SETTINGS.items() if name not in _FINE_TUNING},
     PRESET: SettingField("", str, None, Setting("Sets timing.outage and timing.pause.", choices=_PRESET_MEANINGS)),
     **{
         TIMING + name: SettingField(stored, float, None, Setting(text))
@@ -54,11 +54,6 @@ _BY_STORED_NAME = {field.name: name for name, field in SETTINGS.items() if field
 INTERNAL_TIMING = [name for name in SETTING_NAMES if name not in _BY_STORED_NAME]
 
 
-def is_duration(name: str) -> bool:
-    """Whether the value of this setting is written with a unit of time."""
-    return SETTINGS[name].name.endswith("_s")
-
-
 def parse_setting(name: str, value: JSON) -> JSON:
     """Return a value as it is stored. None stands for the default. Raises InvalidInputError."""
     if name not in SETTINGS:
@@ -67,7 +62,7 @@ def parse_setting(name: str, value: JSON) -> JSON:
         return None
     field = SETTINGS[name]
     try:
-        stored = parse_duration(value) if is_duration(name) else msgspec.convert(value, field.type)
+        stored = parse_duration(value) if field.is_duration else msgspec.convert(value, field.type)
         field.setting.check(name, stored)
         if not name.startswith(TIMING):
             msgspec.convert({field.name: stored}, Settings)
@@ -139,7 +134,7 @@ def list_settings(settings: Settings) -> dict[str, JSON]:
     for name, field in SETTINGS.items():
         value = (settings.timing if name.startswith(TIMING) else plain).get(field.name)
         if value is not None:
-            found[name] = format_duration(value) if is_duration(name) and type(value) in {int, float} else value
+            found[name] = field.show(value)
     return found
 
 
@@ -162,9 +157,3 @@ def nest_timing(values: Mapping[str, JSON]) -> dict[str, JSON]:
     table = {name: value for name, value in values.items() if not name.startswith(TIMING)}
     timing = {name.removeprefix(TIMING): value for name, value in values.items() if name not in table}
     return {**table, "timing": timing} if timing else table
-
-
-def format_default(name: str) -> JSON:
-    """Return the default of a setting as operators write it; None if it depends on the store."""
-    default = SETTINGS[name].default
-    return format_duration(default) if default is not None and is_duration(name) else default

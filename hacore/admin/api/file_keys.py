@@ -54,7 +54,7 @@ def _declare_setting(declared: SettingField) -> Key:
     kind: Any = {bool: Flag, str: Text}.get(declared.type)
     if choices := tuple(STORED_STATES if declared.name == "state" else setting.choices):
         kind = Annotated[Literal[choices], Meta(description=f"one of {', '.join(choices)}")]
-    elif declared.name.endswith("_s"):
+    elif declared.is_duration:
         kind = Duration
     elif setting.metavar == "SIZE":
         kind = Size
@@ -83,7 +83,7 @@ _TCP = Key(Annotated[str, Meta(description='HOST:PORT in quotes, such as "127.0.
 _HEALTH = Key(_declare_fields(Check) | {"tcp": _TCP}, "A health check, with one of command, http and tcp.")
 _COMMON = {
     "node": Key(Text, "Where it runs already, or is started first. Counts only when the service is added."),
-    **{name: _declare_setting(declared) for name, declared in SERVICE_SETTINGS.items()},
+    **{declared.key: _declare_setting(declared) for declared in SERVICE_SETTINGS.values()},
     "health": _HEALTH,
     "holds": Key(Annotated[list[str], Meta(description='a list such as ["mount:/srv"]')], "What its commands create."),
     **{key: Key(Nodes if key in NODE_RULES else Services, text) for key, text in OWN_RULES.items()},

@@ -50,7 +50,8 @@ _STRICT_RULES = {"only_on": "prefer", "never_on": "avoid"}
 RULE_KINDS = ("prefer", "avoid", "together", "apart", "after", "requires", "check")
 """The table of a rule has exactly one of these keys."""
 _RULE_DETAILS = ("strict", "timeout_s", "disable", "comment")
-COMMON_KEYS = ("node", *SERVICE_SETTINGS, "health", "holds", *OWN_RULES)
+_COMMON_FIELDS = ("node", *SERVICE_SETTINGS, "health", "holds", *OWN_RULES)
+COMMON_KEYS = tuple(name.removesuffix("_s") for name in _COMMON_FIELDS)
 """The keys of a service that do not belong to its type."""
 
 # ------------------------------------------------------------------------------------------------------- durations
@@ -90,7 +91,8 @@ def list_member_keys(sid: str, table: Mapping[str, JSON]) -> dict[str, str]:
     if not sid.startswith("group:") or not isinstance(members, list):
         return {}
     names = {str(member): str(member).partition(":")[2] for member in members}
-    return {member if name in COMMON_KEYS else name: member for member, name in names.items()}
+    taken = {*COMMON_KEYS, *_COMMON_FIELDS}
+    return {member if name in taken else name: member for member, name in names.items()}
 
 
 def drop_empty_tables(table: Mapping[str, JSON]) -> dict[str, JSON]:
@@ -111,7 +113,7 @@ def show_service(sid: str, stored: Mapping[str, JSON]) -> dict[str, JSON]:
         table = _show_part(sid, config, {})
         # A plug-in may have a setting with the name of a common key. That one stands below the service's id.
         table[sid] = {key: table.pop(key) for key in COMMON_KEYS if key in table}
-    common = {key: stored[key] for key in COMMON_KEYS if key in stored}
+    common = _show_durations({name: stored[name] for name in _COMMON_FIELDS if name in stored}, SERVICE_SETTINGS)
     if "state" in common:
         common["state"] = REQUEST_WORDS.get(common["state"], common["state"])
     return drop_empty_tables({**table, **common, "health": _show_durations(stored.get("health", {}))})
@@ -124,8 +126,8 @@ def _show_part(sid: str, config: JSON, check: JSON) -> JSON:
 
 def store_service(sid: str, table: Mapping[str, JSON]) -> dict[str, JSON]:
     """Undo :func:`show_service` for a result of ``read_service``."""
-    stored = {key: value for key, value in table.items() if key in COMMON_KEYS and key not in OWN_RULES}
-    config = {key: value for key, value in table.items() if key not in COMMON_KEYS}
+    stored = {key: value for key, value in table.items() if key in _COMMON_FIELDS and key not in OWN_RULES}
+    config = {key: value for key, value in table.items() if key not in _COMMON_FIELDS}
     config |= config.pop(sid, {})
     checks = {}
     for key, member in list_member_keys(sid, table).items():

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from hacore.admin.api.cluster_settings import SETTINGS, TIMING, format_default, is_duration
+from hacore.admin.api.cluster_settings import SETTINGS, TIMING
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.cli.api_calls import Wait, open_cluster, report
 from hacore.admin.cli.completion import Node, OptionalNode
@@ -47,7 +47,7 @@ def _list_settings() -> str:
     """Return the lines of the help that explain the cluster's settings and their values."""
     lines = []
     for name, declared in SETTINGS.items():
-        default = format_default(name)
+        default = declared.show(declared.default)
         lines.append(f"  {name}" if default in {None, ""} else f"  {name} (default: {format_value(default)})")
         lines += TextWrapper(76, " " * 6, " " * 6).wrap(declared.setting.help)
         for value, meaning in declared.setting.choices.items():
@@ -100,7 +100,7 @@ def _split_assignment(text: str, example: str = "ip=10.0.0.11") -> tuple[str, st
 def _parse_setting(text: str) -> tuple[str, Any]:
     """Parse one NAME=VALUE. A value of None restores the default."""
     name, value = _split_assignment(text, "rebalance=true")
-    if name in SETTINGS and SETTINGS[name].type is not str and not is_duration(name):
+    if name in SETTINGS and SETTINGS[name].type is not str and not SETTINGS[name].is_duration:
         with suppress(json.JSONDecodeError, RecursionError):
             return name, json.loads(value)
     return name, value or None

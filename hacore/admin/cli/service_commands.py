@@ -40,11 +40,14 @@ def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...
 
 def _make_option(declared: SettingField) -> Decorator:
     """Return the option for a setting of services. Its value is None unless it is given."""
-    setting, flag = declared.setting, declared.name.replace("_", "-")
+    setting = declared.setting
+    flag = declared.key.replace("_", "-")
     if declared.type is bool:
         default = "yes" if declared.default else "no"
         return click.option(f"--{flag}/--no-{flag}", default=None, help=f"{setting.help} Default: {default}.")
-    text = f"{setting.help} Default: {declared.default}." if declared.default else setting.help
+    text = f"{setting.help} Default: {declared.show(declared.default)}." if declared.default else setting.help
+    if declared.is_duration:
+        return seconds_option(f"--{flag}", declared.name, help=text)
     if choices := list(STORED_STATES if declared.name == "state" else setting.choices):
         return click.option(f"--{flag}", type=click.Choice(choices), help=text)
     kind: Any = declared.type

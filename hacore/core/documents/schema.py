@@ -37,6 +37,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.time_units import format_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import Lock, agent_lock_key
@@ -159,6 +160,22 @@ class SettingField(Struct, frozen=True):
     type: type
     default: Any
     setting: Setting
+
+    @property
+    def is_duration(self) -> bool:
+        """Whether the value is stored in seconds, and written with a unit of time."""
+        return self.name.endswith("_s")
+
+    @property
+    def key(self) -> str:
+        """The name that operators write: that of the field, without the ``_s`` of a duration."""
+        return self.name.removesuffix("_s")
+
+    def show(self, value: JSON) -> JSON:
+        """Return a stored value as operators write it. An invalid value stays as it is."""
+        if self.is_duration and type(value) in {int, float}:
+            return format_duration(value)
+        return value
 
 
 def _find_settings(struct: type[Struct]) -> dict[str, SettingField]:

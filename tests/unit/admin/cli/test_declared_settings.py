@@ -19,11 +19,11 @@ def choose_other_value(declared: SettingField) -> JSON:
     return min(declared.default + 1, declared.setting.maximum)
 
 
-def spell_option(name: str, value: JSON) -> str:
-    flag = name.replace("_", "-")
+def spell_option(declared: SettingField, value: JSON) -> str:
+    flag = declared.key.replace("_", "-")
     if isinstance(value, bool):
         return f"--{flag}" if value else f"--no-{flag}"
-    return f"--{flag} {value}"
+    return f"--{flag} {declared.show(value)}"
 
 
 @pytest.mark.parametrize("name", SERVICE_SETTINGS)
@@ -31,7 +31,7 @@ def test_option_is_exported_and_applied(cluster: FakeCluster, name: str) -> None
     value = choose_other_value(SERVICE_SETTINGS[name])
     cluster.mark_updated()
     cluster.configure("proc:a")
-    cluster.run_ok(f"set proc:a {spell_option(name, value)}")
+    cluster.run_ok(f"set proc:a {spell_option(SERVICE_SETTINGS[name], value)}")
     file = cluster.write_file(cluster.run_ok("export"))
     cluster.configure("proc:a")
     cluster.run_ok("apply", file)
@@ -41,12 +41,8 @@ def test_option_is_exported_and_applied(cluster: FakeCluster, name: str) -> None
 @pytest.mark.parametrize("name", SERVICE_SETTINGS)
 def test_schema_and_scenarios_have_the_setting(name: str) -> None:
     declared = SERVICE_SETTINGS[name]
-    assert (
-        make_schema()["properties"]["services"]["patternProperties"]["^proc:"]["anyOf"][0]["properties"][name][
-            "description"
-        ]
-        == declared.setting.help
-    )
+    keys = make_schema()["properties"]["services"]["patternProperties"]["^proc:"]["anyOf"][0]["properties"]
+    assert keys[declared.key]["description"] == declared.setting.help
     value = choose_other_value(declared)
     given = int(value) if name == "failback" else value  # as in Proxmox VE HA
     services = {"vm:1": {"node": "n1", name: given}}
