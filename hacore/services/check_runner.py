@@ -7,7 +7,7 @@ import signal
 import socket
 import ssl
 from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from http.client import BAD_REQUEST, OK, HTTPConnection, HTTPException
 from typing import Any
 from urllib.parse import urlsplit
@@ -20,6 +20,7 @@ from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import in_session
 from hacore.linux.tasks import BackgroundTask
+from hacore.linux.tcp import connect_to_any
 from hacore.services.execution import helper_process
 from hacore.services.execution.helper_process import HelperTimeoutError
 
@@ -83,38 +84,31 @@ def _run_command(check: Check, variables: Mapping[str, str] | None) -> CheckResu
     return CheckResult("unknown" if could_not_run else "failed", ended.reason)
 
 
-def _look_up(check: Check) -> list[tuple[str, int]]:
+def _look_up(check: Check) -> list[Any]:
     """Return the addresses of the check's server. Raises ServiceError if the lookup fails, and OSError."""
     url, found = urlsplit(check.http or f"tcp://{check.tcp}"), list[Any]()
     port = url.port or _DEFAULT_PORTS[url.scheme]
     lookup = BackgroundTask(lambda: found.extend(socket.getaddrinfo(url.hostname, port, type=socket.SOCK_STREAM)))
     try:
         if lookup.finish(now_s() + LOOKUP_TIMEOUT_S):
-            return [(address[0], port) for *_, address in found]
+            return found
     except socket.gaierror as problem:
         raise ServiceError(f"the lookup of its host name has failed: {problem.strerror}") from None
     raise ServiceError(f"the lookup of its host name has timed out after {LOOKUP_TIMEOUT_S:g} s")
 
 
-def _run_request(check: Check, addresses: Sequence[tuple[str, int]]) -> CheckResult:
+def _run_request(check: Check, addresses: Sequence[Any]) -> CheckResult:
+    until_s = now_s() + check.timeout_s
+
     def request() -> None:
-        with _connect(addresses, check.timeout_s) as connected:
+        with connect_to_any(addresses, until_s) as connected:
             if check.http:
                 _get(check.http, connected)
 
     # In a thread, because a socket's timeout does not limit an answer that trickles in.
-    if not BackgroundTask(request).finish(now_s() + check.timeout_s):
+    if not BackgroundTask(request).finish(until_s):
         raise TimeoutError
     return _PASSED
-
-
-def _connect(addresses: Sequence[tuple[str, int]], timeout_s: float) -> socket.socket:
-    """Connect to the first address that accepts. Raises the OSError of the last one."""
-    *preferred, last = addresses
-    for address in preferred:
-        with suppress(OSError):
-            return socket.create_connection(address, timeout_s)
-    return socket.create_connection(last, timeout_s)
 
 
 def _get(text: str, connected: socket.socket) -> None:

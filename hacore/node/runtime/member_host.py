@@ -35,6 +35,7 @@ from hacore.linux.peer_socket import find_addresses, has_carrier
 from hacore.linux.reboot import reboot_without_sync
 from hacore.linux.systemd_units import run_program
 from hacore.linux.tasks import map_in_parallel
+from hacore.linux.tcp import connect_to_any
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
@@ -207,7 +208,9 @@ def _ask_as_peer(request: requests.AskMembers | requests.AskRevision) -> object:
 
 def is_listening(address: str) -> bool:
     """Whether a member of any cluster accepts connections at this address."""
-    with suppress(OSError), socket.create_connection((address, PEER_PORT), OPERATOR_TIMEOUT_S):
+    with suppress(OSError):
+        addresses = socket.getaddrinfo(address, PEER_PORT, type=socket.SOCK_STREAM)
+        connect_to_any(addresses, now_s() + OPERATOR_TIMEOUT_S).close()
         return True
     return False
 

@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 from hacore.core.errors import HacoreError
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
+from hacore.linux.tcp import connect_to_any
 from hacore.node.stores import StoreError
 
 
@@ -219,32 +220,9 @@ class EtcdConnection:
 def connect_socket(
     endpoint: EtcdEndpoint, tls: TlsFiles | None, until_s: float, options: Sequence[tuple[int, int, int]] = ()
 ) -> socket.socket:
-    """Connect to one of the etcd member's addresses; each gets an equal share of the remaining time.
-
-    ``options`` are arguments of ``setsockopt``. Raises OSError.
-    """
-    problem: OSError = OSError("no address")
-    addresses = endpoint.addresses(until_s)
-    for number, (family, kind, protocol, _, address) in enumerate(addresses):
-        sock = socket.socket(family, kind, protocol)
-        try:
-            sock.settimeout(max((until_s - now_s()) / (len(addresses) - number), 0.001))
-            for option in options:
-                sock.setsockopt(*option)
-            sock.connect(address)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if tls:
-                sock.settimeout(max(until_s - now_s(), 0.001))
-                sock = tls.wrap_socket(sock, endpoint.host)
-        except OSError as error:
-            problem = error
-            sock.close()
-        except BaseException:
-            sock.close()
-            raise
-        else:
-            return sock
-    raise problem
+    """Connect to the etcd member. ``options`` are arguments of ``setsockopt``. Raises OSError."""
+    handshake = partial(tls.wrap_socket, host=endpoint.host) if tls else None
+    return connect_to_any(endpoint.addresses(until_s), until_s, options, handshake)
 
 
 @contextmanager

@@ -118,3 +118,18 @@ def test_server_that_never_answers_passes_only_tcp() -> None:
         assert run_once(tcp=address) == PASSED
         assert run_once(http=f"http://{address}", timeout_s=0.05) == failed(f"timed out after 0.05 s at {address}")
     assert run_once(tcp=address) == failed(f"Connection refused at {address}")
+
+
+def test_second_address_is_tried_if_the_first_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+    resolve = socket.getaddrinfo
+
+    def resolve_to_both(host: str, *arguments: Any, **options: Any) -> list[Any]:
+        addresses = ["127.0.0.2", "127.0.0.1"] if host == "web.example" else [host]
+        return [found for address in addresses for found in resolve(address, *arguments, **options)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve_to_both)
+    with socket.create_server(("127.0.0.1", 0)) as working:
+        port = working.getsockname()[1]
+        silent = ("127.0.0.2", port)
+        with socket.create_server(silent, backlog=0), socket.create_connection(silent):  # fills the backlog
+            assert run_check(Check(tcp=f"web.example:{port}", timeout_s=6)) == PASSED
