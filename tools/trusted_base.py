@@ -26,6 +26,7 @@ NOT_NEEDED_FOR_SAFETY = {
         "node.trace.*",
         "node.reports.*",
         "services.agent_log",
+        "linux.error_log",
         "linux.systemd_status",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (

@@ -20,6 +20,7 @@ from math import inf
 from typing import Generic, ParamSpec, TypeVar
 
 from hacore.linux.clock import now_s
+from hacore.linux.error_log import ErrorLog, ErrorTypes
 
 P = ParamSpec("P")
 A = TypeVar("A")
@@ -140,10 +141,16 @@ def map_in_parallel(function: Callable[[B], A], items: Iterable[B]) -> list[A]:
 
 
 class BackgroundTask:
-    """Runs a function in a thread, at most once at a time. Its methods may be called from any thread."""
+    """Runs a function in a thread, at most once at a time. Its methods may be called from any thread.
 
-    def __init__(self, function: Callable[[], object], name: str = "background") -> None:
-        self._function, self._name = function, name
+    Each exception that is new since the last success is logged, and so is a lack of threads. Only the ``expected``
+    ones are left out: name those that the caller of :meth:`finish`, or other code, reports.
+    """
+
+    def __init__(self, function: Callable[[], object], name: str = "background", expected: ErrorTypes = ()) -> None:
+        self._function = function
+        self._name = name
+        self._log = ErrorLog(name, expected)
         self._lock = threading.Lock()
         self._task = Task(name, function)
         self._problems: list[BaseException] = []
@@ -151,14 +158,27 @@ class BackgroundTask:
         self._started_s = -inf
 
     def start(self) -> None:
-        """Start the function, unless it is running. Its exceptions are ignored, and so is a lack of threads."""
+        """Start the function, unless it is running."""
         with self._lock:
             if not self._task.is_alive():
                 self._problems = []
-                self._task = Task(self._name, self._function, self._problems.append)
+                self._task = Task(self._name, self._run, self._record_problem)
                 self._task.start()
                 if self._task.has_started:
                     self._started_s = now_s()
+
+    def _run(self) -> None:
+        self._function()
+        self._log.clear()
+
+    def _record_problem(self, problem: BaseException) -> None:
+        self._problems.append(problem)
+        self._log.add(problem)
+
+    @property
+    def failure(self) -> str:
+        """The name of the type of the last unexpected exception; "" if a run has succeeded since."""
+        return self._log.last_type
 
     @property
     def has_started(self) -> bool:

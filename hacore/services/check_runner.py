@@ -34,6 +34,8 @@ _DEFAULT_PORTS = {"http": 80, "https": 443}
 _SHELL_CANNOT_FORK = "Cannot fork"
 """What dash prints if the machine has run out of processes. Its exit code is then 2, as for many failures."""
 _LOCAL_ERRORS = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EAGAIN}
+_REPORTED_ERRORS = (OSError, HTTPException, ValueError)
+"""They become the result of the check. A log line might show a secret of the URL."""
 _PASSED = CheckResult("passed")
 _survivors: dict[tuple[str, str], list[procfs.Process]] = {}
 """By command and variables: what the last run has left at its timeout. On a dead mount, processes outlast SIGKILL."""
@@ -88,7 +90,9 @@ def _look_up(check: Check) -> list[Any]:
     """Return the addresses of the check's server. Raises ServiceError if the lookup fails, and OSError."""
     url, found = urlsplit(check.http or f"tcp://{check.tcp}"), list[Any]()
     port = url.port or _DEFAULT_PORTS[url.scheme]
-    lookup = BackgroundTask(lambda: found.extend(socket.getaddrinfo(url.hostname, port, type=socket.SOCK_STREAM)))
+    lookup = BackgroundTask(
+        lambda: found.extend(socket.getaddrinfo(url.hostname, port, type=socket.SOCK_STREAM)), expected=_REPORTED_ERRORS
+    )
     try:
         if lookup.finish(now_s() + LOOKUP_TIMEOUT_S):
             return found
@@ -106,7 +110,7 @@ def _run_request(check: Check, addresses: Sequence[Any]) -> CheckResult:
                 _get(check.http, connected)
 
     # In a thread, because a socket's timeout does not limit an answer that trickles in.
-    if not BackgroundTask(request).finish(until_s):
+    if not BackgroundTask(request, expected=_REPORTED_ERRORS).finish(until_s):
         raise TimeoutError
     return _PASSED
 

@@ -20,7 +20,7 @@ SCOPE = {
     "options": 318,
     "settings of a service": 12,
     "settings of the cluster, with its timing": 18,
-    "codes": 111,
+    "codes": 112,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
 }

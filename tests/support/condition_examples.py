@@ -145,6 +145,7 @@ EXAMPLES = {
     WarningCode.CRASH_LOOP: Example(status={"crash_loops": {WEB: {"crashes": 2, "is_looping": True}}}),
     WarningCode.MOUNT_HANGING: Example({"mounts/node1": ["/mnt/backup"]}),
     WarningCode.DISK_FULL: Example({"disk/node1": "/var/lib/hacore has less than 200 MiB free"}),
+    WarningCode.SAFETY_TASK_FAILED: Example({"tasks/lrm/node1": {"search for shared storage": "KeyError"}}),
     WarningCode.REPORT_OUTDATED: Example({agent_lock_key("node1"): Lock().to_document()}),
     WarningCode.NODE_MAINTENANCE: Example(status={"maintenance": ["node1"]}),
     WarningCode.NODE_OVERCOMMITTED: Example(config={"memory": "2G"}, documents=SMALL_NODES),

@@ -130,6 +130,8 @@ class WarningCode(StrEnum):
     """A mounted file server does not answer, so [stops and moves](outages.md#ordinary-stops) fail on the node."""
     DISK_FULL = "disk_full", "node"
     """The disk with the node's state is nearly full, or refuses writes. Starts of services may fail there."""
+    SAFETY_TASK_FAILED = "safety_task_failed", "node"
+    """A background task that guards against a double run or a late write fails. The node's journal has the error."""
     NODE_SHUTTING_DOWN = "node_shutting_down", "node", "obstacle"
     """The node stops its services for a shutdown. They start elsewhere when that is done."""
     NODE_MAINTENANCE = "node_maintenance", "node"

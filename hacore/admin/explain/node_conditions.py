@@ -13,6 +13,7 @@ from hacore.core.documents.node_reports import (
     HANGS_REPORT,
     MOUNTS_REPORT,
     SOFTDOG_REPORT,
+    TASK_REPORTS,
     describe_defects,
     describe_hang,
 )
@@ -132,11 +133,23 @@ def _check_defects(view: ClusterView, name: str) -> Conditions:
             yield WarningCode.NODE_DEFECTIVE(
                 name, f"{name} cannot {effect}", "run `journalctl -u hacore` there", cause=describe_stall(daemon)
             )
+    yield from _check_safety_tasks(view.snapshot, name)
     yield from check_mounts(view.snapshot, name)
     if shortage := DISK_REPORT.read(view.snapshot, name):
         yield WarningCode.DISK_FULL(
             name, f"starts on {name} may fail", "run `df -h` and `hacore doctor` there", cause=shortage
         )
+
+
+def _check_safety_tasks(snapshot: Snapshot, name: str) -> Conditions:
+    for report in TASK_REPORTS.values():
+        for purpose, error in report.read(snapshot, name).items():
+            yield WarningCode.SAFETY_TASK_FAILED(
+                name,
+                f"{name} fails to {purpose}",
+                "run `journalctl -u hacore -p warning` there",
+                cause=f"that task has ended with {error}",
+            )
 
 
 def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Condition:

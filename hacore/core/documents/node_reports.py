@@ -191,6 +191,8 @@ REPLICAS_REPORT = NodeReport("replica/node/", dict[str, ReplicaReport | str])
 LostMachine: TypeAlias = Literal["powered", "serving"]
 LOST_MACHINES_REPORT = NodeReport("lost/", dict[str, LostMachine])
 """Written by the CRM: the machines that `recover` or `restore` has left behind, and that have returned unjoined."""
+TASK_REPORTS = {daemon: NodeReport(f"tasks/{daemon}/", dict[str, str]) for daemon in ("crm", "lrm")}
+"""Each daemon's failing background tasks that safety needs, by their purpose: the type of the exception."""
 
 NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     PRESENCE_REPORT,
@@ -209,6 +211,7 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     LOAD_REPORT,
     REPLICAS_REPORT,
     LOST_MACHINES_REPORT,
+    *TASK_REPORTS.values(),
 )
 
 

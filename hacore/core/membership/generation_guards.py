@@ -132,11 +132,13 @@ class NoticeReceiver:
         return True
 
     def leave(self) -> RequestGenerator[None]:
-        """Record the higher generation, and reset the machine, which ends its services."""
-        with suppress(HacoreError, OSError):  # the notice is repeated
-            # If the reset fails, the disk has the new generation already, but these daemons still serve the old one.
-            if not self._is_outdated:
-                self._own_generation = yield from read_generation()  # `hacore cluster recover` raises it
-                self._is_outdated = self._highest_notice > self._own_generation
-            if self._is_outdated:
-                yield from _reset_outdated_machine(self._highest_notice)
+        """Record the higher generation, and reset the machine, which ends its services.
+
+        Raises HacoreError and OSError. The next notice then causes another attempt.
+        """
+        # If the reset fails, the disk has the new generation already, but these daemons still serve the old one.
+        if not self._is_outdated:
+            self._own_generation = yield from read_generation()  # `hacore cluster recover` raises it
+            self._is_outdated = self._highest_notice > self._own_generation
+        if self._is_outdated:
+            yield from _reset_outdated_machine(self._highest_notice)

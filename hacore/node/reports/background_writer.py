@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from queue import SimpleQueue
 
+from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import Task
 
 MAX_QUEUED = 10_000
@@ -26,7 +26,7 @@ class BackgroundWriter:
         self._thread.start()
 
     def submit(self, task: Callable[[], object]) -> None:
-        """Queue a task. Never waits. The task is dropped if the disk hangs, and its exceptions are ignored."""
+        """Queue a task. Never waits. The task is dropped if the disk hangs, and new exceptions are logged."""
         if self._tasks.qsize() < MAX_QUEUED:
             self._tasks.put(task)
 
@@ -40,6 +40,7 @@ class BackgroundWriter:
         self._thread.join(timeout_s)
 
     def _run(self) -> None:
+        errors = ErrorLog(self._thread.name)
         while task := self._tasks.get():
-            with suppress(Exception):  # a lost line is no reason to fence the node
+            with errors.catch():  # a lost line is no reason to fence the node
                 task()

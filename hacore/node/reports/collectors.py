@@ -12,8 +12,7 @@ import re
 import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import closing, suppress
-from functools import lru_cache
+from contextlib import closing
 from math import inf
 from pathlib import Path
 from typing import Any, Generic, TypeAlias, TypeVar
@@ -49,6 +48,7 @@ from hacore.core.operations.service import Service, is_upgrading
 from hacore.core.protocol.requests import Committed, Job, Problem
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
+from hacore.linux.error_log import ErrorLog
 from hacore.linux.file_access import open_private
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.config import machine
@@ -117,12 +117,12 @@ def list_plain_collectors(directory: Path, home: Path, config: machine.Config) -
 
 
 class ReportPublisher(Generic[T]):
-    """Keeps one report of the node up to date. ``warn`` gets each new problem other than those of the store."""
+    """Keeps one report of the node up to date."""
 
-    def __init__(self, collector: Collector[T], open_store: Callable[[], Store], warn: Callable[[str], None]) -> None:
+    def __init__(self, collector: Collector[T], open_store: Callable[[], Store]) -> None:
         self._collector, self._open_store = collector, open_store
-        self._warn = lru_cache(1)(warn)  # does not repeat the last warning
-        self._task = BackgroundTask(self._update, collector.report.prefix)
+        # The LRM's own calls report the errors of the store.
+        self._task = BackgroundTask(self._update, collector.report.prefix, expected=(StoreError,))
         self._duties: NodeDuties | None = None
         self._collected: NodeDuties | None = None
         """The duties with which the last collection began."""
@@ -147,18 +147,13 @@ class ReportPublisher(Generic[T]):
         assert duties
         key = self._collector.report.key(duties.node)
         began_s = now_s()
-        try:
-            report = self._collector.collect(duties)
-            if (took_s := now_s() - began_s) >= SLOW_COLLECTION_S:
-                self._not_before_s = now_s() + min(DELAY_FACTOR * took_s, MAX_DELAY_S)
-            if report is None:
-                return
-            if self._published is None or self._collector.is_worth_writing(report, self._published):
-                self._write(key, report)
-        except StoreError:
-            pass  # the LRM's own calls report it
-        except Exception as problem:
-            self._warn(f"cannot update the report {key}: {problem!r}; the daemon continues")
+        report = self._collector.collect(duties)
+        if (took_s := now_s() - began_s) >= SLOW_COLLECTION_S:
+            self._not_before_s = now_s() + min(DELAY_FACTOR * took_s, MAX_DELAY_S)
+        if report is None:
+            return
+        if self._published is None or self._collector.is_worth_writing(report, self._published):
+            self._write(key, report)
 
     def _write(self, key: str, report: T) -> None:
         document = json.loads(json.dumps(dump(report)))  # stores accept no tuples
@@ -225,6 +220,7 @@ class LoadCollector(Collector[LoadReport]):
         self._readings: dict[str, Reading] = {}
         self._sizes: dict[str, Capacity] = {}
         self._asked: set[str] = set()
+        self._errors = ErrorLog("measure services", expected=(ServiceError, OSError))  # a service may just have ended
 
     def is_needed(self, duties: NodeDuties, published: LoadReport | None) -> bool:
         # With the scheduler `basic`, one report without usage is enough.
@@ -253,7 +249,7 @@ class LoadCollector(Collector[LoadReport]):
             self._asked, self._sizes_due_s = set(), now_s() + SIZE_INTERVAL_S
         local = {sid for sid, _ in duties.local_records}
         for sid in local - self._asked:
-            with suppress(Exception):  # one driver must not prevent the report
+            with self._errors.catch():  # one driver must not prevent the report
                 if known := [part.size for part in self._inspect(duties, sid) if part.size]:
                     self._sizes[sid] = Capacity(sum(cpus for cpus, _ in known), sum(memory for _, memory in known))
                 self._asked.add(sid)
@@ -275,10 +271,11 @@ class LoadCollector(Collector[LoadReport]):
         }
 
     def _read(self, duties: NodeDuties, sid: str) -> Reading:
-        with suppress(Exception):  # a service that cannot be measured counts as using nothing
+        readings = []
+        with self._errors.catch():  # a service that cannot be measured counts as using nothing
             cgroups = (part.control_group for part in self._inspect(duties, sid))
-            return _add([read_cgroup(cgroup) for cgroup in cgroups if cgroup and cgroup.exists()])
-        return _add([])
+            readings = [read_cgroup(cgroup) for cgroup in cgroups if cgroup and cgroup.exists()]
+        return _add(readings)
 
     def _inspect(self, duties: NodeDuties, sid: str) -> list[Details]:
         service = open_service(sid, duties.resources[sid].config, self._home, duties.node)

@@ -103,7 +103,7 @@ class HealthChecks:
         """Repeat the check until it is cancelled."""
         if self._may_have_orphans and monitor.counter.check.command:
             self._may_have_orphans = False
-            BackgroundTask(Orphans(self._mark).end).start()
+            BackgroundTask(Orphans(self._mark).end, "end old checks").start()
         thread = OperationThread(self._mark, monitor.sid, partial(self._repeat, monitor))
         monitor.cancel = thread.cancelled.set
         thread.start()

@@ -70,8 +70,9 @@ class CrmHost(DaemonHost[Crm]):
         )
         self.generations = GenerationWatch(directory, crm.node, self.store, self.fencing.list_powered)
         self.peers.receive_notice = self.generations.receive_notice
+        self.safety_tasks = self.generations.safety_tasks
         self.timing_watch = TimingWatch(directory, crm.node, crm.timing, init_pid)
-        self.shape = ShapeKeeper(directory, self.warn)
+        self.shape = ShapeKeeper(directory)
         self.votes = VoteCounter(
             lambda: self.config.store.count_votes(directory, PeerDirectory.of(crm.snapshot).index_addresses())
         )

@@ -15,6 +15,7 @@ from typing import Generic, TypeVar
 
 from hacore.core.daemons.base import Daemon
 from hacore.core.documents.decoders import prepare_decoders
+from hacore.core.documents.node_reports import TASK_REPORTS
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     Clock,
@@ -30,10 +31,11 @@ from hacore.core.protocol.requests import (
     run_requests,
 )
 from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.error_log import ErrorLog
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.procfs import call_libc, die_with_parent
-from hacore.linux.tasks import Task
+from hacore.linux.tasks import BackgroundTask, Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, open_store, read_timing, state_path
 from hacore.node.history.event_types import WARNING
@@ -41,6 +43,7 @@ from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.reports.history_writer import HistoryWriter
 from hacore.node.reports.log import Log, Notifier, StoreHealth
+from hacore.node.reports.task_failures import TaskFailurePublisher
 from hacore.node.runtime.daemon_sleep import Sleeper
 from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.supervisor import INSTANCE_VARIABLE
@@ -91,9 +94,13 @@ class DaemonHost(ABC, Generic[D]):
         self.background = BackgroundWriter()
         self.notifier = Notifier(self.config.notify, daemon.node, daemon.name)
         self.log = Log(daemon.name, self.background)
+        ErrorLog.write_line = self.warn
         self.trace = Trace(self.home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
         self.trace.write_start(daemon.timing, self.instance)
         self.history = HistoryWriter(observer, self.home, self.connect_as_operator, self.warn)
+        self.safety_tasks: dict[str, BackgroundTask] = {}
+        """The tasks whose failure is a warning, by their purpose: the words that follow "the node fails to"."""
+        self._task_failures = TaskFailurePublisher(TASK_REPORTS[daemon.name].key(daemon.node), self.connect_as_node)
         self.has_lost_thread = False
         """Whether an unexpected exception has ended a task whose failure no caller handles."""
         self.handlers: Handlers = {
@@ -142,6 +149,7 @@ class DaemonHost(ABC, Generic[D]):
             if self.has_lost_thread and self.can_start_afresh():
                 raise RuntimeError("a necessary thread has ended")
             self.follow_round()
+            self._task_failures.observe(self.safety_tasks)
             if self.store.is_replaced and not self.signals.pending:
                 os.kill(self.init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
             self.sleeper.sleep(sleep)

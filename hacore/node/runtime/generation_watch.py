@@ -22,7 +22,7 @@ import msgspec
 from hacore.core.documents.generation import GENERATION_KEY, generation_of, is_missing
 from hacore.core.documents.schema import SETTINGS
 from hacore.core.documents.validation import leave_out_invalid
-from hacore.core.errors import HacoreError
+from hacore.core.errors import HacoreError, StoreError
 from hacore.core.membership import generation_guards as guards
 from hacore.core.membership import generations
 from hacore.core.protocol.requests import Handlers, RequestGenerator, Snapshot
@@ -76,7 +76,10 @@ def _run_guard(directory: Path, steps: RequestGenerator[A]) -> A:
             run_steps(directory, request.steps)
 
     def run_in_background(request: guards.RunInBackground) -> bool:
-        task = BackgroundTask(partial(run_steps, directory, request.steps), "generation")
+        # After an expected error, the caller tries the reset again, and raises the error of that attempt.
+        task = BackgroundTask(
+            partial(run_steps, directory, request.steps), "generation", expected=(HacoreError, OSError)
+        )
         return task.finish(now_s() + request.timeout_s)
 
     handlers: Handlers = {
@@ -141,7 +144,13 @@ class GenerationWatch:
         self._receiver, self._leaver = guards.NoticeReceiver(), BackgroundTask(self._leave, "outdated")
         if self._is_active:
             run_steps(directory, self._receiver.load())
-        self._watcher, self._saver = BackgroundTask(self._watch, "notices"), BackgroundTask(self._save, "devices")
+        self._watcher = BackgroundTask(self._watch, "notices", expected=(StoreError,))
+        self._saver = BackgroundTask(self._save, "devices")
+        self.safety_tasks = {
+            "notify old machines of the cluster's recovery": self._watcher,
+            "save the fence devices for a recovery": self._saver,
+            "reset itself, although its store is outdated": self._leaver,
+        }
 
     def observe(self, snapshot: Snapshot) -> None:
         """Process all documents. Does not wait."""

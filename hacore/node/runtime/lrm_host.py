@@ -83,6 +83,7 @@ class LrmHost(DaemonHost[Lrm]):
             finish_job=self.timers.finish_job,
         )
         killer = self.killer = ServiceKiller(self.workers)
+        self.safety_tasks = killer.safety_tasks | self.timers.safety_tasks
         service_finder = ServiceFinder(self.workers, self.wake)
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
         checks = self.checks = CheckRunner(node, self.wake)
@@ -97,7 +98,7 @@ class LrmHost(DaemonHost[Lrm]):
             PrerequisiteCollector(home),
             *list_plain_collectors(directory, home, self.config),
         ]
-        self.publishers = [ReportPublisher(collector, self.connect_as_node, self.warn) for collector in collectors]
+        self.publishers = [ReportPublisher(collector, self.connect_as_node) for collector in collectors]
         self.handlers |= self.peers.handlers
         self.handlers |= {
             OpenWatchdog: lambda request: self.watchdog.open(request.deadline_s),

@@ -11,6 +11,7 @@ import signal
 import threading
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -33,6 +34,7 @@ from hacore.core.protocol.requests import (
     run_requests,
 )
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
+from hacore.linux.error_log import ErrorLog
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import SurvivingRecord
@@ -152,6 +154,7 @@ def _serve_clients(home: Path, node: str, timing: Timing, watchdog: WatchdogDevi
     warnings = list(protect_process())  # before the thread starts, which must inherit the priority
     background = BackgroundWriter()
     log = Log("watchdog", background)
+    ErrorLog.write_line = partial(log.log, level=WARNING)
     for warning in warnings:
         log.log(f"the watchdog multiplexer runs {warning}", WARNING)
     hardware = _Hardware(watchdog, record, log)

@@ -68,6 +68,7 @@ class ServiceKiller:
         self._orphans = Orphans(workers.home)
         self._storage = SeenStorage(workers.home / "shared-storage")
         self._storage_search = BackgroundTask(self._storage.update, "storage search")
+        self.safety_tasks = {"search for shared storage": self._storage_search}
         self._duties: NodeDuties | None = None
         self._reset = ResetRecord(workers.home)
         self._attempt: Task | None = None

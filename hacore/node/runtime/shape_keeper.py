@@ -15,7 +15,6 @@ from pathlib import Path
 
 from hacore.core.documents.schema import PAIR_KEY, PEERS
 from hacore.core.documents.shape import endpoints_of
-from hacore.core.errors import HacoreError
 from hacore.core.membership.machine_requests import SaveShape
 from hacore.core.membership.shape_changes import adopt_shape, settle_pair
 from hacore.core.protocol.requests import Handlers, Snapshot
@@ -32,12 +31,12 @@ ENDPOINTS_LINES = re.compile(r"""^[ \t]*endpoints\s*=\s*\[(?:"[^"]*"|'[^']*'|[^]
 
 
 class ShapeKeeper:
-    """Calls :func:`follow_shape` in the background after each change. ``warn`` gets each new problem."""
+    """Calls :func:`follow_shape` in the background after each change."""
 
-    def __init__(self, directory: Path, warn: Callable[[str], None]) -> None:
-        self._directory, self._warn, self._last_problem = directory, warn, ""
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         self._wanted = self._followed = (list[str](), False)
-        self._task = BackgroundTask(self._follow, "shape")
+        self._task = BackgroundTask(self._follow, f"update the machines in {CONFIG_NAME}")
 
     def observe(self, snapshot: Snapshot) -> None:
         """Process all documents. Does not wait."""
@@ -47,13 +46,8 @@ class ShapeKeeper:
 
     def _follow(self) -> None:
         endpoints, is_pair = wanted = self._wanted
-        try:
-            follow_shape(self._directory, endpoints, is_pair=is_pair)
-            self._followed = wanted
-        except (HacoreError, OSError, ValueError) as problem:
-            if str(problem) != self._last_problem:
-                self._last_problem = str(problem)
-                self._warn(f"{CONFIG_NAME} lacks the last change of the cluster's machines: {problem}")
+        follow_shape(self._directory, endpoints, is_pair=is_pair)
+        self._followed = wanted
 
 
 def settle_shape(directory: Path, report: Callable[[str], object]) -> None:

@@ -48,6 +48,7 @@ class TimerKeeper:
     def __init__(self, node: str, interval_s: float, connect: Callable[[], Store]) -> None:
         self._node, self._interval_s, self._connect = node, interval_s, connect
         self._task = BackgroundTask(self._update_all, timer_key(""))
+        self.safety_tasks = {"record the runs of timers": self._task}
         self._duties: NodeDuties | None = None
         self._held: set[_Timer] = set()
         """The timers whose records named this node when the store last answered."""

@@ -42,6 +42,7 @@ from hacore.core.protocol.requests import (
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import PartTask, Supervision, Waiting
 from hacore.linux.clock import now_s
+from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import drain
 from hacore.node.reports.collectors import make_problem
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
@@ -87,6 +88,7 @@ class Workers(LocalHost):
         super().__init__(home, node)
         self.trace, self._emit, self._require_current = trace, emit, require_current
         self._wake, self._finish_job = wake, finish_job
+        self._errors = ErrorLog("finish a job", expected=(ServiceError,))
         self._exits = ExitWatcher(self._notice_exit)
         health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
         self.supervision = Supervision(self._begin_task, health, partial(self._give_notice, code=PROGRESS_NOTICE))
@@ -182,10 +184,10 @@ class Workers(LocalHost):
             with suppress(OSError, RuntimeError):  # the regular checks remain
                 self._exits.watch(job.sid, [pid for it in supervisor.parts for pid in it.last_seen.list_main_pids()])
                 outcome = replace(outcome, is_self_reporting=supervisor.is_self_reporting)
-        with suppress(Exception):  # each start checks again
+        with self._errors.catch():  # each start checks again
             outcome = operations.add_holder(outcome)
         if not is_check(job):
-            with suppress(Exception):  # nothing may withhold the outcome
+            with self._errors.catch():  # nothing may withhold the outcome
                 self._finish_job(job)
         outcomes.append(replace(operations.finish(outcome), problem=self._problems.pop(job.sid, None)))
         self._wake()

@@ -32,13 +32,13 @@ class TlsFiles:
 
     Each new connection has the files read again for later connections, so that renewed certificates need no restart.
     This happens in a thread, because the disk may hang. Files that do not match, because they are just being replaced,
-    are ignored.
+    are logged, and not used.
     """
 
     def __init__(self, ca: Path, cert: Path | None = None, key: Path | None = None) -> None:
         self.paths = ca, cert, key
         self._contents, self._context = _read_files(self.paths), make_tls_context(ca, cert, key)
-        self._reading = BackgroundTask(self._read_again)
+        self._reading = BackgroundTask(self._read_again, "read certificates")
 
     def wrap_socket(self, sock: socket.socket, host: str) -> ssl.SSLSocket:
         """Return an encrypted connection to the etcd member at ``host``. Raises OSError."""
@@ -102,7 +102,7 @@ class EtcdEndpoint:
         self.is_local = False
         """Whether the etcd member is known to run on this machine."""
         self._addresses: list[Any] = []
-        self._lookup = BackgroundTask(partial(self._resolve, 0))
+        self._lookup = BackgroundTask(partial(self._resolve, 0), "look up etcd", expected=(OSError,))
         with suppress(OSError):  # an IP address needs no lookup
             self._resolve(socket.AI_NUMERICHOST)
         self._is_name = not self._addresses
@@ -250,7 +250,7 @@ class ConnectionPool:
         self._endpoint, self._tls = endpoint, tls
         self._idle: list[EtcdConnection] = []
         self._is_closed = False
-        self._connecting = BackgroundTask(self._connect)
+        self._connecting = BackgroundTask(self._connect, "connect to etcd", expected=(OSError,))
 
     @contextmanager
     def lend(self, until_s: float) -> Iterator[EtcdConnection]:

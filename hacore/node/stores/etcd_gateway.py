@@ -98,7 +98,11 @@ class Gateway:
         known = {endpoint.url: endpoint for endpoint in self._pools}
         self.endpoints = [known.get(url) or EtcdEndpoint(url) for url in urls]
         self._pools = {it: ConnectionPool(it, self.tls) for it in self.endpoints} | self._pools
-        self._logins = {it: BackgroundTask(partial(self._log_in, it)) for it in self.endpoints} | self._logins
+        for endpoint in self.endpoints:
+            login = BackgroundTask(
+                partial(self._log_in, endpoint), "log in to etcd", expected=(NoAnswerError, StoreError, OSError)
+            )
+            self._logins.setdefault(endpoint, login)
         self.ranking = EndpointRanking(self.endpoints, self._send_probe, self.timeout_s, self._adaptive)
 
     def call(self, path: str, message: Message, *, idempotent: bool) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from functools import partial
 from hacore.core.protocol.durations import CallTimeout
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
+from hacore.node.stores import StoreError
 from hacore.node.stores.etcd_connection import EtcdEndpoint, NoAnswerError
 
 PROBE_INTERVAL_S = 1.0
@@ -33,7 +34,10 @@ class EndpointRanking:
         adaptive: CallTimeout | None,
     ) -> None:
         self._endpoints, self._send_probe, self._timeout_s, self._adaptive = endpoints, send_probe, timeout_s, adaptive
-        self._probes = {endpoint: BackgroundTask(partial(self._probe, endpoint)) for endpoint in endpoints}
+        self._probes = {
+            endpoint: BackgroundTask(partial(self._probe, endpoint), "probe etcd", expected=(StoreError,))
+            for endpoint in endpoints
+        }
         self._next_probe_s = now_s() + PROBE_INTERVAL_S  # so a short command connects to one etcd member only
         self._failed_s = dict.fromkeys(endpoints, 0.0)
         """When each etcd member has last failed; 0 if it has answered since."""

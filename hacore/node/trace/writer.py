@@ -95,7 +95,7 @@ class _TraceWriter:
         self._command = [sys.executable, "-I", "-S", trace_file.__file__, str(path), str(MAX_FILE_BYTES)]
         self._process, self._pipe = self._start_process()
         self._is_broken = False
-        self._replacement = BackgroundTask(self._replace_process)  # starting a program may wait for the disk
+        self._replacement = BackgroundTask(self._replace_process, "restart the trace writer")  # may wait for the disk
 
     def _start_process(self) -> tuple[subprocess.Popen[bytes], IO[bytes]]:
         process = subprocess.Popen(self._command, stdin=subprocess.PIPE, start_new_session=True)

@@ -235,7 +235,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         """Kill the slice. The engine removes the containers and the rules for their ports in the background."""
         service = _Service(sid, config)
         if ids := [container.id for container in service.end()]:
-            BackgroundTask(partial(service.engine.remove, ids)).start()
+            BackgroundTask(partial(service.engine.remove, ids), f"remove the containers of {sid}").start()
         return [service.observe_slice()]
 
 

@@ -482,8 +482,12 @@ class MachineSimulator(MachineControl):
         crm = machine.daemons.get("crm")
         if not crm or crm.paused or not machine.receiver.accept(number):
             return False
-        self._spawn(machine, "outdated", lambda _: machine.receiver.leave())
+        self._spawn(machine, "outdated", self._leave_store)
         return True
+
+    def _leave_store(self, host: MachineHandlers) -> Steps:
+        with suppress(HacoreError, OSError):  # a real CRM logs them, and the notice is repeated
+            yield from host.machine.receiver.leave()
 
     # ----------------------------------------------------------------------------------------- operators' commands
 

@@ -2,11 +2,13 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import pytest
 
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask, map_in_parallel
+from tests.support.waiting import wait_for_threads
 
 
 def test_threads_that_start_it_together_share_one_run(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -53,3 +55,14 @@ def test_parallel_calls_keep_their_order_and_raise_the_first_error() -> None:
     assert map_in_parallel(parse, "312") == [3, 1, 2]
     with pytest.raises(ValueError, match="'a'"):
         map_in_parallel(parse, "1ab")
+
+
+def test_each_new_exception_is_logged(capsys: pytest.CaptureFixture[str]) -> None:
+    outcomes = [KeyError(1), KeyError(2), ValueError(), KeyError(3), None, TimeoutError(), KeyError(4)]
+    task = BackgroundTask(Mock(side_effect=outcomes), "example", expected=(TimeoutError,))
+    logged = []
+    for outcome in outcomes:
+        task.start()
+        wait_for_threads("example")
+        logged.append(repr(outcome) in capsys.readouterr().err)
+    assert logged == [True, False, True, False, False, False, True]

@@ -128,7 +128,8 @@ def test_reset_for_the_highest_notice_is_repeated_after_a_failure(machine: Scrip
     receiver.accept(8)
     receiver.accept(7)
     machine.failing = {"ResetMachine"}
-    machine.run(receiver.leave())
+    with pytest.raises(OSError, match="ResetMachine"):
+        machine.run(receiver.leave())
     assert machine.generation == 8
     machine.failing = set()
     assert receiver.accept(8)

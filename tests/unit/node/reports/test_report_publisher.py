@@ -4,6 +4,8 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import pytest
+
 from hacore.admin.machine.first_documents import create
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
@@ -40,8 +42,7 @@ class Node:
         create(directory, ["node1"], {})
         self.directory = directory
         self.is_store_down = False
-        self.warnings: list[str] = []
-        self.publisher = ReportPublisher(collector, self.connect, self.warnings.append)
+        self.publisher = ReportPublisher(collector, self.connect)
 
     def connect(self) -> Store:
         if self.is_store_down:
@@ -71,20 +72,20 @@ def test_report_is_collected_once_per_interval(tmp_path: Path) -> None:
     assert [node.update(), node.update()] == [{"a": "1"}, {"a": "1"}]
 
 
-def test_failed_write_is_repeated(tmp_path: Path) -> None:
+def test_failed_write_is_repeated(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     node = Node(tmp_path, FakeCollector(lambda: {"a": "1"}))
     node.is_store_down = True
     assert node.update() == {}
     node.is_store_down = False
     assert node.update() == {"a": "1"}
-    assert node.warnings == []
+    assert capsys.readouterr().err == ""
 
 
-def test_exception_is_logged_once(tmp_path: Path) -> None:
+def test_exception_is_logged_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     node = Node(tmp_path, FakeCollector(list[Report]().pop))
     assert [node.update(), node.update()] == [{}, {}]
-    (warning,) = node.warnings
-    assert KEY in warning
+    (warning,) = capsys.readouterr().err.splitlines()
+    assert PREREQUISITES_REPORT.prefix in warning
 
 
 def test_collection_that_hangs_delays_no_round_and_is_not_repeated(tmp_path: Path) -> None:

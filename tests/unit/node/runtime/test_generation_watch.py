@@ -3,12 +3,13 @@
 import threading
 from collections import defaultdict
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, raise_generation
 from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
-from hacore.core.membership import generation_guards
+from hacore.core.membership import generation_guards, generations
 from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
     GENERATION_FILE,
@@ -149,3 +150,23 @@ def test_node_whose_reset_has_failed_answers_the_next_notice_and_tries_again(mac
     machine.files[GENERATION_FILE] = "5"
     send_notices(machine, make_watch(), 4, 5, 6, 6)
     assert (machine.files, machine.events) == ({GENERATION_FILE: "6\n"}, ["answer", "reboot"] * 2)
+
+
+@pytest.mark.usefixtures("machine")
+def test_bug_in_the_sending_of_notices_is_logged_and_reported(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(generation_watch, "send_notices", Mock(side_effect=KeyError("a bug")))
+    watch = make_watch()
+    watch.observe(make_snapshot(RECOVERED))
+    wait_for_threads("notices")
+    assert "KeyError('a bug')" in capsys.readouterr().err
+    assert [task.failure for task in watch.safety_tasks.values() if task.failure] == ["KeyError"]
+
+
+def test_failed_reset_is_logged(
+    machine: FilesAndUnits, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(generations, "reset_machine", Mock(side_effect=PermissionError))
+    send_notices(machine, make_watch(), 6, 6)
+    assert capsys.readouterr().err.count("PermissionError") == 1

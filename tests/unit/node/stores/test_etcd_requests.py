@@ -95,7 +95,9 @@ class FakeEtcd:
 def server(monkeypatch: pytest.MonkeyPatch) -> FakeEtcd:
     fake = FakeEtcd()
     monkeypatch.setattr(etcd_gateway, "ConnectionPool", lambda it, _: SimpleNamespace(lend=lambda _: fake.connect(it)))
-    monkeypatch.setattr(etcd_gateway, "BackgroundTask", lambda run: SimpleNamespace(finish=lambda _: run(), start=run))
+    monkeypatch.setattr(
+        etcd_gateway, "BackgroundTask", lambda run, *_, **__: SimpleNamespace(finish=lambda _: run(), start=run)
+    )
     monkeypatch.setattr(etcd_ranking, "PROBE_INTERVAL_S", 1000)
     monkeypatch.setattr(EtcdEndpoint, "_resolve", lambda *_: None)
     for module in (etcd, etcd_gateway, etcd_ranking):

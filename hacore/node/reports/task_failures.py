@@ -1,0 +1,37 @@
+"""Publish the failures of the background tasks that safety needs, so that `hacore status` warns of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import closing
+
+from hacore.core.protocol.requests import Committed
+from hacore.linux.tasks import BackgroundTask
+from hacore.node.stores import Store, StoreError
+
+RETRY_INTERVAL_S = 5.0
+
+
+class TaskFailurePublisher:
+    """Keeps one daemon's report of failed tasks up to date, under ``key``."""
+
+    def __init__(self, key: str, open_store: Callable[[], Store]) -> None:
+        self._key = key
+        self._open_store = open_store
+        self._failures: dict[str, str] = {}
+        self._published: dict[str, str] | None = None
+        """None while the store may have anything, such as the report of an earlier process run."""
+        self._writer = BackgroundTask(self._write, key, expected=(StoreError,))
+
+    def observe(self, tasks: Mapping[str, BackgroundTask]) -> None:
+        """Begin a write if the failures of these tasks, by their purpose, are not published. Does not wait."""
+        self._failures = {purpose: task.failure for purpose, task in tasks.items() if task.failure}
+        if self._failures != self._published:
+            self._writer.start_if_due(RETRY_INTERVAL_S)
+
+    def _write(self) -> None:
+        failures = self._failures
+        self._published = None  # a write without an answer may take effect
+        with closing(self._open_store()) as store:
+            if isinstance(store.transact({}, {self._key: failures or None}), Committed):
+                self._published = failures
