@@ -16,8 +16,6 @@ COMMAND = re.compile(r"(?:`|^    (?:\$ )?)hacore (?:-C \S+ )?([a-z][^`\n]*)", re
 END_OF_COMMAND = re.compile(r" -- | #|[|;&>]")
 QUOTED = re.compile(r"\".*?\"|'.*?'")
 PATH = re.compile(r"`((?:hacore|hacore_lab|model_check|tests|tools|benchmarks|packaging|spec)/[\w./-]*)(?:`|::)")
-OLD_COMMANDS = {"upgrade-from-0.2.md": ["backup", "disarm", "notify", "replica", "metrics", "update"]}
-"""By page: the commands of an earlier release that it names on purpose."""
 
 
 def find_unknown_words(line: str) -> Iterator[str]:
@@ -47,7 +45,7 @@ def test_unknown_words_are_found() -> None:
 def test_commands_and_options_exist(page: Path) -> None:
     lines = COMMAND.findall(page.read_text().replace("\\\n", " "))
     unknown = [(word, line) for line in lines for word in find_unknown_words(line)]
-    assert [word for word, _ in unknown] == OLD_COMMANDS.get(page.name, []), unknown
+    assert unknown == []
 
 
 @for_each_page

@@ -32,14 +32,12 @@ from hacore.core.documents.schema import (
     SETTINGS,
     STATIC_STATS,
     STATUS,
-    machine_key,
     status_of,
 )
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.documents.validation import DocumentFilter, type_of
 from hacore.core.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
 from hacore.core.manager.dry_run import with_documents
-from hacore.core.manager.node_lifecycle import list_old_nodes
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, Committed, Snapshot, Unavailable
 from hacore.linux.clock import time_of_day_s
@@ -82,8 +80,6 @@ class Documents:
             raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
         is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/", "upgraded/", PAIR_KEY, ETCD_KEY))
         seen = read_unchecked(self._store)
-        if key.startswith("machine/") and key in map(machine_key, list_old_nodes(seen)):
-            is_of_daemon = False  # otherwise the death of a node of 0.2.0 would block the upgrade for ever
         if type_of(key) is None and (path or value is not REMOVED or is_of_daemon):
             raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
         refuse_masks(value, key, *path)

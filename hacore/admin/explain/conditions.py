@@ -118,7 +118,7 @@ def _check_cluster(view: ClusterView) -> Conditions:
         yield WarningCode.NODE_MAINTENANCE(
             node,
             f"{node} has last run hacore 0.2.0",
-            f"upgrade {node}; if it is lost, see docs/howto/upgrade-from-0.2.md",
+            "upgrade all nodes to 0.3.0 first",
             outlook="no node starts its daemons until that one is upgraded",
         )
     if is_shutdown_requested(view.snapshot):

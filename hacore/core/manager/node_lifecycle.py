@@ -11,7 +11,7 @@ has the shorter rounds and the longer timeouts. Nodes restart one at a time, and
 Locks, heartbeats and freezes name a node, so only one machine may use that name.
 
     machine/NODE    the registered machine. Each transaction of the node's daemons is conditional on this document
-    upgraded/NODE   the instance of that machine, unless it runs hacore 0.2.0, which does not write this document
+    upgraded/NODE   the instance of that machine. Without it, this version and 0.3.0 take the node for one of 0.2.0
     refused/NODE    the last machines that were refused, written by themselves
 
 A registration neither expires nor is released, because frozen services run without any sign of life. It passes to
@@ -326,8 +326,8 @@ def explain_old_nodes(snapshot: Snapshot) -> str:
     if not (old := list_old_nodes(snapshot)):
         return ""
     return (
-        f"this version cannot work beside hacore 0.2.0, so it waits for the upgrade of {join_names(old)}; "
-        "see docs/howto/upgrade-from-0.2.md"
+        f"this version cannot work beside hacore 0.2.0, which has last run on {join_names(old)}; "
+        "upgrade all nodes to 0.3.0 first"
     )
 
 

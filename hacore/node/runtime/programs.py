@@ -6,12 +6,11 @@
 
 These processes run as long as the machine, so each loads only its own program, and none loads :mod:`hacore.admin.cli`.
 During an update or a rollback, the main process of one version starts the daemons of another: do not change the lines.
-The main process of 0.2.0 uses other lines, by which it is recognised: see docs/howto/upgrade-from-0.2.md.
+The main process of 0.2.0 uses other lines, by which it is recognised and refused.
 """
 
 from __future__ import annotations
 
-import os
 import sys
 import time
 from importlib import import_module
@@ -19,11 +18,10 @@ from pathlib import Path
 from types import ModuleType
 
 from hacore.core.errors import HacoreError
-from hacore.linux.own_process import own_command
 
 PROGRAMS = ("supervisor", "crm_host", "lrm_host", "multiplexer_host")
 """The modules of this package that the processes run."""
-OLD_PARENT_MESSAGE = "hacore 0.2.0 cannot run the daemons of the installed version; see docs/howto/upgrade-from-0.2.md"
+OLD_PARENT_MESSAGE = "hacore 0.2.0 cannot run the daemons of the installed version; upgrade all nodes to 0.3.0 first"
 OLD_PARENT_PAUSE_S = 5.0
 
 
@@ -49,8 +47,8 @@ def run_program(words: list[str]) -> bool:
                 init, record = _read_numbers(options, "--parent", 1), _read_numbers(options, "--record", 2)
                 run = load_program("multiplexer_host").run_watchdog_mux
                 run(Path(directory), node, *init, descriptors=record, is_spare="--spare" in options)
-            case ["-C", directory, "node", node, "--lock" | "--joined", lock, *_]:  # from 0.2.0, with services below it
-                os.execv(sys.executable, own_command(Path(directory), "daemon", "node", node, "--lock", lock))
+            case ["-C", _, "node", _, "--lock" | "--joined", *_]:
+                sys.exit(OLD_PARENT_MESSAGE)
             case _:
                 return False
     except (HacoreError, OSError) as problem:  # any other is a bug, and keeps its traceback

@@ -1,4 +1,4 @@
-"""Types docs/howto/upgrade-from-0.2.md on machines with the package of 0.2.0, and then updates them node by node."""
+"""Updates machines with the package of 0.3.0 node by node, as docs/howto/deploy.md describes."""
 
 import json
 import shutil
@@ -6,66 +6,51 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.builds import LAST_RELEASE, export_build
+from benchmarks.builds import export_build
 from hacore import __version__
-from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.linux.systemd_units import run_program
-from tests.support.cluster_operator import CommandError, select_subjects
 from tests.support.needs import require
 from tests.support.systemd_machine import ROOT
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
-    HOWTO,
     PAGE,
     DeployedCluster,
     build_package,
     read_steps,
 )
 
-HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", LAST_RELEASE)
-pytestmark = [*DEPLOY_MARKS, require("the git history with release 0.2.0", is_met=HAS_HISTORY)]
+PREVIOUS_RELEASE = "4a59b715"
+HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", PREVIOUS_RELEASE)
+pytestmark = [*DEPLOY_MARKS, require("the git history with release 0.3.0", is_met=HAS_HISTORY)]
 
-REFUSAL = "cannot work beside hacore 0.2.0"
 OLD_SERVICES = """
 hacore add proc:web --node beta --if-isolated reset --comment 'the shop' \\
     --command 'exec python3 -m http.server 8000 --bind 127.0.0.1'
 hacore add unit:job --node gamma
 hacore add proc:off --node alpha --command 'exec sleep 86400' --state stopped
-hacore rules add spread proc:web unit:job --apart
-hacore start proc:web --wait 60
-hacore start unit:job --wait 60
+hacore set proc:web --apart unit:job
 /usr/lib/hacore/bin/python -c "
 from pathlib import Path
-from hacore.config.machine import open_store
+from hacore.node.config.machine import open_store
 open_store(Path('/etc/hacore'), 10).transact({}, {'replica/record/data': {'current': ['gamma']}})"
 """
 
 
 @pytest.fixture(scope="session")
 def old_package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return build_package(export_build(LAST_RELEASE, tmp_path_factory.mktemp("old")))
+    return build_package(export_build(PREVIOUS_RELEASE, tmp_path_factory.mktemp("old")))
 
 
 def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) -> None:
     set_up_old_cluster(cluster, old_package)
     processes = find_processes(cluster)
     assert [name for name, pid in processes.items() if pid] == ["beta", "gamma"]
-    pause, (_, (install,)), (_, (resume,)) = read_steps(HOWTO / "upgrade-from-0.2.md")
 
-    refused = cluster.run("beta", f"exec 2>&1\n{install}")
-    assert (bool(refused.returncode), REFUSAL in refused.stdout) == (True, True)
-    assert cluster.run_ok("beta", "hacore --version") == "hacore 0.2.0\n"
-
-    cluster.run_section(*pause)
-    for name, awaited in (("alpha", "beta and gamma"), ("beta", "gamma")):
-        cluster.run_ok(name, install)
-        check_wait(cluster, name, awaited)
-    cluster.run_ok("gamma", install)
-    cluster.wait_for_status(cluster.machines["alpha"], "the last upgrade", lambda status: not list_old_nodes(status))
-    cluster.run_ok("alpha", resume)
-    cluster.settle()
+    for name in cluster.machines:
+        cluster.run_ok(name, "apt-get install -y ./hacore_*.deb")
+        cluster.settle()
+        assert find_processes(cluster) == processes
     assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, __version__), processes)
     check_documents(cluster)
 
@@ -82,9 +67,9 @@ def set_up_old_cluster(cluster: DeployedCluster, package: Path) -> None:
     shutil.copy(package, cluster.shared / "old.deb")
     unit = r"printf '[Service]\nExecStart=sleep 86399\n' > /etc/systemd/system/job.service; systemctl daemon-reload"
     cluster.run_on_all(f"apt-get install -y /srv/shared/old.deb etcd-server etcd-client\n{unit}")
-    cluster.run_ok("alpha", "hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3")
+    cluster.run_ok("alpha", "hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3")
     for name in ("beta", "gamma"):
-        cluster.run_ok(name, "hacore join root@alpha")
+        cluster.run_ok(name, "hacore node join root@alpha")
     cluster.run_ok("alpha", OLD_SERVICES)
 
 
@@ -92,23 +77,6 @@ def find_processes(cluster: DeployedCluster) -> dict[str, str]:
     """Return the pids of the services, by machine."""
     find = "pgrep -xf 'python3 -m http.server .*|sleep 86399' || true"
     return {name: machine.run_ok(find) for name, machine in cluster.machines.items()}
-
-
-def list_old_nodes(status: ClusterStatus) -> list[str]:
-    """Return the nodes of which the status warns that they still need the upgrade."""
-    warnings = [warning for warning in status.warnings if "0.2.0" in warning.problem]
-    return select_subjects(warnings, WarningCode.NODE_MAINTENANCE)
-
-
-def check_wait(cluster: DeployedCluster, name: str, awaited: str) -> None:
-    """An upgraded node starts no daemons beside old nodes, and the cluster cannot be resumed."""
-    message = f"{REFUSAL}, so it waits for the upgrade of {awaited};"
-    cluster.wait_for_output(name, "journalctl -u hacore", message)
-    assert cluster.run(name, "pgrep -f 'hacore .* daemon (crm|lrm) '").stdout == ""
-    with pytest.raises(CommandError) as refusal:
-        cluster.operate(name).resume()
-    assert message in refusal.value.message
-    assert "gamma" in list_old_nodes(cluster.operate(name).status())
 
 
 def check_documents(cluster: DeployedCluster) -> None:

@@ -1,7 +1,5 @@
 """The command lines with which the main process of 0.2.0 continues after its files have been replaced."""
 
-from unittest.mock import Mock
-
 import pytest
 
 from hacore.node.runtime import programs
@@ -13,11 +11,10 @@ def test_no_daemon_runs_below_it(
 ) -> None:
     monkeypatch.setattr(programs, "OLD_PARENT_PAUSE_S", 0.0)
     assert programs.run_program(["-C", "absent", "daemon", daemon, "alpha", "--init", "1"])
-    assert "docs/howto/upgrade-from-0.2.md" in capsys.readouterr().err
+    assert "0.3.0" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("options", [["--lock", "5"], ["--joined", "5", "/var/lib/hacore"]])
-def test_it_becomes_this_version_with_its_lock(options: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("os.execv", execute := Mock())
-    programs.run_program(["-C", "/etc/hacore", "node", "alpha", *options])
-    assert execute.call_args.args[1][-7:] == ["-C", "/etc/hacore", "daemon", "node", "alpha", "--lock", "5"]
+def test_its_reload_is_refused(options: list[str]) -> None:
+    with pytest.raises(SystemExit, match=r"0\.3\.0"):
+        programs.run_program(["-C", "/etc/hacore", "node", "alpha", *options])

@@ -156,13 +156,10 @@ def test_node_counts_as_old_until_this_version_has_registered_its_boot(store: St
     assert list_old() == ["alpha"]
 
 
-def test_only_the_registration_of_an_old_node_can_be_deleted(store: Store, tmp_path: Path) -> None:
+def test_refusal_of_an_old_node_names_the_release_in_between(store: Store, tmp_path: Path) -> None:
     register(store, ORIGINAL)
     transcript = Transcript(tmp_path)
-    assert transcript.run("cluster resume") == 1
+    transcript.run_refused("cluster resume", "0.3.0")
     transcript.run("status")
     assert "alpha has last run hacore 0.2.0." in transcript.lines
-    assert transcript.run("cluster document machine/alpha --delete") == 0, transcript.lines
-    assert transcript.run("cluster resume") == 0
-    assert try_to_register(tmp_path, Registration("alpha", ORIGINAL))
     transcript.run_refused("cluster document machine/alpha --delete", "")
