@@ -26,7 +26,7 @@ A = TypeVar("A")
 
 RESULTS_VARIABLE = "HACORE_RESULTS_DIR"
 """Names a directory for the results, instead of one in :func:`cache_dir`."""
-INPUT_DIRS = (*(Path(str(files(package))) for package in ("hacore", "hacore_lab", "model_check")), find_shared("spec"))
+INPUT_DIRS = (*(Path(str(files(package))) for package in ("hacore", "model_check")), find_shared("spec"))
 SOLVER_PACKAGES = ("z3-solver", "numpy")
 
 

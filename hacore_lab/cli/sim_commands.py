@@ -244,8 +244,8 @@ def check_traces(
     """
     from hacore_lab.trace_check.checker import check as check_traces
     from hacore_lab.trace_check.reader import TraceError
+    from hacore_lab.trace_check.trace_validation import validate_traces
     from model_check.tla.tlc import TlcError, TlcMissingError
-    from model_check.tla.trace_validation import validate_traces
 
     try:
         report = check_traces(files)

@@ -1,1 +1,1 @@
-"""Compare recorded traces with the tables and the safety properties."""
+"""Compare recorded traces with the tables, the safety properties and the specification."""

@@ -1,1 +1,1 @@
-"""Checks with TLC: generated modules, the specification in spec/, and traces."""
+"""Checks with TLC: generated modules, and the specification in spec/."""

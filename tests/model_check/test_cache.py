@@ -98,7 +98,7 @@ def test_no_two_jobs_of_a_run_share_a_result(old: TableSource | None) -> None:
 
 
 def test_programs_specification_and_tlc_are_inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert {path.name for path in INPUT_DIRS} == {"hacore", "hacore_lab", "model_check", "spec"}
+    assert {path.name for path in INPUT_DIRS} == {"hacore", "model_check", "spec"}
     monkeypatch.setattr(runner, "INPUT_DIRS", (tmp_path,))
     digests = [digest_inputs(TABLES)]
     (tmp_path / "HACluster.tla").touch()

@@ -16,8 +16,8 @@ from hacore_lab.sim.trace_writer import write_traces
 from hacore_lab.trace_check.checker import check
 from hacore_lab.trace_check.reader import Traces, merge_traces, read_traces
 from hacore_lab.trace_check.refinement import SpecTrace, find_services, to_spec_trace
+from hacore_lab.trace_check.trace_validation import count_matched_events
 from model_check.tla import tlc
-from model_check.tla.trace_validation import count_matched_events
 from tests.simulation.trace.forgeries import load, write
 from tests.support.needs import report_missing
 
