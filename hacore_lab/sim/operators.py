@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Protocol
 
+from hacore.core.documents.instructions import (
+    parse_instruction,
+)
 from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, STATUS, Commands, Resource, dump, parse
 from hacore.core.documents.unowned import add_dismissals, unowned_of
 from hacore.core.manager import commands
@@ -60,7 +63,7 @@ class Operator:
 
     def queue_command(self, text: str) -> None:
         queue = parse(self.sim.store[COMMANDS], Commands, COMMANDS)
-        self.sim.write(COMMANDS, dump(commands.append(queue, text)))
+        self.sim.write(COMMANDS, dump(commands.append(queue, parse_instruction(text))))
 
     def confirm_off(self, node: str) -> None:
         """Confirm to the master that this node is off. The node must be off."""

@@ -29,6 +29,10 @@ from typing import Any
 from msgspec import Struct, field
 
 from hacore.core.daemons.job_queue import is_retried
+from hacore.core.documents.instructions import (
+    ConfirmOff,
+    find_instruction,
+)
 from hacore.core.documents.schema import COMMANDS, PROPOSAL_PREFIX, RESOURCES, STATUS, lrm_key, machine_key
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
@@ -77,9 +81,9 @@ def _find_nodes_off(line: Line, documents: Mapping[str, Any]) -> Iterator[tuple[
                 yield agent_lock_key(outcome["target"]), outcome["revision"]
     elif COMMANDS in line.writes:
         for command in read_valid(documents, COMMANDS).get("queue", ()):
-            match command["text"].split():
-                case ["confirm-off", node, revision] if revision.isdecimal():
-                    yield agent_lock_key(node), int(revision)
+            match find_instruction(command["text"]):
+                case ConfirmOff(node, revision):
+                    yield agent_lock_key(node), revision
 
 
 class _Process(Struct):

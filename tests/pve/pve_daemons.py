@@ -19,6 +19,12 @@ from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.state_machine import Evaluators, performs
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
+from hacore.core.documents.instructions import (
+    MigrateService,
+    RelocateService,
+    ServiceInstruction,
+    parse_instruction,
+)
 from hacore.core.documents.rules import compile_rules, rules_of
 from hacore.core.documents.schema import (
     STALE_LOCKS,
@@ -34,7 +40,7 @@ from hacore.core.manager.placement.capacity import NO_BUDGET, Budget
 from hacore.core.manager.placement.filters import Placement, Strategy
 from hacore.core.manager.placement.selection import most_frequent
 from hacore.core.manager.round import NO_DECISION, Decision, run_round
-from hacore.core.manager.round_state import Event, RoundState
+from hacore.core.manager.round_state import Event, PendingCommand, RoundState
 from hacore.core.manager.services import ServiceStep
 from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
 from hacore.core.protocol.requests import (
@@ -117,7 +123,10 @@ class PveRoundState(RoundState):
         self.rules = compile_rules(rules_of(self.snapshot), self.members, like_pve=True)
         stored, records = self.snapshot[KEPT_COMMANDS].value or {}, self.status.services
         waiting = {sid: text for sid, text in stored.items() if sid in records and self.is_managed(sid)}
-        self.pending = {sid: Command(0, text) for sid, text in waiting.items()}
+        for sid, text in waiting.items():
+            instruction = parse_instruction(text)
+            assert isinstance(instruction, ServiceInstruction)
+            self.pending[sid] = PendingCommand(Command(0, text), instruction)
         decision = run_round(self)
         kept = self.kept_commands
         if self.observations.repeated:  # fencing may have ended the decision before these services took a step
@@ -141,9 +150,9 @@ class PveRoundState(RoundState):
         """Proxmox VE HA does not search for a service that is added again, so it needs no record of a removed one."""
         return record.state == UNREADABLE
 
-    def leave_untaken(self, sid: str, command: Command, reason: str) -> None:
+    def leave_untaken(self, pending: PendingCommand, reason: str) -> None:
         """Proxmox VE HA drops a stop like any other command."""
-        self.refuse(command, reason)
+        self.refuse(pending.command, reason)
 
     def explain_no_maintenance(self, node: str) -> str:
         """Return a refusal unless the node is online, as Proxmox VE HA does."""
@@ -190,14 +199,14 @@ def _is_ignoring(case: ServiceStep) -> bool:
 
 
 def _keep_command(case: ServiceStep) -> None:
-    if command := case.round_state.pending.pop(case.sid, None):
-        _round_of(case).kept_commands[case.sid] = command.text
+    if pending := case.round_state.pending.pop(case.sid, None):
+        _round_of(case).kept_commands[case.sid] = pending.command.text
 
 
 def _drop_command(case: ServiceStep) -> None:
     _round_of(case).kept_commands.pop(case.sid, None)
     if refused := case.round_state.pending.pop(case.sid, None):
-        case.round_state.refuse(refused, f"{case.sid} cannot do that now")
+        case.round_state.refuse(refused.command, f"{case.sid} cannot do that now")
 
 
 def _recover_and_unlock(case: ServiceStep) -> None:
@@ -223,8 +232,8 @@ def _adopt_configured_nodes(state: RoundState) -> None:
 
 _SERVICE_FACTS: dict[Fact, Callable[[ServiceStep], bool]] = services.FACTS | {
     substitution.RELOCATIONS_EXHAUSTED: _has_exhausted_relocations,
-    substitution.MIGRATE_ANYWHERE_REQUESTED: lambda case: case.is_commanded_to("migrate"),
-    substitution.RELOCATE_ANYWHERE_REQUESTED: lambda case: case.is_commanded_to("relocate"),
+    substitution.MIGRATE_ANYWHERE_REQUESTED: lambda case: bool(case.find_commanded_node(MigrateService)),
+    substitution.RELOCATE_ANYWHERE_REQUESTED: lambda case: bool(case.find_commanded_node(RelocateService)),
     substitution.BETTER_PREFERRED_NODE_FOUND: lambda case: case.should_move(choose_pve_node),
     substitution.PREFERRED_NODE_FOUND: lambda case: case.find_node(choose_pve_node) != "",
     substitution.JUST_FENCED: _is_just_fenced,

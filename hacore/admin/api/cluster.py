@@ -25,6 +25,11 @@ from hacore.admin.api.status_reader import ClusterStatus, StatusReader, view_wit
 from hacore.admin.api.store_access import Report, describe_service, open_as_operator, read, report_nothing
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
+from hacore.core.documents.instructions import (
+    DrainNode,
+    MigrateService,
+    RelocateService,
+)
 from hacore.core.documents.schema import resources_of
 from hacore.core.errors import NotFoundError, StoreError
 from hacore.core.manager.dry_run import Plan, plan
@@ -66,7 +71,7 @@ class Planner:
         """Preview what happens if the node is drained."""
         require_member(self._snapshot, node)
         warnings = _list_warnings(view_with_members(self._store, self._snapshot), node)
-        expected = plan_command(self._snapshot, f"enable-node-maintenance {node}")
+        expected = plan_command(self._snapshot, DrainNode(node))
         stranded = {**find_stuck_drain(self._snapshot, node), **expected.stranded}
         return replace(expected, stranded=stranded, warnings=warnings)
 
@@ -74,9 +79,10 @@ class Planner:
         """Preview the move of a service."""
         get_configured(resources_of(self._snapshot), sid)
         require_member(self._snapshot, node)
-        verb = "relocate" if restart else "migrate"
-        expected = plan_command(self._snapshot, f"{verb} {sid} {node}")
-        return replace(expected, stranded={**find_stuck_stops(self._snapshot, verb, [sid]), **expected.stranded})
+        move = RelocateService(sid, node) if restart else MigrateService(sid, node)
+        expected = plan_command(self._snapshot, move)
+        stuck = find_stuck_stops(self._snapshot, [sid], may_be_live=not restart)
+        return replace(expected, stranded={**stuck, **expected.stranded})
 
 
 def _list_warnings(view: ClusterView, node: str) -> tuple[str, ...]:

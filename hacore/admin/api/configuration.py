@@ -15,6 +15,11 @@ from hacore.admin.api.file_words import drop_own_rules, mask_entry, show_own_rul
 from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
+from hacore.core.documents.instructions import (
+    DrainNode,
+    ResumeNode,
+    list_instructions,
+)
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
@@ -180,9 +185,9 @@ class Revision(Configuration):
             if self.snapshot[key].revision:
                 self._cleanup[key] = None
         pending = commands_of(self.snapshot)
-        is_drain_queued = any(command.text == f"enable-node-maintenance {node}" for command in pending.queue)
+        is_drain_queued = DrainNode(node) in list_instructions(pending.queue)
         if is_drain_queued or node in status_of(self.snapshot).maintenance:
-            self._cleanup[COMMANDS] = dump(append(pending, f"disable-node-maintenance {node}", time_of_day_s()))
+            self._cleanup[COMMANDS] = dump(append(pending, ResumeNode(node), time_of_day_s()))
 
     def place_services(self) -> None:
         """Choose a node for each service that has none, by the new rules and settings."""

@@ -20,6 +20,22 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, format_age
 from hacore.admin.explain.node_conditions import check_mounts
 from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
+from hacore.core.documents.instructions import (
+    ArmCluster,
+    BeginShutdown,
+    CancelMove,
+    ConfirmOff,
+    DisarmCluster,
+    DrainNode,
+    EndShutdown,
+    FenceNode,
+    Instruction,
+    MigrateService,
+    MoveInstruction,
+    RelocateService,
+    ResumeNode,
+    list_instructions,
+)
 from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
@@ -147,15 +163,15 @@ class Controller(StoreConnection):
         A stopped service is assigned to ``node``, and stays stopped. Raises RefusedError if the service is unmanaged or
         already there, could not start on the node, or if a hanging mount would keep its stop from completing.
         """
-        before, verb = read_view(self), "relocate" if restart else "migrate"
-        _check_move(before, verb, sid, node)
+        before = read_view(self)
+        _check_move(before, sid, node, may_be_live=not restart)
 
         def complete_move(view: ClusterView) -> goals.Obstacles:
             return goals.complete_move(before, sid, node, expected.nodes[sid] if returns else node, view)
 
-        text = f"{verb} {sid} {node}"
-        operation = self._queue(text, complete_move, outcome=partial(goals.describe_move, sid))
-        expected = plan_command(before.snapshot, text)  # it only adds warnings, so the move need not wait for it
+        move = RelocateService(sid, node) if restart else MigrateService(sid, node)
+        operation = self._queue(move, complete_move, outcome=partial(goals.describe_move, sid))
+        expected = plan_command(before.snapshot, move)  # it only adds warnings, so the move need not wait for it
         returns = tuple(warn_of_return(expected, sid, node))
         warnings = (*returns, *warn_of_doubtful_starts(expected))
         return replace(operation, warnings=warnings, _starts_services=before.is_running(sid))
@@ -166,24 +182,27 @@ class Controller(StoreConnection):
         goal = partial(goals.abort_move, sid, get_managed(seen, sid).node)
         record = status_of(seen).services.get(sid)
         is_moving = bool(record and record.state == "migrate" and not record.cancellation)
-        is_needed = is_moving or _is_queued(seen, f"migrate {sid} ") or _is_queued(seen, f"relocate {sid} ")
-        return self._queue(f"cancel-move {sid}", goal, outcome=partial(goals.describe_move, sid), is_needed=is_needed)
+        moved = [queued.sid for queued in _list_queued(seen) if isinstance(queued, MoveInstruction)]
+        is_needed = is_moving or sid in moved
+        return self._queue(CancelMove(sid), goal, outcome=partial(goals.describe_move, sid), is_needed=is_needed)
 
     def drain(self, node: str) -> Operation:
         """Move all services away from a node; done when they run elsewhere, and it can be powered off.
 
         Raises RefusedError while paused, and if a hanging mount would keep a stop from completing.
         """
-        before, text = read_view(self), f"enable-node-maintenance {node}"
+        before = read_view(self)
+        drain = DrainNode(node)
         require_member(before.snapshot, node)
         _refuse_moves(before.snapshot, find_stuck_drain(before.snapshot, node))
         outcome = f"{node} is drained, and runs no services until `hacore node resume {node}`."
         is_needed = changes_drain(before.snapshot, node, is_drained=True)
-        operation = self._queue_moves(before, text, partial(goals.drain_node, node), outcome, is_needed=is_needed)
+        operation = self._queue_moves(before, drain, partial(goals.drain_node, node), outcome, is_needed=is_needed)
         # The rest only adds warnings, so the drain need not wait for it, or for its imports.
         from hacore.admin.api.status_reader import find_quorum_warnings
 
-        quorum, expected = find_quorum_warnings(self.store, before.snapshot, node), plan_command(before.snapshot, text)
+        quorum = find_quorum_warnings(self.store, before.snapshot, node)
+        expected = plan_command(before.snapshot, drain)
         return replace(operation, warnings=(*quorum, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected)))
 
     def resume_node(self, node: str) -> Operation:
@@ -192,7 +211,7 @@ class Controller(StoreConnection):
         require_member(before.snapshot, node)
         goal, outcome = partial(goals.return_node, node), partial(goals.describe_node, node)
         is_needed = changes_drain(before.snapshot, node, is_drained=False)
-        return self._queue_moves(before, f"disable-node-maintenance {node}", goal, outcome, is_needed=is_needed)
+        return self._queue_moves(before, ResumeNode(node), goal, outcome, is_needed=is_needed)
 
     def pause(self, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
         """Release all watchdogs; done when work on the network can reset no node.
@@ -203,8 +222,8 @@ class Controller(StoreConnection):
         seen = read(self.store)
         current = status_of(seen).disarm
         outcome = "The cluster is paused: no node is reset, and no service is recovered, until `hacore cluster resume`."
-        if current is None or _is_queued(seen, "arm-ha"):
-            return self._queue(f"disarm-ha {mode}", goals.release_watchdogs, outcome=outcome)
+        if current is None or _is_queued(seen, ArmCluster):
+            return self._queue(DisarmCluster(mode), goals.release_watchdogs, outcome=outcome)
         if current.mode != mode:
             raise RefusedError(f"the cluster is already paused, with --mode {current.mode}")
         return Operation(self, goals.release_watchdogs, _outcome=outcome)
@@ -214,9 +233,9 @@ class Controller(StoreConnection):
         seen = read(self.store)
         if problem := explain_old_nodes(seen):
             raise RefusedError(problem)
-        if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
+        if status_of(seen).disarm is None and not _is_queued(seen, DisarmCluster):
             return Operation(self, partial(goals.reach_all, ()), _outcome="The cluster is not paused.")
-        return self._queue("arm-ha", goals.arm_cluster, outcome="The cluster manages its services again.")
+        return self._queue(ArmCluster(), goals.arm_cluster, outcome="The cluster manages its services again.")
 
     def shutdown(self, *, timeout_s: float = 0.0) -> Operation:
         """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
@@ -245,7 +264,7 @@ class Controller(StoreConnection):
         outcome = f"{node} is fenced, and its services have left it."
         before = self._check_fenceable(node)
         is_needed = before.manager.nodes.get(node) != "fence"
-        return self._queue_moves(before, f"fence {node}", partial(goals.fence_node, node), outcome, is_needed=is_needed)
+        return self._queue_moves(before, FenceNode(node), partial(goals.fence_node, node), outcome, is_needed=is_needed)
 
     def confirm_off(self, node: str) -> Operation:
         """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
@@ -257,7 +276,7 @@ class Controller(StoreConnection):
         outcome = f"{node} counts as off, so its services can run elsewhere."
         is_needed = any(node in {record.node, record.target} for record in before.manager.services.values())
         goal = partial(goals.release_services, node)
-        return self._queue(f"confirm-off {node} {revision}", goal, outcome=outcome, is_needed=is_needed)
+        return self._queue(ConfirmOff(node, revision), goal, outcome=outcome, is_needed=is_needed)
 
     def _check_fenceable(self, node: str) -> ClusterView:
         """Return the present view. Raises NotFoundError and RefusedError unless the node can be fenced."""
@@ -267,7 +286,9 @@ class Controller(StoreConnection):
             raise RefusedError("the cluster is paused, so no services are recovered; run `hacore cluster resume`")
         return view
 
-    def _queue(self, text: str, *awaited: Goal, outcome: Outcome = "", is_needed: bool = True) -> Operation:
+    def _queue(
+        self, instruction: Instruction, *awaited: Goal, outcome: Outcome = "", is_needed: bool = True
+    ) -> Operation:
         """Queue a command, unless it is the last one already, as after an attempt whose answer was lost.
 
         The callers' checks only give early answers: the master checks each command again when it takes it. A
@@ -281,27 +302,27 @@ class Controller(StoreConnection):
         def append(seen: Snapshot) -> dict[str, Commands]:
             nonlocal is_repeated
             current = commands_of(seen)
-            is_repeated = bool(current.queue) and current.queue[-1].text == text
+            is_repeated = bool(current.queue) and current.queue[-1].text == instruction.text
             if is_repeated:
                 return {COMMANDS: current}
-            return {COMMANDS: commands.append(current, text, time_of_day_s())}
+            return {COMMANDS: commands.append(current, instruction, time_of_day_s())}
 
         queued = update_all(self.store, append, prefix=COMMANDS)[COMMANDS].queue[-1]
         goal = partial(goals.reach_all, [partial(goals.process_command, queued.id), *awaited])
         return Operation(self, goal, command=queued, _outcome=outcome, is_changed=is_needed and not is_repeated)
 
     def _queue_moves(
-        self, before: ClusterView, text: str, goal: Goal, outcome: Outcome, *, is_needed: bool
+        self, before: ClusterView, instruction: Instruction, goal: Goal, outcome: Outcome, *, is_needed: bool
     ) -> Operation:
         """Queue a command that is done when the goal is reached, and the services that it has moved run again."""
         operation = self._queue(
-            text, goal, partial(goals.run_after_moves, before), outcome=outcome, is_needed=is_needed
+            instruction, goal, partial(goals.run_after_moves, before), outcome=outcome, is_needed=is_needed
         )
         return replace(operation, _starts_services=any(record.running for record in before.manager.services.values()))
 
     def _request_shutdown(self, is_wanted: bool, timeout_s: float, *awaited: Goal) -> Operation:
         """Queue the begin or the end of a shutdown. Retries for up to ``timeout_s`` if the store fails."""
-        text = "shutdown-cluster" if is_wanted else "resume-cluster"
+        instruction = BeginShutdown() if is_wanted else EndShutdown()
         deadline_s, may_be_queued, is_first_attempt = now_s() + timeout_s, False, True
         is_changed = False
         while True:
@@ -309,7 +330,7 @@ class Controller(StoreConnection):
                 seen = read(self.store)  # if this fails, nothing was written
                 is_changed |= commands.is_shutdown_requested(seen) != is_wanted  # a retry may find its own command
                 may_be_queued = True
-                return replace(self._queue(text, *awaited), is_changed=is_changed)
+                return replace(self._queue(instruction, *awaited), is_changed=is_changed)
             except StoreUnavailableError as problem:
                 if now_s() >= deadline_s:
                     if not may_be_queued:
@@ -358,17 +379,17 @@ def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
             time.sleep(POLL_INTERVAL_S)
 
 
-def plan_command(snapshot: Snapshot, text: str) -> Plan:
-    """Return the effects of a command in the master's queue, such as ``stop proc:web 10``."""
+def plan_command(snapshot: Snapshot, instruction: Instruction) -> Plan:
+    """Return the effects of a command in the master's queue."""
     from hacore.core.manager.dry_run import plan, with_documents
 
     def append(settled: Snapshot) -> Snapshot:
-        return with_documents(settled, {COMMANDS: dump(commands.append(commands_of(settled), text))})
+        return with_documents(settled, {COMMANDS: dump(commands.append(commands_of(settled), instruction))})
 
     return plan(snapshot, append, describe=describe_service)
 
 
-def find_stuck_stops(snapshot: Snapshot, verb: str, moved: Iterable[str]) -> dict[str, str]:
+def find_stuck_stops(snapshot: Snapshot, moved: Iterable[str], *, may_be_live: bool) -> dict[str, str]:
     """Return the running services that these moves would stop, and that a hanging mount would keep down, and why."""
     status = status_of(snapshot)
     reachable = (node for node, state in status.nodes.items() if state in HEALTHY_NODE_STATES)
@@ -378,7 +399,7 @@ def find_stuck_stops(snapshot: Snapshot, verb: str, moved: Iterable[str]) -> dic
     placement, stuck = read_state(snapshot).placement, {}
     for leader in moved:
         stopped = [*filter(placement.is_running, placement.rules.companions(leader))]
-        if verb == "migrate":
+        if may_be_live:
             stopped = [it for it in stopped if not describe_service(it, placement.resource(it).config).can_migrate]
         for sid in placement.add_dependents(stopped):
             if placement.resource(sid).shared_storage and (text := hanging.get(status.services[sid].node)):
@@ -389,44 +410,48 @@ def find_stuck_stops(snapshot: Snapshot, verb: str, moved: Iterable[str]) -> dic
 def find_stuck_drain(snapshot: Snapshot, node: str) -> dict[str, str]:
     """Return the result of :func:`find_stuck_stops` for the maintenance of a node."""
     local = [sid for sid, record in status_of(snapshot).services.items() if record.node == node]
-    return find_stuck_stops(snapshot, "migrate", local)
+    return find_stuck_stops(snapshot, local, may_be_live=True)
 
 
 def changes_drain(snapshot: Snapshot, node: str, *, is_drained: bool) -> bool:
     """Whether a drain of the node, or else the end of its drain, has an effect after the commands that are queued."""
     status = status_of(snapshot)
-    effects = {f"enable-node-maintenance {node}": True, f"disable-node-maintenance {node}": False}
-    if queued := [effects[command.text] for command in commands_of(snapshot).queue if command.text in effects]:
-        return queued[-1] != is_drained
+    for queued in reversed(_list_queued(snapshot)):
+        if queued in {DrainNode(node), ResumeNode(node)}:
+            return isinstance(queued, DrainNode) != is_drained
     has_held_move = any(record.node == node and record.is_move_held for record in status.services.values())
     return has_held_move or (node in status.maintenance) != is_drained
 
 
-def _check_move(view: ClusterView, verb: str, sid: str, node: str) -> None:
+def _check_move(view: ClusterView, sid: str, node: str, *, may_be_live: bool) -> None:
     """Raise NotFoundError or RefusedError for a move that could not succeed."""
     snapshot, placement = view.snapshot, view.state.placement
     resource = get_managed(snapshot, sid)
     require_member(snapshot, node)
     if node == view.manager.services.get(sid, resource).node:
         raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
-    if node in view.manager.maintenance and not _is_queued(snapshot, "disable-node-maintenance"):
+    if node in view.manager.maintenance and not _is_queued(snapshot, ResumeNode):
         raise RefusedError(f"{node} gets no services until `hacore node resume {node}`")
     rejection = find_move_rejection(placement, sid, node)
     # A live move has fewer obstacles. Only now is the driver asked, because its import would delay every move.
-    if rejection and verb == "migrate" and describe_service(sid, resource.config).can_migrate:
+    if rejection and may_be_live and describe_service(sid, resource.config).can_migrate:
         rejection = find_move_rejection(placement, sid, node, is_live=True)
     if rejection:
         raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
-    _refuse_moves(snapshot, find_stuck_stops(snapshot, verb, [sid]))
+    _refuse_moves(snapshot, find_stuck_stops(snapshot, [sid], may_be_live=may_be_live))
 
 
 def _refuse_moves(snapshot: Snapshot, stuck: dict[str, str]) -> None:
     """Raise RefusedError if the cluster is paused, or for the result of :func:`find_stuck_stops`."""
-    if status_of(snapshot).disarm and not _is_queued(snapshot, "arm-ha"):
+    if status_of(snapshot).disarm and not _is_queued(snapshot, ArmCluster):
         raise RefusedError("the cluster is paused, so no service can move; run `hacore cluster resume`")
     for sid, reason in stuck.items():
         raise RefusedError(f"nothing is moved, because {sid} {reason}")
 
 
-def _is_queued(snapshot: Snapshot, verb: str) -> bool:
-    return any(command.text.startswith(verb) for command in commands_of(snapshot).queue)
+def _list_queued(snapshot: Snapshot) -> list[Instruction]:
+    return list_instructions(commands_of(snapshot).queue)
+
+
+def _is_queued(snapshot: Snapshot, kind: type[Instruction]) -> bool:
+    return any(isinstance(queued, kind) for queued in _list_queued(snapshot))

@@ -18,6 +18,10 @@ from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY
+from hacore.core.documents.instructions import (
+    ArmCluster,
+    list_instructions,
+)
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
 from hacore.core.documents.schema import UNREADABLE, LrmStatus, Resource, ServiceRecord, join_names, lrm_key
 from hacore.core.errors import OperationFailedError
@@ -185,7 +189,7 @@ def _list_pending(before: ClusterView, sid: str, state: str, view: ClusterView) 
     has_stop_failed = record and record.failed_stops > (earlier.failed_stops if earlier else 0)
     if has_stop_failed or "running" in view.services[sid].found.values():
         raise _make_failure(view, sid)
-    if view.manager.disarm and not any(command.text == "arm-ha" for command in view.commands):
+    if view.manager.disarm and ArmCluster() not in list_instructions(view.commands):
         raise OperationFailedError(
             f"the cluster is paused, so {sid} is left alone until `hacore cluster resume`. {STILL_REQUESTED}"
         )

@@ -8,8 +8,26 @@ from __future__ import annotations
 
 from enum import StrEnum, auto
 
+from msgspec.structs import asdict
+
 from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
 from hacore.core.documents.checks import STARTING, UNHEALTHY
+from hacore.core.documents.instructions import (
+    ArmCluster,
+    BeginShutdown,
+    CancelMove,
+    ConfirmOff,
+    DisarmCluster,
+    DrainNode,
+    EndShutdown,
+    FenceNode,
+    Instruction,
+    MigrateService,
+    RelocateService,
+    ResumeNode,
+    StopService,
+    find_instruction,
+)
 from hacore.core.documents.node_reports import HANGS_REPORT
 from hacore.core.documents.schema import UNREADABLE
 
@@ -92,27 +110,31 @@ STORED_NODE_WORDS = {
     "removed": NodeState.REMOVED,
 }
 """The same for a node."""
-COMMANDS = {
-    "migrate": "move {0} {1}",
-    "relocate": "move {0} {1} --restart",
-    "cancel-move": "move {0} --cancel",
-    "stop": "stop {0}",
-    "enable-node-maintenance": "node drain {0}",
-    "disable-node-maintenance": "node resume {0}",
-    "fence": "node fence {0}",
-    "confirm-off": "node fence {0} --already-off",
-    "disarm-ha": "cluster pause --mode {0}",
-    "arm-ha": "cluster resume",
-    "shutdown-cluster": "cluster shutdown",
-    "resume-cluster": "cluster shutdown --cancel",
+COMMANDS: dict[type[Instruction], str] = {
+    MigrateService: "move {sid} {node}",
+    RelocateService: "move {sid} {node} --restart",
+    CancelMove: "move {sid} --cancel",
+    StopService: "stop {sid}",
+    DrainNode: "node drain {node}",
+    ResumeNode: "node resume {node}",
+    FenceNode: "node fence {node}",
+    ConfirmOff: "node fence {node} --already-off",
+    DisarmCluster: "cluster pause --mode {mode}",
+    ArmCluster: "cluster resume",
+    BeginShutdown: "cluster shutdown",
+    EndShutdown: "cluster shutdown --cancel",
 }
-"""What an operator types, by the verb of a command in the master's queue."""
+"""What an operator types for each instruction to the master."""
 
 
 def format_command(text: str) -> str:
     """Return a command of the master's queue as the words after ``hacore``. Other texts stay as they are."""
-    verb, *arguments = text.split() or [""]
-    return COMMANDS[verb].format(*arguments, "", "").removesuffix(" --mode freeze") if verb in COMMANDS else text
+    instruction = find_instruction(text)
+    if instruction is None:
+        return text
+    if instruction == DisarmCluster("freeze"):  # the default mode
+        return "cluster pause"
+    return COMMANDS[type(instruction)].format_map(asdict(instruction))
 
 
 def is_outdated(view: ClusterView) -> bool:

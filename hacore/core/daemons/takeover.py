@@ -10,6 +10,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
+from hacore.core.documents.instructions import (
+    ConfirmOff,
+)
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import COMMANDS, FenceDevice, commands_of, dump, members_of, settings_of, status_of
 from hacore.core.documents.validation import DocumentFilter
@@ -286,7 +289,7 @@ def confirm_others_off(unchecked: Snapshot, node: str) -> dict[str, JSON]:
     queue = commands_of(snapshot)
     for other in sorted({*members_of(snapshot)} - {node}):
         revision = snapshot[agent_lock_key(other)].revision
-        queue = commands.append(queue, f"confirm-off {other} {revision}")
+        queue = commands.append(queue, ConfirmOff(other, revision))
         # A master that restarts forgets the command. Without this report, a lock that lists only its owner would stay.
         writes[expiry_key(other)] = {other: revision}
         writes[heartbeat_key(other)] = {DEPARTED: True, SWITCHED_OFF: True}

@@ -754,22 +754,12 @@ class DynamicStats(Struct):
 
 
 class Command(Struct, omit_defaults=True):
-    """One command of an operator, as text: ``migrate proc:web node2``."""
+    """One command of an operator, as text: ``migrate proc:web node2``. See hacore.core.documents.instructions."""
 
     id: int
     text: str
     queued_at_s: float | None = None
     """The operator's time of day. It is only displayed."""
-
-    @property
-    def is_move(self) -> bool:
-        """Whether the command moves a service."""
-        return self.text.startswith(("migrate ", "relocate "))
-
-    @property
-    def is_stop(self) -> bool:
-        """Whether the command stops a service."""
-        return self.text.startswith("stop ")
 
 
 class Commands(Struct):

@@ -1,4 +1,4 @@
-"""Operators' commands: the syntax check before they enter the queue, and their execution by the master.
+"""Operators' commands: how they enter the queue, and how the master executes them.
 
 In a shutdown of the whole cluster, the master treats the services as disabled, in the reverse of their start order.
 Their configuration does not change, and a disabled service is not recovered. So when the shutdown ends, each service
@@ -12,22 +12,39 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from hacore.core.documents.instructions import (
+    ArmCluster,
+    BeginShutdown,
+    CancelMove,
+    CommandError,
+    ConfirmOff,
+    DisarmCluster,
+    DrainNode,
+    EndShutdown,
+    FenceNode,
+    Instruction,
+    MigrateService,
+    MoveInstruction,
+    RelocateService,
+    ResumeNode,
+    ServiceInstruction,
+    StopService,
+    list_instructions,
+    parse_instruction,
+)
 from hacore.core.documents.schema import (
     COMMANDS,
     Command,
     Commands,
     Status,
-    check_node,
-    check_sid,
     commands_of,
     dump,
     status_of,
 )
 from hacore.core.documents.validation import leave_out_invalid
-from hacore.core.errors import InvalidInputError
 from hacore.core.manager import disarm_steps
 from hacore.core.manager.placement.filters import APART
-from hacore.core.manager.round_state import RoundState
+from hacore.core.manager.round_state import PendingCommand, RoundState
 from hacore.core.manager.start_order import find_dependents, start_orders_of
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Snapshot, Transact
@@ -61,9 +78,10 @@ def find_due_stops(round_state: RoundState) -> frozenset[str]:
 
 def is_shutdown_requested(snapshot: Snapshot) -> bool:
     """Whether the cluster is shut down once the master has processed all commands."""
-    texts = (command.text for command in commands_of(snapshot).queue)
-    queued = [text for text in texts if text in {"shutdown-cluster", "resume-cluster"}]
-    return queued[-1] == "shutdown-cluster" if queued else status_of(snapshot).shutdown
+    for instruction in reversed(list_instructions(commands_of(snapshot).queue)):
+        if isinstance(instruction, BeginShutdown | EndShutdown):
+            return isinstance(instruction, BeginShutdown)
+    return status_of(snapshot).shutdown
 
 
 def end_shutdown(unchecked: Snapshot) -> Transact | None:
@@ -71,63 +89,15 @@ def end_shutdown(unchecked: Snapshot) -> Transact | None:
     snapshot = leave_out_invalid(unchecked)
     if not is_shutdown_requested(snapshot):
         return None
-    queue = append(commands_of(snapshot), "resume-cluster")
+    queue = append(commands_of(snapshot), EndShutdown())
     return Transact({COMMANDS: unchecked[COMMANDS].revision}, {COMMANDS: dump(queue)})
 
 
-COMMAND_ARGUMENTS = {
-    "migrate": "SID NODE",
-    "relocate": "SID NODE",
-    "stop": "SID SECONDS",
-    "cancel-move": "SID",
-    "enable-node-maintenance": "NODE",
-    "disable-node-maintenance": "NODE",
-    "fence": "NODE",
-    "confirm-off": "NODE REVISION",
-    "disarm-ha": "MODE",
-    "arm-ha": "",
-    "shutdown-cluster": "",
-    "resume-cluster": "",
-}
-"""The usage of each command."""
-
-
-class CommandError(InvalidInputError):
-    """A command that is malformed or cannot be carried out; the message gives the reason."""
-
-
-def _check_argument(kind: str, argument: str) -> None:
-    match kind:
-        case "SID":
-            check_sid(argument)
-        case "NODE":
-            check_node(argument)
-        case "SECONDS" if not argument.isdecimal():
-            raise CommandError(f"bad timeout '{argument}': write whole seconds")
-        case "REVISION" if not argument.isdecimal():
-            raise CommandError(f"bad revision '{argument}': write the revision of the node's lock")
-        case "MODE" if argument not in {"freeze", "ignore"}:
-            raise CommandError(f"bad mode '{argument}': write freeze or ignore")
-
-
-def parse_command(text: str) -> list[str]:
-    """Split a command into verb and arguments. Raises CommandError or InvalidNameError if it is malformed."""
-    verb, *arguments = text.split() or [""]
-    if verb not in COMMAND_ARGUMENTS:
-        raise CommandError(f"unknown command '{verb}'; known commands: {', '.join(COMMAND_ARGUMENTS)}")
-    kinds = COMMAND_ARGUMENTS[verb].split()
-    if len(arguments) != len(kinds):
-        raise CommandError(f"write: {' '.join((verb, *kinds))}")
-    for kind, argument in zip(kinds, arguments, strict=True):
-        _check_argument(kind, argument)
-    return [verb, *arguments]
-
-
-def append(queue: Commands, text: str, queued_at_s: float | None = None) -> Commands:
-    """Return the queue with one more command. Raises the errors of :func:`parse_command`."""
-    words = parse_command(text)
+def append(queue: Commands, instruction: Instruction, queued_at_s: float | None = None) -> Commands:
+    """Return the queue with one more command. Raises CommandError or InvalidNameError for an invalid argument."""
+    checked = parse_instruction(instruction.text)
     last = queue.last_id + 1
-    return Commands(last, [*queue.queue, Command(last, " ".join(words), queued_at_s)])
+    return Commands(last, [*queue.queue, Command(last, checked.text, queued_at_s)])
 
 
 def drain(round_state: RoundState) -> None:
@@ -142,8 +112,8 @@ def drain(round_state: RoundState) -> None:
 
 def refuse_unhandled(round_state: RoundState) -> None:
     """Refuse the pending commands that no row has taken, because the state of the services does not allow them."""
-    for sid, command in round_state.pending.items():
-        round_state.leave_untaken(sid, command, _explain_refusal(round_state, sid, command))
+    for pending in round_state.pending.values():
+        round_state.leave_untaken(pending, _explain_refusal(round_state, pending.instruction))
     lost_nodes = round_state.status.find_nodes_with("fence")
     for node, command in round_state.fence_commands.items():
         if node in lost_nodes:
@@ -152,13 +122,14 @@ def refuse_unhandled(round_state: RoundState) -> None:
             round_state.refuse(command, f"no service is guarded on {node}, so fencing would change nothing")
 
 
-def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str:
+def _explain_refusal(round_state: RoundState, instruction: ServiceInstruction) -> str:
+    sid = instruction.sid
     record = round_state.records.get(sid)
     if record is None:
         return f"{sid} is not managed"
-    if command.is_move:
-        node = command.text.split()[2]
-        if rejections := round_state.placement.find_rejections(sid, [node], without=(APART,)):
+    if isinstance(instruction, MoveInstruction):
+        rejections = round_state.placement.find_rejections(sid, [instruction.node], without=(APART,))
+        if rejections:
             return rejections[0].reason
     if record.state == "migrate":
         return f"{sid} is in state migrate; to end that move, run `hacore move {sid} --cancel`"
@@ -167,34 +138,41 @@ def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str
 
 def _handle(round_state: RoundState, command: Command) -> None:
     status = round_state.status
-    match parse_command(command.text):
-        case ["migrate" | "relocate" | "stop" | "cancel-move", sid, *_] if sid not in status.services:
-            round_state.leave_untaken(sid, command, f"{sid} is not managed")
-        case ["stop", sid, _]:
-            _set_pending(round_state, sid, command)
-        case ["migrate" | "relocate" as verb, sid, node]:
-            _check_move(round_state, sid, node, is_live=verb == "migrate" and round_state.can_move_live(sid))
-            request_move(round_state, command)
-        case ["cancel-move", sid]:
+    instruction = parse_instruction(command.text)
+    if isinstance(instruction, ServiceInstruction) and instruction.sid not in status.services:
+        round_state.leave_untaken(PendingCommand(command, instruction), f"{instruction.sid} is not managed")
+        return
+    match instruction:
+        case StopService():
+            _set_pending(round_state, PendingCommand(command, instruction))
+        case MigrateService() | RelocateService():
+            _check_move(round_state, instruction)
+            request_move(round_state, command, instruction)
+        case CancelMove(sid):
             _cancel_move(round_state, sid)
-        case ["enable-node-maintenance", node]:
+        case DrainNode(node):
             _enable_maintenance(round_state, node)
-        case ["disable-node-maintenance", node]:
+        case ResumeNode(node):
             status.maintenance = [other for other in status.maintenance if other != node]
             round_state.release_moves(node)
             round_state.invalidate_nodes()
-        case ["fence", node]:  # the node counts as lost in this round, even if it is online
-            if node not in status.nodes:
-                raise CommandError(f"{node} is not a node of this cluster")
-            _require_armed(status)
-            round_state.fence_commands[node] = command
-            round_state.invalidate_nodes()
-        case ["confirm-off", node, revision]:
-            _confirm_off(round_state, node, int(revision))
-        case ["shutdown-cluster" | "resume-cluster" as verb]:
-            _set_shutdown(round_state, command, is_requested=verb == "shutdown-cluster")
+        case FenceNode(node):
+            _request_fencing(round_state, command, node)
+        case ConfirmOff(node, revision):
+            _confirm_off(round_state, node, revision)
+        case BeginShutdown() | EndShutdown():
+            _set_shutdown(round_state, is_requested=isinstance(instruction, BeginShutdown))
         case _:
-            _disarm_or_arm(round_state, command)
+            _disarm_or_arm(round_state, instruction)
+
+
+def _request_fencing(round_state: RoundState, command: Command, node: str) -> None:
+    """Let the node count as lost in this round, even if it is online."""
+    if node not in round_state.status.nodes:
+        raise CommandError(f"{node} is not a node of this cluster")
+    _require_armed(round_state.status)
+    round_state.fence_commands[node] = command
+    round_state.invalidate_nodes()
 
 
 def _require_armed(status: Status) -> None:
@@ -202,33 +180,35 @@ def _require_armed(status: Status) -> None:
         raise CommandError("the cluster is paused")
 
 
-def _check_move(round_state: RoundState, sid: str, node: str, *, is_live: bool) -> None:
-    if round_state.node_state(node) != "online":
-        raise CommandError(f"{node} is not online")
-    if round_state.records[sid].node == node:
-        raise CommandError(f"{sid} is on {node} already")
-    if rejection := round_state.placement.find_certain_outage(sid, node, is_live=is_live):
+def _check_move(round_state: RoundState, move: MoveInstruction) -> None:
+    if round_state.node_state(move.node) != "online":
+        raise CommandError(f"{move.node} is not online")
+    if round_state.records[move.sid].node == move.node:
+        raise CommandError(f"{move.sid} is on {move.node} already")
+    is_live = isinstance(move, MigrateService) and round_state.can_move_live(move.sid)
+    if rejection := round_state.placement.find_certain_outage(move.sid, move.node, is_live=is_live):
         raise CommandError(rejection.reason)
 
 
-def request_move(round_state: RoundState, command: Command) -> None:
+def request_move(round_state: RoundState, command: Command, move: MoveInstruction) -> None:
     """Make a move of the service and its companions pending.
 
     Raises CommandError if a service that must be kept apart from this one uses the target.
     """
-    verb, sid, node = command.text.split()
-    if reason := APART.explain(round_state.placement, sid, node):
+    if reason := APART.explain(round_state.placement, move.sid, move.node):
         raise CommandError(reason)
-    for companion in round_state.rules.companions(sid):
-        if companion in round_state.records and round_state.records[companion].node != node:
-            _set_pending(round_state, companion, replace(command, text=f"{verb} {companion} {node}"))
+    for companion in round_state.rules.companions(move.sid):
+        if companion in round_state.records and round_state.records[companion].node != move.node:
+            own_move = replace(move, sid=companion)
+            _set_pending(round_state, PendingCommand(replace(command, text=own_move.text), own_move))
 
 
-def _set_pending(round_state: RoundState, sid: str, command: Command) -> None:
-    """Make this the pending command of the service; an earlier one is refused."""
+def _set_pending(round_state: RoundState, pending: PendingCommand) -> None:
+    """Make this the pending command of its service; an earlier one is refused."""
+    sid = pending.instruction.sid
     if sid in round_state.pending:
-        round_state.leave_untaken(sid, round_state.pending[sid], f"another command to {sid} follows it")
-    round_state.pending[sid] = command
+        round_state.leave_untaken(round_state.pending[sid], f"another command to {sid} follows it")
+    round_state.pending[sid] = pending
 
 
 def _enable_maintenance(round_state: RoundState, node: str) -> None:
@@ -261,7 +241,7 @@ def _cancel_move(round_state: RoundState, sid: str) -> None:
         raise CommandError(f"{sid} is being stopped for its move, and only a live move can be cancelled")
     for companion in round_state.rules.companions(sid):
         if companion in round_state.pending and round_state.pending[companion].is_move:
-            round_state.refuse(round_state.pending.pop(companion), "an operator has cancelled the move")
+            round_state.refuse(round_state.pending.pop(companion).command, "an operator has cancelled the move")
         round_state.cancel_move(companion, "an operator has requested that")
 
 
@@ -277,11 +257,11 @@ def cancel_futile_moves(round_state: RoundState) -> None:
             round_state.cancel_move(sid, "the service must stop")
 
 
-def _set_shutdown(round_state: RoundState, command: Command, *, is_requested: bool) -> None:
+def _set_shutdown(round_state: RoundState, *, is_requested: bool) -> None:
     """Begin or end a shutdown of the cluster."""
     # A shutdown arms the cluster, because frozen services would neither stop nor return.
     if is_requested and round_state.status.disarm:
-        _disarm_or_arm(round_state, Command(command.id, "arm-ha"))
+        _disarm_or_arm(round_state, ArmCluster())
     if is_requested != round_state.status.shutdown:
         round_state.add_event("cluster_shutdown" if is_requested else "cluster_resumed")
         round_state.status.awaited_nodes = [] if is_requested else sorted(round_state.members)
@@ -295,10 +275,10 @@ def forget_awaited_nodes(round_state: RoundState) -> None:
     status.awaited_nodes = sorted(awaited - observations.online - observations.overdue)
 
 
-def _disarm_or_arm(round_state: RoundState, command: Command) -> None:
+def _disarm_or_arm(round_state: RoundState, instruction: DisarmCluster | ArmCluster) -> None:
     """Disarm or arm the cluster at once, so that later commands in the queue see the new state."""
-    round_state.disarm_command = command
+    round_state.disarm_command = instruction
     disarm_steps.step(round_state)
-    if round_state.disarm_command is command:
+    if round_state.disarm_command is instruction:
         round_state.disarm_command = None
         raise CommandError(f"the cluster is {round_state.status.disarm_state}")

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from hacore.core.documents.instructions import (
+    ArmCluster,
+    DisarmCluster,
+)
 from hacore.core.documents.schema import Disarm, agent_lock_of
 from hacore.core.manager.round_state import Event, RoundState
 from hacore.core.protocol.table import Action, Fact
@@ -12,17 +16,13 @@ from hacore.core.protocol.tables import disarm_table as table
 _UNSETTLED_STATES = frozenset({"fence", "recovery", "migrate", "relocate"})
 
 
-def _command_verb(round_state: RoundState) -> str:
-    return round_state.disarm_command.text.split()[0] if round_state.disarm_command else ""
-
-
 def _has_released(round_state: RoundState, node: str) -> bool:
     return round_state.lrm(node).mode == "disarm" and not agent_lock_of(round_state.snapshot, node).owner
 
 
 FACTS: dict[Fact, Callable[[RoundState], bool]] = {
-    table.DISARM_COMMAND: lambda round_state: _command_verb(round_state) == "disarm-ha",
-    table.ARM_COMMAND: lambda round_state: _command_verb(round_state) == "arm-ha",
+    table.DISARM_COMMAND: lambda round_state: isinstance(round_state.disarm_command, DisarmCluster),
+    table.ARM_COMMAND: lambda round_state: isinstance(round_state.disarm_command, ArmCluster),
     table.MOVE_OR_RECOVERY_PENDING: lambda round_state: any(
         record.state in _UNSETTLED_STATES for record in round_state.records.values()
     ),
@@ -34,8 +34,8 @@ FACTS: dict[Fact, Callable[[RoundState], bool]] = {
 
 
 def _set_request(round_state: RoundState) -> None:
-    if round_state.disarm_command:
-        round_state.status.disarm = Disarm(round_state.disarm_command.text.split()[1], "armed")
+    if isinstance(round_state.disarm_command, DisarmCluster):
+        round_state.status.disarm = Disarm(round_state.disarm_command.mode, "armed")
     round_state.disarm_command = None
 
 

@@ -13,6 +13,10 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.instructions import (
+    MigrateService,
+    RelocateService,
+)
 from hacore.core.documents.schema import (
     ADMITTED,
     COMMANDS,
@@ -202,10 +206,13 @@ def _rebalance(round_state: RoundState) -> None:
         pinned=held | {sid for sid, resource in round_state.resources.items() if not resource.rebalance},
     )
     if move:
-        how = "migrate" if round_state.facts[move.sid].can_migrate else "relocate"
+        kind = MigrateService if round_state.facts[move.sid].can_migrate else RelocateService
+        instruction = kind(move.sid, move.target)
         before, after = f"{move.before:.2f}", f"{move.after:.2f}"
-        round_state.add_event("rebalance", how=how, sid=move.sid, target=move.target, before=before, after=after)
-        commands.request_move(round_state, Command(0, f"{how} {move.sid} {move.target}"))
+        round_state.add_event(
+            "rebalance", how=instruction.verb, sid=move.sid, target=move.target, before=before, after=after
+        )
+        commands.request_move(round_state, Command(0, instruction.text), instruction)
 
 
 def _step_services(round_state: RoundState) -> None:

@@ -9,6 +9,13 @@ from typing import Any, Self
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.instructions import (
+    ArmCluster,
+    DisarmCluster,
+    MoveInstruction,
+    ServiceInstruction,
+    StopService,
+)
 from hacore.core.documents.node_reports import has_outdated_report
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import (
@@ -94,6 +101,19 @@ class Event(Struct, frozen=True):
     """Whether the event is reported at the end of the round."""
 
 
+class PendingCommand(Struct, frozen=True):
+    """A command to one service, which waits for a row to take it."""
+
+    command: Command
+    """The entry of the queue, which a refusal names."""
+    instruction: ServiceInstruction
+
+    @property
+    def is_move(self) -> bool:
+        """Whether the command moves the service."""
+        return isinstance(self.instruction, MoveInstruction)
+
+
 class RoundState(Struct, dict=True):
     """The state of a round: the documents as read, and ``status`` and ``resources`` as a working copy."""
 
@@ -119,13 +139,13 @@ class RoundState(Struct, dict=True):
     """By name; only decisions need them."""
     facts: Mapping[str, ServiceFacts] = {}
     """By service; only decisions need them."""
-    pending: dict[str, Command] = {}
+    pending: dict[str, PendingCommand] = {}
     """This round's command to each service, until a row takes it."""
     fence_commands: dict[str, Command] = {}
     """This round's commands to fence a node."""
     faulty: set[str] = set()
     """The nodes that count as lost because of a defect or a hang: see :meth:`judge_faults`."""
-    disarm_command: Command | None = None
+    disarm_command: DisarmCluster | ArmCluster | None = None
     """This round's command to disarm or to arm, until a row takes it."""
     powered_off: set[str] = set()
     """Nodes that are verified to be off, and whose lock has not been written since."""
@@ -446,9 +466,10 @@ class RoundState(Struct, dict=True):
         refusal = Refusal(command.id, command.text, reason, command.queued_at_s)
         self.status.refusals = [*self.status.refusals, refusal][-MAX_REFUSALS:]
 
-    def leave_untaken(self, sid: str, command: Command, reason: str) -> None:
+    def leave_untaken(self, pending: PendingCommand, reason: str) -> None:
         """Refuse a command that no row has taken. A stop becomes the requested state instead, without its timeout."""
-        if not (command.is_stop and self.is_managed(sid)):
-            self.refuse(command, reason)
+        sid = pending.instruction.sid
+        if not (isinstance(pending.instruction, StopService) and self.is_managed(sid)):
+            self.refuse(pending.command, reason)
         elif self.resources[sid].state == "started":
             self.configure(sid, state="stopped")

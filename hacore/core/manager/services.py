@@ -8,6 +8,12 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from hacore.core.documents.checks import is_ready
+from hacore.core.documents.instructions import (
+    MigrateService,
+    MoveInstruction,
+    RelocateService,
+    StopService,
+)
 from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, ServiceRecord
 from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
@@ -44,8 +50,7 @@ class ServiceStep:
         self.may_fence = may_fence_for_stop(self.resource, self.answer)
         if self.may_fence and round_state.observations.is_counting_votes:
             self.answer = ""  # a stop that has ended in the state error gets no second chance to fence
-        self.command = round_state.pending[sid].text.split() if sid in round_state.pending else [""]
-        self.verb = self.command[0]
+        self.instruction = round_state.pending[sid].instruction if sid in round_state.pending else None
         self.chosen_node: str | None = None
         """The node that placement has chosen, if that was needed."""
         self.version_of: VersionFunction | None = None
@@ -61,19 +66,17 @@ class ServiceStep:
         """Whether a side effect of the service may survive, because its node would be fenced without a reset."""
         return self.sid in self.round_state.unguarded and not self.condition.powered_off
 
-    def is_commanded_to(self, verb: str) -> bool:
-        """Whether the pending command is ``verb``, to an online node other than the service's own."""
-        return (
-            self.verb == verb
-            and self.command[2] != self.old.node
-            and self.round_state.node_condition(self.command[2]).online
-        )
+    def find_commanded_node(self, kind: type[MoveInstruction]) -> str:
+        """Return the target of a pending move of this kind, if that is another node and online; otherwise ""."""
+        if not isinstance(self.instruction, kind):
+            return ""
+        node = self.instruction.node
+        return node if node != self.old.node and self.round_state.node_condition(node).online else ""
 
-    def is_allowed_to(self, verb: str) -> bool:
-        """The same, if the node passes the filters. APART was checked when the command became pending."""
-        if not self.is_commanded_to(verb):
-            return False
-        return bool(self.round_state.placement.keep_passing(self.sid, frozenset({self.command[2]}), without=(APART,)))
+    def is_allowed_to(self, kind: type[MoveInstruction]) -> bool:
+        """Whether there is such a target, and it passes the filters. APART was checked when the move became pending."""
+        node = self.find_commanded_node(kind)
+        return bool(node and self.round_state.placement.keep_passing(self.sid, frozenset({node}), without=(APART,)))
 
     def lacks_room(self) -> bool:
         may_run = self.old.state == "new" and not self.is_found_stopped
@@ -217,9 +220,9 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.BETTER_NODE_FOUND: ServiceStep.should_move,
     table.MOVE_PAUSED: ServiceStep.is_move_paused,
     table.LIVE_MIGRATABLE: lambda case: case.facts.can_migrate,
-    table.STOP_REQUESTED: lambda case: case.verb == "stop",
-    table.MIGRATE_REQUESTED: lambda case: case.is_allowed_to("migrate"),
-    table.RELOCATE_REQUESTED: lambda case: case.is_allowed_to("relocate"),
+    table.STOP_REQUESTED: lambda case: isinstance(case.instruction, StopService),
+    table.MIGRATE_REQUESTED: lambda case: case.is_allowed_to(MigrateService),
+    table.RELOCATE_REQUESTED: lambda case: case.is_allowed_to(RelocateService),
     table.CONFIGURED_ELSEWHERE: lambda case: (
         case.resource.node != case.old.node and case.sid not in case.round_state.unowned
     ),
@@ -234,11 +237,11 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
 
 
 def _take_command(case: ServiceStep) -> None:
-    verb, _, argument = case.command
-    if verb == "stop":
-        case.new.timeout_s = float(argument)
-    else:
-        case.new.target = argument
+    match case.instruction:
+        case StopService(timeout_s=timeout_s):
+            case.new.timeout_s = float(timeout_s)
+        case MigrateService(node=node) | RelocateService(node=node):
+            case.new.target = node
     del case.round_state.pending[case.sid]
 
 
@@ -385,7 +388,7 @@ def _fire(round_state: RoundState, sid: str) -> Row:
     match = compiled.find(old.state, case)
     row = match.row
     if row.target == old.state and not row.do:
-        if not (case.verb or case.depends_on_other_nodes or case.may_fence or case.is_move_paused()):
+        if not (case.instruction or case.depends_on_other_nodes or case.may_fence or case.is_move_paused()):
             round_state.add_skipped_step(sid, case.version_of)
         return row
     round_state.add_decision(match, sid)

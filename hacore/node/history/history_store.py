@@ -20,6 +20,12 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import fields, replace
 
+from hacore.core.documents.instructions import (
+    MoveInstruction,
+    NodeInstruction,
+    ServiceInstruction,
+    find_instruction,
+)
 from hacore.core.documents.redaction import MASK, hide_document, mask_secrets
 from hacore.core.documents.schema import (
     COMMANDS,
@@ -214,10 +220,10 @@ def _find_new_commands(old: JSON, new: JSON) -> list[str]:
 
 
 def _describe_command(base: Entry, text: str) -> Entry:
-    verb, *arguments = shorten(text).split() or [""]
-    services = [argument for argument in arguments if ":" in argument]
-    nodes = [] if verb in {"stop", "disarm-ha"} else [argument for argument in arguments if argument not in services]
-    return replace(base, event="command", services=services, node="".join(nodes[:1]), about={"": shorten(text)})
+    instruction = find_instruction(text)
+    services = [instruction.sid] if isinstance(instruction, ServiceInstruction) else []
+    node = instruction.node if isinstance(instruction, MoveInstruction | NodeInstruction) else ""
+    return replace(base, event="command", services=services, node=node, about={"": shorten(text)})
 
 
 def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> Iterator[Entry]:

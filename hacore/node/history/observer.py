@@ -11,6 +11,11 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.instructions import (
+    FenceNode,
+    MoveInstruction,
+    list_instructions,
+)
 from hacore.core.documents.node_reports import find_last_reason
 from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_effect, rules_of
 from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, members_of, status_of, update_of
@@ -127,7 +132,7 @@ def _explain_fencing(change: SubjectChange, node: str, snapshot: Snapshot) -> st
         return f"because {change.subject} could not be stopped there (--fence-if-stuck)"
     if faults := find_faults(snapshot, node):
         return "because " + " and ".join(faults.values())
-    is_requested = any(command.text == f"fence {node}" for command in commands_of(snapshot).queue)
+    is_requested = FenceNode(node) in list_instructions(commands_of(snapshot).queue)
     return "because an operator requested it" if is_requested else ""
 
 
@@ -159,8 +164,9 @@ def _explain_move(change: SubjectChange, record: JSON, snapshot: Snapshot) -> st
 
 
 def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
-    queue, rules = commands_of(snapshot).queue, compile_rules(rules_of(snapshot), members_of(snapshot))
-    named = [words[1] for command in queue if command.is_move and (words := command.text.split())[2:] == [target]]
+    queued = list_instructions(commands_of(snapshot).queue)
+    rules = compile_rules(rules_of(snapshot), members_of(snapshot))
+    named = [move.sid for move in queued if isinstance(move, MoveInstruction) and move.node == target]
     if not (moved := [other for other in named if other in rules.companions(sid)]):
         return "hacore evened out the load"
     return BY_OPERATOR if sid in moved else f"an operator moved {moved[-1]}, with which it must stay"

@@ -24,6 +24,13 @@ from msgspec import Struct
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.wording import describe_entry
+from hacore.core.documents.instructions import (
+    MigrateService,
+    RelocateService,
+    ServiceInstruction,
+    StopService,
+    list_instructions,
+)
 from hacore.core.documents.node_reports import HANGS_REPORT, PREREQUISITES_REPORT, read_current
 from hacore.core.documents.rules import (
     NodeAffinity,
@@ -586,8 +593,7 @@ class OperationChecker(TruthChecker):
     def _follow_stop(self, decision: MasterTransaction, sid: str, old_state: str, new_state: str) -> None:
         """Check that hacore gives up on no stop that it has chosen itself, without any operator's request."""
         resource = resources_of(decision.seen).get(sid)
-        commands = commands_of(decision.seen).queue
-        is_commanded = any(command.text.startswith(f"stop {sid} ") for command in commands)
+        is_commanded = sid in _find_commanded(decision.seen, StopService)
         is_requested = resource is None or resource.state != "started" or decision.status.get("shutdown")
         if is_commanded or is_requested or "request_stop" not in {old_state, new_state}:
             self._own_stops.discard(sid)
@@ -646,16 +652,15 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
     target = new.target
     lrm = lrm_of(before, old.node)
     companions = rules.find_companions(sid)
-    commands = {tuple(command.text.split()[:2]) for command in commands_of(before).queue}
     if new.state == "request_stop":
-        if ("stop", sid) in commands or resources[sid].state != "started":
+        if sid in _find_commanded(before, StopService) or resources[sid].state != "started":
             yield "an operator"
         if status.shutdown:
             yield "the cluster was shut down"
         return
     if target in status.maintenance:
         return  # it would have to leave again
-    if not commands.isdisjoint(product(("migrate", "relocate"), companions)):
+    if not _find_commanded(before, MigrateService, RelocateService).isdisjoint(companions):
         yield "an operator"
     if source in {*previous.maintenance, *status.maintenance} or lrm.mode in {"maintenance", "shutdown"}:
         yield f"{source} was drained"
@@ -673,3 +678,9 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
             rule_ids += rules.find_preferring(sid, source, target)
             rule_ids += rules.find_separating(sid, source, previous, status)
     yield from (f"(rule {id_})" for id_ in rule_ids)
+
+
+def _find_commanded(snapshot: Snapshot, *kinds: type[ServiceInstruction]) -> set[str]:
+    """Return the services for which a command of one of these kinds is queued."""
+    queued = list_instructions(commands_of(snapshot).queue)
+    return {instruction.sid for instruction in queued if isinstance(instruction, kinds)}

@@ -11,6 +11,9 @@ from hacore.admin.api.control import plan_command
 from hacore.admin.api.goals import check_goal, drain_node
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import find_conditions
+from hacore.core.documents.instructions import (
+    parse_instruction,
+)
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.schema import RULES, STATIC_STATS, Resource, Settings, dump
@@ -250,7 +253,7 @@ def test_companions_do_not_return_from_maintenance_if_one_lacks_its_image() -> N
 def test_effect_of_a_lack_depends_on_its_certainty(lack: Lack | str, is_drained: bool, is_obeyed: bool) -> None:
     cluster = MovingCluster(APP)
     cluster.report(APP, lack, "n2", "n3")
-    assert plan_command(cluster.snapshot, DRAIN).is_possible == is_drained
+    assert plan_command(cluster.snapshot, parse_instruction(DRAIN)).is_possible == is_drained
     cluster.give(DRAIN, 6)
     assert (cluster.find_nodes(APP) != ["n1"]) == (str(lack) not in cluster.describe_waits()) == is_drained
     cluster.give(f"relocate {APP} n3", 6)
@@ -282,7 +285,7 @@ def test_only_live_moves_are_made_while_an_earlier_service_is_stopped() -> None:
     cluster.give(f"stop {DB} 5", 6)
     cluster.set_rules(order=StartOrder([APP, VM], [DB], strict=True))
     snapshot = cluster.snapshot
-    assert plan_command(snapshot, DRAIN).stranded == {APP: f"cannot leave n1: {reason}"}
+    assert plan_command(snapshot, parse_instruction(DRAIN)).stranded == {APP: f"cannot leave n1: {reason}"}
     assert reason in plan(snapshot, lambda it: it, ["n1"], describe=describe_service).stranded[APP]
     cluster.give_command(f"migrate {APP} n3")
     cluster.give_command(DRAIN)

@@ -8,6 +8,9 @@ from typing import get_args
 import msgspec
 import pytest
 
+from hacore.core.documents.instructions import (
+    INSTRUCTION_TYPES,
+)
 from hacore.core.documents.rules import Rule, rules_of
 from hacore.core.documents.schema import (
     CLUSTER_SETTINGS,
@@ -18,7 +21,6 @@ from hacore.core.documents.schema import (
     resources_of,
     settings_of,
 )
-from hacore.core.manager.commands import COMMAND_ARGUMENTS
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Snapshot
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, SERVICES, FaultRun
@@ -32,7 +34,7 @@ SETTINGS = {Settings: CLUSTER_SETTINGS, ServiceConfig: SERVICE_SETTINGS}
 
 def list_declared() -> Iterator[str]:
     """Yield each command, each field of the configuration, and each choice for a field."""
-    yield from COMMAND_ARGUMENTS
+    yield from INSTRUCTION_TYPES
     for kind, fields in FIELDS.items():
         for field in fields:
             declared = SETTINGS.get(kind, {}).get(field.name)

@@ -5,7 +5,9 @@ import re
 from hacore.admin.api.history import report_history
 from hacore.admin.explain.vocabulary import COMMANDS
 from hacore.admin.explain.wording import ROW_REASONS, SENTENCES, describe_entry, is_internal
-from hacore.core.manager.commands import COMMAND_ARGUMENTS
+from hacore.core.documents.instructions import (
+    INSTRUCTION_TYPES,
+)
 from hacore.core.protocol.catalog import TABLES
 from hacore.node.history.cluster_history import CHANGES, DOCUMENT_BY_EVENT, ClusterHistory, Entry
 from hacore.node.history.event_types import EVENTS, INFO, STATE_SEVERITY
@@ -22,7 +24,7 @@ def test_each_shown_event_has_a_plain_sentence() -> None:
 
 
 def test_each_command_and_reason_exists() -> None:
-    assert COMMANDS.keys() == COMMAND_ARGUMENTS.keys()
+    assert COMMANDS.keys() == set(INSTRUCTION_TYPES.values())
     assert ROW_REASONS.keys() <= {name for id_ in TABLES["service"].by_id for name in (id_, id_.rpartition(".")[2])}
 
 

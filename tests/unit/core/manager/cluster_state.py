@@ -9,6 +9,9 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
+from hacore.core.documents.instructions import (
+    parse_instruction,
+)
 from hacore.core.documents.node_reports import PRESENCE_REPORT
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import (
@@ -125,7 +128,7 @@ class ClusterState:
         self.locks[node] = Lock(FENCING_OWNER, 5, 0, 9.0)
 
     def add_command(self, text: str) -> None:
-        self.commands = append(self.commands, text)
+        self.commands = append(self.commands, parse_instruction(text))
 
     def snapshot(self) -> Snapshot:
         values = {

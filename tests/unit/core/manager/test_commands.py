@@ -6,6 +6,25 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.core.documents.instructions import (
+    INSTRUCTION_TYPES,
+    ArmCluster,
+    BeginShutdown,
+    CancelMove,
+    CommandError,
+    ConfirmOff,
+    DisarmCluster,
+    DrainNode,
+    EndShutdown,
+    FenceNode,
+    Instruction,
+    MigrateService,
+    RelocateService,
+    ResumeNode,
+    StopService,
+    list_instructions,
+    parse_instruction,
+)
 from hacore.core.documents.rules import NodeAffinity
 from hacore.core.documents.schema import (
     COMMANDS,
@@ -21,7 +40,7 @@ from hacore.core.documents.schema import (
     lrm_key,
     status_of,
 )
-from hacore.core.manager.commands import COMMAND_ARGUMENTS, CommandError, append, parse_command
+from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round_state import MAX_REFUSALS
 from hacore.core.protocol.requests import Snapshot
@@ -40,11 +59,28 @@ from tests.unit.core.manager.cluster_state import (
 # ------------------------------------------------------------------------------------------- when it is written
 
 
-@pytest.mark.parametrize("verb", COMMAND_ARGUMENTS)
-def test_command_is_split_into_verb_and_arguments(verb: str) -> None:
-    examples = {"SID": "proc:web", "NODE": "n1", "SECONDS": "0", "REVISION": "17", "MODE": "ignore"}
-    words = [verb, *(examples[kind] for kind in COMMAND_ARGUMENTS[verb].split())]
-    assert parse_command(f"  {'   '.join(words)}\n") == words
+STORED_TEXTS: dict[str, Instruction] = {
+    "migrate proc:web n1": MigrateService("proc:web", "n1"),
+    "relocate proc:web n1": RelocateService("proc:web", "n1"),
+    "stop proc:web 0": StopService("proc:web", 0),
+    "cancel-move proc:web": CancelMove("proc:web"),
+    "enable-node-maintenance n1": DrainNode("n1"),
+    "disable-node-maintenance n1": ResumeNode("n1"),
+    "fence n1": FenceNode("n1"),
+    "confirm-off n1 17": ConfirmOff("n1", 17),
+    "disarm-ha ignore": DisarmCluster("ignore"),
+    "arm-ha": ArmCluster(),
+    "shutdown-cluster": BeginShutdown(),
+    "resume-cluster": EndShutdown(),
+}
+"""The masters of earlier releases read these texts."""
+
+
+def test_each_instruction_keeps_its_stored_text() -> None:
+    assert {instruction.verb for instruction in STORED_TEXTS.values()} == INSTRUCTION_TYPES.keys()
+    for text, instruction in STORED_TEXTS.items():
+        assert instruction.text == text
+        assert parse_instruction(f"  {text.replace(' ', '   ')}\n") == instruction
 
 
 MALFORMED = {
@@ -70,25 +106,30 @@ MALFORMED = {
 def test_malformed_command_is_refused_with_its_reason(text: str, words: str) -> None:
     problem = InvalidNameError if words.startswith(("bad service id", "bad node name")) else CommandError
     with pytest.raises(problem) as refused:
-        parse_command(text)
+        parse_instruction(text)
     assert str(refused.value).startswith(words)
     assert "\n" not in str(refused.value)
-    with pytest.raises(problem):
-        append(Commands(), text)
+    assert list_instructions([Command(1, text), Command(2, "arm-ha")]) == [ArmCluster()]
+
+
+@pytest.mark.parametrize("instruction", [FenceNode("N1"), DisarmCluster("off"), StopService("proc:web", 10**400)])
+def test_invalid_argument_is_not_queued(instruction: Instruction) -> None:
+    with pytest.raises((CommandError, InvalidNameError)):
+        append(Commands(), instruction)
 
 
 def test_commands_are_numbered_in_their_order() -> None:
-    queue = append(append(Commands(7, [Command(7, "arm-ha")]), "disarm-ha freeze"), "  stop  proc:web 5")
+    queue = append(append(Commands(7, [Command(7, "arm-ha")]), DisarmCluster("freeze")), StopService("proc:web", 5))
     assert queue == Commands(9, [Command(7, "arm-ha"), Command(8, "disarm-ha freeze"), Command(9, "stop proc:web 5")])
 
 
 @given(st.text())
 def test_any_text_is_parsed_or_refused(text: str) -> None:
     try:
-        words = parse_command(text)
+        instruction = parse_instruction(text)
     except (CommandError, InvalidNameError):
         return
-    assert parse_command(" ".join(words)) == words == text.split()
+    assert parse_instruction(instruction.text) == instruction
 
 
 # ---------------------------------------------------------------------------------------- when the master reads it

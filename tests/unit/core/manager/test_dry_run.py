@@ -8,6 +8,9 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 
+from hacore.core.documents.instructions import (
+    parse_instruction,
+)
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
 from hacore.core.documents.schema import (
     COMMANDS,
@@ -51,7 +54,7 @@ RUNNING = running_cluster().snapshot()
 
 
 def with_command(text: str) -> Callable[[Snapshot], Snapshot]:
-    return lambda seen: with_documents(seen, {COMMANDS: dump(append(commands_of(seen), text))})
+    return lambda seen: with_documents(seen, {COMMANDS: dump(append(commands_of(seen), parse_instruction(text)))})
 
 
 def keep_documents(seen: Snapshot) -> Snapshot:
