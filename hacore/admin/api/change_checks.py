@@ -15,7 +15,7 @@ from hacore.admin.api.arguments import (
     get_configured,
     require_member,
 )
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.admin.api.disk_name_checks import refuse_unstable_names
 from hacore.admin.api.file_text import NO_FILE, Mistakes
 from hacore.admin.api.file_words import NODE_RULES, show_rule
@@ -61,46 +61,46 @@ from hacore.services.local_host import open_service
 DISK_ADVICE = "give each guest its own disk, or add <shareable/> to both if their software coordinates the writes"
 
 
-def _check_documents(revision: Revision, mistakes: Mistakes) -> None:
+def _check_documents(draft: Draft, mistakes: Mistakes) -> None:
     """Make the checks that need no machine."""
     from hacore.admin.api.service_configs import validate
 
-    old, managed = revision.old, list_managed(revision.services)
-    for sid, resource in revision.services.items():
+    old, managed = draft.old, list_managed(draft.services)
+    for sid, resource in draft.services.items():
         before = old.services.get(sid)
         with mistakes.at("services", sid):
-            if before is None or sid in revision.redefined:
+            if before is None or sid in draft.redefined:
                 validate(sid, resource.config)
             if before is None or (before.health, before.member_health) != (resource.health, resource.member_health):
                 validate_checks(sid, resource)
     for sid, resource in managed.items():
-        if resource.holds and (sid in revision.newly_managed or old.services[sid].holds != resource.holds):
+        if resource.holds and (sid in draft.newly_managed or old.services[sid].holds != resource.holds):
             with mistakes.at("services", sid, "holds"):
                 refuse_second_holder(sid, managed)
-    if revision.nodes != old.nodes:
-        check_node_names(revision.nodes)
+    if draft.nodes != old.nodes:
+        check_node_names(draft.nodes)
     # A takeover confirms that all other nodes are off. Without old nodes, a lost list is restored.
-    if (added := {*revision.nodes} - {*old.nodes}) and old.nodes and revision.snapshot[PAIR_KEY].value:
+    if (added := {*draft.nodes} - {*old.nodes}) and old.nodes and draft.snapshot[PAIR_KEY].value:
         raise RefusedError(f"a third node of a pair needs a vote; run `hacore node join root@NODE` on {min(added)}")
-    for id_ in sorted(revision.rules.keys() - old.rules.keys()):
+    for id_ in sorted(draft.rules.keys() - old.rules.keys()):
         if not id_.strip() or re.search(r"[\x00-\x1f\x7f-\x9f]", id_):
             with mistakes.at("rules", id_):
                 raise InvalidInputError(f"the rule id {id_!r} is empty or has a control character; choose another")
-    refuse_unsupported(revision, mistakes)
-    check_consistency(revision, mistakes)
-    check_rules_are_followed(revision, mistakes)
+    refuse_unsupported(draft, mistakes)
+    check_consistency(draft, mistakes)
+    check_rules_are_followed(draft, mistakes)
 
 
-def check_consistency(revision: Revision, mistakes: Mistakes) -> None:
+def check_consistency(draft: Draft, mistakes: Mistakes) -> None:
     """Raise an error if the change names an unknown node or service, or if the master would hold it back."""
-    snapshot, old = revision.snapshot, revision.old
-    for sid in sorted(revision.services.keys() - old.services.keys()):
+    snapshot, old = draft.snapshot, draft.old
+    for sid in sorted(draft.services.keys() - old.services.keys()):
         with mistakes.at("services", sid, "node"):
-            require_member(snapshot, revision.services[sid].node)
-    for node, _ in _list_new_devices(revision):
+            require_member(snapshot, draft.services[sid].node)
+    for node, _ in _list_new_devices(draft):
         with mistakes.at("fence_devices", node):
             require_member(snapshot, node)
-    for id_, rule in _find_new_rules(revision).items():
+    for id_, rule in _find_new_rules(draft).items():
         refuse_masks(dump(rule).get("check"), "check")
         table = show_rule(dump(rule))
         for key in ("prefer", "avoid", "services", "after", "requires"):
@@ -109,17 +109,17 @@ def check_consistency(revision: Revision, mistakes: Mistakes) -> None:
                     if key in NODE_RULES:
                         require_member(snapshot, name)
                     else:
-                        get_configured(revision.services, name)
-    if revision.services != old.services or revision.nodes != old.nodes:
-        check_change(snapshot, revision.result, describe_service, partial(mistakes.at, "services"))
+                        get_configured(draft.services, name)
+    if draft.services != old.services or draft.nodes != old.nodes:
+        check_change(snapshot, draft.result, describe_service, partial(mistakes.at, "services"))
 
 
-def check_rules_are_followed(revision: Revision, mistakes: Mistakes = NO_FILE) -> None:
+def check_rules_are_followed(draft: Draft, mistakes: Mistakes = NO_FILE) -> None:
     """Raise RefusedError if the master would ignore a new rule, or one that it follows now."""
-    if revision.rules == revision.old.rules:
+    if draft.rules == draft.old.rules:
         return
-    new_rules, nodes = _find_new_rules(revision), members_of(revision.snapshot)
-    before, after = compile_rules(revision.old.rules, nodes), compile_rules(revision.rules, nodes)
+    new_rules, nodes = _find_new_rules(draft), members_of(draft.snapshot)
+    before, after = compile_rules(draft.old.rules, nodes), compile_rules(draft.rules, nodes)
     ignored = after.infeasible
     reasons = find_newly_ignored(before, after) | {id_: ignored[id_] for id_ in sorted(new_rules.keys() & ignored)}
     # The rules of one contradiction share its reason. The worse case comes first: an existing rule is switched off.
@@ -141,15 +141,15 @@ def check_rules_are_followed(revision: Revision, mistakes: Mistakes = NO_FILE) -
             raise RefusedError(f"rule {culprit} {problem}, because {reason}; nothing was changed; see `hacore export`")
 
 
-def _find_new_rules(revision: Revision) -> dict[str, Rule]:
+def _find_new_rules(draft: Draft) -> dict[str, Rule]:
     """Return the rules that are added or changed, other than by the removal of a service."""
-    old = revision.old
-    remaining = drop_services(old.rules, old.services.keys() - revision.services.keys())
-    return {id_: rule for id_, rule in revision.rules.items() if rule not in (old.rules.get(id_), remaining.get(id_))}
+    old = draft.old
+    remaining = drop_services(old.rules, old.services.keys() - draft.services.keys())
+    return {id_: rule for id_, rule in draft.rules.items() if rule not in (old.rules.get(id_), remaining.get(id_))}
 
 
-def _list_new_devices(revision: Revision) -> list[tuple[str, FenceDevice]]:
-    before, after = _list_devices(revision.old.settings), _list_devices(revision.settings)
+def _list_new_devices(draft: Draft) -> list[tuple[str, FenceDevice]]:
+    before, after = _list_devices(draft.old.settings), _list_devices(draft.settings)
     return [entry for entry in after if after.count(entry) > before.count(entry)]
 
 
@@ -177,54 +177,54 @@ class ChangeChecks:
         """The name of this machine's node; "" if it is none."""
         return load_config(self._directory).node
 
-    def run(self, revision: Revision) -> None:
+    def run(self, draft: Draft) -> None:
         """Set the warnings of the revision. Raises InvalidInputError, NotFoundError, RefusedError and PowerError."""
         try:
-            _check_documents(revision, self._mistakes)
-            revision.warnings = tuple(self._check_on_machine(revision))
+            _check_documents(draft, self._mistakes)
+            draft.warnings = tuple(self._check_on_machine(draft))
         except ServiceError as problem:
             raise InvalidInputError(str(problem)) from None
         self._mistakes.raise_any()
-        refuse_lasting_stops(self._directory, revision)
+        refuse_lasting_stops(self._directory, draft)
 
-    def _check_on_machine(self, revision: Revision) -> Iterator[Condition]:
+    def _check_on_machine(self, draft: Draft) -> Iterator[Condition]:
         from hacore.admin.api.store_checks import check_corosync
 
-        old = revision.old
-        redefined = revision.redefined | revision.newly_managed | (revision.services.keys() - old.services)
+        old = draft.old
+        redefined = draft.redefined | draft.newly_managed | (draft.services.keys() - old.services)
         # The master cannot check this, because the disks are named in files on the nodes.
-        if conflict := next(find_disk_conflicts(revision.services, redefined), ""):
+        if conflict := next(find_disk_conflicts(draft.services, redefined), ""):
             with self._mistakes.at():
                 raise RefusedError(f"{conflict}; {DISK_ADVICE}")
         self._couplings = None  # after a conflict, there may be other services
-        for sid, resource in revision.services.items():
+        for sid, resource in draft.services.items():
             if sid in redefined or old.services[sid].holds != resource.holds:
                 key = repr((sid, resource.config, resource.holds))
                 if key not in self._warnings:
-                    self._warnings[key] = tuple(self._check_service(revision, sid))
+                    self._warnings[key] = tuple(self._check_service(draft, sid))
                 yield from self._warnings[key]
-        for node, device in _list_new_devices(revision):
+        for node, device in _list_new_devices(draft):
             with self._mistakes.at("fence_devices", node):
-                self._check_device(node, device, revision.settings)
-        if revision.settings.fencing != old.settings.fencing:
-            yield from check_crash_coverage(revision.result)
+                self._check_device(node, device, draft.settings)
+        if draft.settings.fencing != old.settings.fencing:
+            yield from check_crash_coverage(draft.result)
         # corosync's timeouts grow with each node.
-        if revision.settings.timing != old.settings.timing or len(revision.nodes) > len(old.nodes):
+        if draft.settings.timing != old.settings.timing or len(draft.nodes) > len(old.nodes):
             with self._mistakes.at("settings", "timing"):
-                timing_of(revision.settings)
-                yield from refuse_failures(check_corosync(self._directory, revision.settings))
+                timing_of(draft.settings)
+                yield from refuse_failures(check_corosync(self._directory, draft.settings))
 
-    def _check_service(self, revision: Revision, sid: str) -> Iterator[Condition]:
+    def _check_service(self, draft: Draft, sid: str) -> Iterator[Condition]:
         from hacore.admin.api.reserved_addresses import ADVICE, list_cluster_addresses, list_new_addresses
 
-        old, new, is_new = revision.old.services.get(sid), revision.services[sid], sid in revision.newly_managed
+        old, new, is_new = draft.old.services.get(sid), draft.services[sid], sid in draft.newly_managed
         with self._mistakes.at("services", sid):
-            refuse_unstable_names(self._directory, revision, sid)
+            refuse_unstable_names(self._directory, draft, sid)
             check_definitions(sid, new, old)
             check_holds(sid, new)
             for address in list_new_addresses(sid, old, new):
                 if self._reserved_addresses is None:
-                    self._reserved_addresses = list_cluster_addresses(self._cluster, revision.snapshot)
+                    self._reserved_addresses = list_cluster_addresses(self._cluster, draft.snapshot)
                 if role := self._reserved_addresses.get(address):
                     raise RefusedError(f"{sid} is refused, because {address} is {role}; {ADVICE}")
         if is_new and self._node in {"", new.node}:
@@ -232,12 +232,12 @@ class ChangeChecks:
         if self._node and (is_new or (old and _manages_more(sid, old, new))):
             home = self._find_home(self._node)
             if self._couplings is None:
-                self._couplings = _find_couplings(revision.services, home, self._node)
+                self._couplings = _find_couplings(draft.services, home, self._node)
             with self._mistakes.at("services", sid):
                 for other, reason in sorted(self._couplings[sid].items()):
                     advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
                     raise RefusedError(f"{sid} could run twice, because {reason}; {advice}")
-                yield from check_new_service(home, self._node, sid, new, members_of(revision.snapshot))
+                yield from check_new_service(home, self._node, sid, new, members_of(draft.snapshot))
 
     def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:
         from hacore.admin.machine.fence_devices import validate_device

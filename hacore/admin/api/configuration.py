@@ -157,7 +157,7 @@ def _flatten(value: JSON, *place: str | int) -> Iterator[tuple[str, JSON]]:
         yield format_key(place), value
 
 
-class Revision(Configuration):
+class Draft(Configuration):
     """The configuration after a change. It begins as a copy of the ``old`` one, which an edit then changes in place.
 
     The properties are computed once, so an edit may use only ``before``.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.service_conditions import STABLE_NAMES
 from hacore.core.documents.disk_names import UnstableName, apply_corrections, list_corrections, list_unstable_names
@@ -15,26 +15,24 @@ from hacore.core.protocol.requests import JSON
 from hacore.node.config.machine import load_config
 
 
-def refuse_unstable_names(directory: Path, revision: Revision, sid: str) -> None:
+def refuse_unstable_names(directory: Path, draft: Draft, sid: str) -> None:
     """Raise RefusedError if the service gets an unstable name. One that it has already blocks no change."""
-    old = revision.old.services.get(sid)
+    old = draft.old.services.get(sid)
     stored = {found.name for found in list_unstable_names(sid, old.config)} if old else set()
-    for found in list_unstable_names(sid, revision.services[sid].config):
+    for found in list_unstable_names(sid, draft.services[sid].config):
         if found.name not in stored:
-            raise RefusedError(
-                f"{sid} is refused, because {found.describe()}; {_advise(directory, revision, sid, found)}"
-            )
+            raise RefusedError(f"{sid} is refused, because {found.describe()}; {_advise(directory, draft, sid, found)}")
 
 
-def _advise(directory: Path, revision: Revision, sid: str, found: UnstableName) -> str:
+def _advise(directory: Path, draft: Draft, sid: str, found: UnstableName) -> str:
     """Return which name to use. This machine's disks count only if the service is not known to use another's."""
-    config, node = load_config(directory), revision.services[sid].node
-    record = revision.before.manager.services.get(sid)
+    config, node = load_config(directory), draft.services[sid].node
+    record = draft.before.manager.services.get(sid)
     if record and record.running:
-        current = found.find_replacement(revision.old.services[sid].config)
-        for name in read_stable_names(revision.snapshot, record, current):
+        current = found.find_replacement(draft.old.services[sid].config)
+        for name in read_stable_names(draft.snapshot, record, current):
             return f"the disk that it uses on {record.node} is {name}"
-    is_pinned = bool(record and record.running) or (sid not in revision.old.services and sid not in revision.placed)
+    is_pinned = bool(record and record.running) or (sid not in draft.old.services and sid not in draft.placed)
     if is_pinned and node != config.node and not config.is_local:
         return f"use {STABLE_NAMES}; `lsblk -o +UUID` on {node} shows the disks there"
     return advise_by_this_machine(found)

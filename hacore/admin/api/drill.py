@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api import control, goals
 from hacore.admin.api.arguments import get_managed
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import Controller, read_view
 from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.status_reader import find_quorum_warnings
@@ -336,7 +336,7 @@ def _list_moving_settings(view: ClusterView, sids: Sequence[str]) -> dict[str, l
 def _suspend_settings(cluster: StoreConnection, settings: Mapping[str, list[str]]) -> Iterator[None]:
     """Switch settings of services off during the block."""
 
-    def switch(new: Revision, *, is_on: bool) -> None:
+    def switch(new: Draft, *, is_on: bool) -> None:
         for sid in new.services.keys() & settings:
             new.services[sid] = replace(new.services[sid], **dict.fromkeys(settings[sid], is_on))
 

@@ -17,7 +17,7 @@ from hacore.admin.api.arguments import (
 )
 from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
 from hacore.admin.api.cluster_settings import export_settings, list_settings, merge_settings
-from hacore.admin.api.configuration import Configuration, Revision, read_valid
+from hacore.admin.api.configuration import Configuration, Draft, read_valid
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import Mistakes, format_key, render_entries
 from hacore.admin.api.file_words import NODE_RULES, drop_empty_tables, drop_own_rules, mask_entry, show_rule
@@ -100,8 +100,8 @@ class FileEditor(StoreConnection):
         with Mistakes(path) as mistakes:
             file = parse_tables(read_tables(path), mistakes)
             edit = partial(_merge_file, self.directory, file, mistakes, prune=prune, restart=restart)
-            revision = write_configuration(self, edit, dry_run=dry_run, mistakes=mistakes)
-        return _conclude_file(self, file, revision)
+            draft = write_configuration(self, edit, dry_run=dry_run, mistakes=mistakes)
+        return _conclude_file(self, file, draft)
 
     def apply_edits(self, original: Path, edited: Path, *, restart: bool = False, dry_run: bool = False) -> Applied:
         """Apply the differences between two cluster files: the text of ``export()``, and an edited copy.
@@ -115,7 +115,7 @@ class FileEditor(StoreConnection):
         read_valid(self)
         files: list[ClusterFile] = []
 
-        def merge(new: Revision) -> None:
+        def merge(new: Draft) -> None:
             stored = _export_tables(self.directory, new)
             merged = merge_tables(before, after, stored)
             changed = {sid: entry for sid, entry in merged["services"].items() if entry != stored["services"].get(sid)}
@@ -124,8 +124,8 @@ class FileEditor(StoreConnection):
             _merge_file(self.directory, files[-1], mistakes, new, prune=True, restart=restart, spared=spared)
 
         with mistakes:
-            revision = write_configuration(self, merge, dry_run=dry_run, mistakes=mistakes)
-        return _conclude_file(self, files[-1], revision)
+            draft = write_configuration(self, merge, dry_run=dry_run, mistakes=mistakes)
+        return _conclude_file(self, files[-1], draft)
 
 
 def _mask_tables(tables: Mapping[str, JSON]) -> dict[str, JSON]:
@@ -154,24 +154,24 @@ def _list_unknown_names(configuration: Configuration, rule: Rule) -> list[str]:
     return sorted(services.difference(configuration.services) | nodes.difference(configuration.nodes))
 
 
-def _conclude_file(cluster: StoreConnection, file: ClusterFile, revision: Revision) -> Applied:
+def _conclude_file(cluster: StoreConnection, file: ClusterFile, draft: Draft) -> Applied:
     awaited: list[goals.Goal] = []
     for sid in file.services:
-        written = revision.services[sid]
+        written = draft.services[sid]
         if written.state != "ignored":
             awaited.append(partial(goals.admit_definition, sid, written))
-    if revision.settings.timing != revision.old.settings.timing:
+    if draft.settings.timing != draft.old.settings.timing:
         awaited.append(goals.use_timing)
-    revision.warnings += tuple(warn_of_other_nodes(file.nodes, revision.nodes))
-    warn_of_services(revision, file.services)
-    return conclude(cluster, revision, file.services, *awaited)
+    draft.warnings += tuple(warn_of_other_nodes(file.nodes, draft.nodes))
+    warn_of_services(draft, file.services)
+    return conclude(cluster, draft, file.services, *awaited)
 
 
 def _merge_file(
     directory: Path,
     file: ClusterFile,
     mistakes: Mistakes,
-    new: Revision,
+    new: Draft,
     *,
     prune: bool,
     restart: bool,
@@ -215,7 +215,7 @@ def _merge_service(old: Resource, wanted: Resource) -> Resource:
     return new
 
 
-def _check_pruned(new: Revision, mistakes: Mistakes) -> None:
+def _check_pruned(new: Draft, mistakes: Mistakes) -> None:
     """Record the removed services that may run, or that an unchanged rule names."""
     removed, records = new.old.services.keys() - new.services, status_of(new.snapshot).services
     for sid in sorted(removed & records.keys()):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.core.documents.node_reports import Lack
 from hacore.core.errors import RefusedError
 from hacore.core.manager.placement.filters import CERTAIN_LACK, START_ORDER
@@ -15,16 +15,16 @@ from hacore.node.config.machine import load_config, state_path
 from hacore.services.local_host import open_service
 
 
-def refuse_lasting_stops(directory: Path, revision: Revision) -> None:
+def refuse_lasting_stops(directory: Path, draft: Draft) -> None:
     """Raise RefusedError if a service would stay down after a requested restart, or because of a new dependency."""
-    for problem in (*_check_restarts(directory, revision), *_check_dependencies(revision)):
+    for problem in (*_check_restarts(directory, draft), *_check_dependencies(draft)):
         raise RefusedError(problem)
 
 
-def _check_restarts(directory: Path, revision: Revision) -> Iterator[str]:
-    new = revision.services
-    for sid in revision.list_restart_requests():
-        placement, record = revision.after.state.placement, revision.before.manager.services.get(sid)
+def _check_restarts(directory: Path, draft: Draft) -> Iterator[str]:
+    new = draft.services
+    for sid in draft.list_restart_requests():
+        placement, record = draft.after.state.placement, draft.before.manager.services.get(sid)
         refusal = f"{sid} is not restarted, because"
         if record and record.state == "freeze":  # the earlier services may be frozen, too, and run again by the thaw
             for earlier in sorted(placement.rules.prerequisites.get(sid, ())):
@@ -34,24 +34,24 @@ def _check_restarts(directory: Path, revision: Revision) -> Iterator[str]:
             continue
         for reason in filter(None, map(placement.explain_blocked_start, placement.add_dependents([sid]))):
             yield f"{refusal} {reason}; {START_ORDER.advice}"
-        if obstacle := _find_own_obstacle(directory, revision, sid, record.node):
+        if obstacle := _find_own_obstacle(directory, draft, sid, record.node):
             yield f"{refusal} the start on {record.node} would fail: {obstacle}"
-        if sid in revision.redefined:  # the node's report is about the old configuration
+        if sid in draft.redefined:  # the node's report is about the old configuration
             continue
         failure = placement.checks.expected_failures.get(sid, {}).get(record.node)
         if failure and failure.is_certain and sid not in placement.busy:  # the restart waits for a package upgrade
             yield f"{refusal} the start on {record.node} would fail: {failure.reason}; {CERTAIN_LACK.advice}"
 
 
-def _find_own_obstacle(directory: Path, revision: Revision, sid: str, node: str) -> str:
+def _find_own_obstacle(directory: Path, draft: Draft, sid: str, node: str) -> str:
     """Return why this machine could not start the service, with the remedy; "" unless it is the service's node."""
     from hacore.node.reports.collectors import find_missing
 
     config = load_config(directory)
     if not (config.node == node or config.store.is_local):
         return ""
-    home, resource = state_path(directory, node), revision.services[sid]
-    if sid in revision.redefined:
+    home, resource = state_path(directory, node), draft.services[sid]
+    if sid in draft.redefined:
         lack = find_missing(home, node, {sid: resource.config}).get(sid)
         if isinstance(lack, Lack) and not lack.has_earlier_parts:
             return f"{lack}; fix that first"
@@ -64,12 +64,12 @@ def _find_own_obstacle(directory: Path, revision: Revision, sid: str, node: str)
     return starters.explain(sid) if starters.outlasts_stop else ""
 
 
-def _check_dependencies(revision: Revision) -> Iterator[str]:
+def _check_dependencies(draft: Draft) -> Iterator[str]:
     """Yield the running services that a new rule would stop, because what they then require is down already."""
-    if revision.rules == revision.old.rules:
+    if draft.rules == draft.old.rules:
         return
-    before, after = revision.before.state.placement, revision.after.state.placement
-    records, managed = revision.before.manager.services, list_managed(revision.services)
+    before, after = draft.before.state.placement, draft.after.state.placement
+    records, managed = draft.before.manager.services, list_managed(draft.services)
     for required, dependents in after.rules.required_by.items():
         is_frozen = required in records and records[required].state == "freeze"
         if required not in managed or is_frozen or before.is_running(required):

@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from hacore.admin.api.arguments import check_node_names, require_member
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.codes import Condition, refuse_failures
@@ -74,18 +74,18 @@ class MemberEditor(StoreConnection):
         Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts.
         """
 
-        def append(new: Revision) -> None:
+        def append(new: Draft) -> None:
             if node in new.nodes:
                 raise RefusedError(f"{node} is already a node of this cluster")
             new.nodes.append(node)
             new.forget_machine(node)
 
-        revision = write_configuration(self, append)
-        self._report_dropped_devices(revision, node)
-        return Membership(revision.nodes, revision.warnings)
+        draft = write_configuration(self, append)
+        self._report_dropped_devices(draft, node)
+        return Membership(draft.nodes, draft.warnings)
 
-    def _report_dropped_devices(self, revision: Revision, node: str) -> None:
-        if node in revision.old.settings.fencing:
+    def _report_dropped_devices(self, draft: Draft, node: str) -> None:
+        if node in draft.old.settings.fencing:
             self.on_progress(
                 f"the fence devices of the earlier {node} were removed; add its own with `hacore node device {node}`"
             )
@@ -100,7 +100,7 @@ class MemberEditor(StoreConnection):
         or if the removal would switch off a rule. Raises OperationFailedError if its etcd member is left.
         """
 
-        def drop(new: Revision) -> None:
+        def drop(new: Draft) -> None:
             new.nodes = [member for member in new.nodes if member != node]
             is_lost = generation_of(new.snapshot).number > 0 and is_missing(new.snapshot, node)
             new.forget_machine(node, keeps_devices=is_lost)

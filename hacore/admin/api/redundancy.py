@@ -10,7 +10,7 @@ from msgspec import Struct, convert
 
 from hacore.admin.api.change_checks import check_consistency, check_definitions
 from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.admin.api.file_text import Mistakes
 from hacore.admin.api.store_access import Report, describe_service, report_nothing
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
@@ -104,7 +104,7 @@ def simulate_failures(
     """Do the same as :func:`check_redundancy` for a file that has been read, and has nodes."""
     sizes = StaticStats({node: Capacity(ASSUMED_CPUS, parse_memory(text)) for node, text in file.node_memory.items()})
     empty = Snapshot({MEMBERS: Document(file.nodes, 1), STATIC_STATS: Document(dump(sizes), 1)}, 1)
-    new = Revision(empty)
+    new = Draft(empty)
     new.settings, new.services, new.rules = convert(file.settings, Settings), file.services, file.rules
     new.set_fence_devices(file.fence_devices)
     new.place_services()

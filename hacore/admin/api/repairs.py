@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api.arguments import require_member
 from hacore.admin.api.change_checks import ChangeChecks
-from hacore.admin.api.configuration import READ_KEYS, Revision
+from hacore.admin.api.configuration import READ_KEYS, Draft
 from hacore.admin.api.store_access import StoreConnection, read_unchecked, update
 from hacore.admin.explain.cluster_view import list_replicas
 from hacore.admin.explain.document_repair import (
@@ -94,10 +94,10 @@ class Documents:
         invalid_before = check_document(key, document)
         if found := [part for part in check_document(key, new) if part not in invalid_before]:
             raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
-        revision = Revision(DocumentFilter().apply(seen), DocumentFilter().apply(with_documents(seen, {key: new})))
-        _add_repaired_services(seen[RESOURCES].value, revision)
-        ChangeChecks(self._cluster).run(revision)
-        locks = (agent_lock_key(node) for node in revision.old.nodes if node not in revision.nodes)
+        draft = Draft(DocumentFilter().apply(seen), DocumentFilter().apply(with_documents(seen, {key: new})))
+        _add_repaired_services(seen[RESOURCES].value, draft)
+        ChangeChecks(self._cluster).run(draft)
+        locks = (agent_lock_key(node) for node in draft.old.nodes if node not in draft.nodes)
         answer = commit_change(self._store, seen, {key: new}, (*READ_KEYS, *locks))
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
@@ -149,7 +149,7 @@ class Repairer(StoreConnection):
         record_command(self.store, f"node accept-loss {name} {node}", node)
 
 
-def _add_repaired_services(stored: JSON, new: Revision) -> None:
+def _add_repaired_services(stored: JSON, new: Draft) -> None:
     """Add the unreadable services whose repair keeps their definition to the old ones, in the state ignored.
 
     So they pass the guards for a service that comes under management, but an old mistake in the definition does not

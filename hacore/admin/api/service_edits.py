@@ -16,7 +16,7 @@ from hacore.admin.api.arguments import (
     get_managed,
 )
 from hacore.admin.api.change_checks import check_rules_are_followed
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import follow, read_view
 from hacore.admin.api.file_words import change_own_rules
 from hacore.admin.api.group_options import add_group_members
@@ -116,24 +116,24 @@ class ServiceEditor(StoreConnection):
             sid, options = add_group_members(sid, options, ips, disks)
         wanted = apply_options(check_sid(sid), Resource("" if node is None else check_node(node)), options)
 
-        def insert(new: Revision) -> None:
+        def insert(new: Draft) -> None:
             if sid in new.services:
                 raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
             new.services[sid] = wanted
             change_own_rules(new.rules, sid, options)
 
-        revision = write_configuration(self, insert, dry_run=dry_run)
-        added = revision.services[sid]
+        draft = write_configuration(self, insert, dry_run=dry_run)
+        added = draft.services[sid]
         if dry_run:
-            warn_of_services(revision, [sid])
+            warn_of_services(draft, [sid])
         else:
-            _await_adoption(self, sid, revision, check_timeout_s)
+            _await_adoption(self, sid, draft, check_timeout_s)
             view, advice = read_view(self), [WarningCode.NOT_MONITORED]
             if sid in view.manager.services:
                 advice.append(WarningCode.NODES_UNCHECKED)
-            revision.warnings += find_request_warnings(view, {sid: advice})
+            draft.warnings += find_request_warnings(view, {sid: advice})
         return Addition(
-            **asdict(conclude(self, revision, [sid])),
+            **asdict(conclude(self, draft, [sid])),
             sid=sid,
             members=tuple(added.part_ids()),
             node=added.node,
@@ -157,7 +157,7 @@ class ServiceEditor(StoreConnection):
         """
         check_option_types(options)
 
-        def edit(new: Revision) -> None:
+        def edit(new: Draft) -> None:
             current = get_configured(new.services, sid)
             wanted = update_version(new.before, sid, current, apply_options(sid, current, options), restart=restart)
             if skip_search and _needs_admission(new.before, sid, options):
@@ -165,10 +165,10 @@ class ServiceEditor(StoreConnection):
             new.services[sid] = wanted
             change_own_rules(new.rules, sid, options)
 
-        def is_awaited(revision: Revision) -> bool:
-            return not (skip_search or dry_run) and _needs_admission(revision.before, sid, options)
+        def is_awaited(draft: Draft) -> bool:
+            return not (skip_search or dry_run) and _needs_admission(draft.before, sid, options)
 
-        def edit_first(new: Revision) -> None:
+        def edit_first(new: Draft) -> None:
             edit(new)
             # The master holds back only the definition. Other options, such as the state, would act before a refusal.
             if is_awaited(new):
@@ -176,13 +176,13 @@ class ServiceEditor(StoreConnection):
                 holds = [*dict.fromkeys((*current.holds, *wanted.holds))]  # either definition may be the one that runs
                 new.services[sid], new.rules = replace(_copy_definition(wanted, current), holds=holds), new.old.rules
 
-        revision = first = write_configuration(self, edit_first, dry_run=dry_run)
+        draft = first = write_configuration(self, edit_first, dry_run=dry_run)
         if is_awaited(first):
             _await_admission(self, sid, first)
-            complete, revision = write_configuration(self, edit), Revision(first.snapshot)
-            revision.services[sid] = complete.services[sid]
-            revision.rules, revision.warnings = complete.rules, first.warnings
-        return _conclude_service(self, revision, sid)
+            complete, draft = write_configuration(self, edit), Draft(first.snapshot)
+            draft.services[sid] = complete.services[sid]
+            draft.rules, draft.warnings = complete.rules, first.warnings
+        return _conclude_service(self, draft, sid)
 
     def start(self, sid: str, *, dry_run: bool = False) -> Applied:
         """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
@@ -197,7 +197,7 @@ class ServiceEditor(StoreConnection):
         Raises RefusedError unless it runs, or if it or a service that requires it could not start again.
         """
 
-        def request_restart(new: Revision) -> None:
+        def request_restart(new: Draft) -> None:
             resource = get_managed(new.snapshot, sid)
             if resource.state != "started":
                 raise RefusedError(f"{sid} is stopped; run `hacore start {sid}`")
@@ -207,8 +207,8 @@ class ServiceEditor(StoreConnection):
                 raise RefusedError(f"{sid} cannot be restarted while it is {state}; see `hacore why {sid}`")
             new.services[sid] = count_change(resource, restart=True)
 
-        revision = write_configuration(self, request_restart, dry_run=dry_run)
-        return _conclude_service(self, revision, sid)
+        draft = write_configuration(self, request_restart, dry_run=dry_run)
+        return _conclude_service(self, draft, sid)
 
     def stop(self, sid: str, *, dry_run: bool = False) -> Applied:
         """Request the state stopped; done when the service has ended. It is killed after its stop timeout.
@@ -216,7 +216,7 @@ class ServiceEditor(StoreConnection):
         If an earlier stop has failed, it is tried again.
         """
 
-        def request_stop(new: Revision) -> None:
+        def request_stop(new: Draft) -> None:
             resource, record = get_managed(new.snapshot, sid), new.before.manager.services.get(sid)
             is_disabled = resource.state == "disabled" or (record and record.state == "error")  # the only way out
             new.services[sid] = replace(resource, state="disabled" if is_disabled else "stopped")
@@ -243,7 +243,7 @@ class ServiceEditor(StoreConnection):
             _disable_and_wait(self, sid, timeout_s, dry_run=dry_run)
         may_run = if_running == "leave" or (if_running == "stop" and dry_run)
 
-        def drop(new: Revision) -> None:
+        def drop(new: Draft) -> None:
             get_configured(new.services, sid)
             check_stable(new.snapshot, sid)
             record = new.before.manager.services.get(sid)
@@ -262,32 +262,32 @@ class ServiceEditor(StoreConnection):
         Returns these services. Raises NotFoundError for a name that is in no warning.
         """
 
-        def note(new: Revision) -> None:
+        def note(new: Draft) -> None:
             unowned = unowned_of(new.snapshot)
             if unknown := {*names}.difference(*(found.names for found in unowned.values())):
                 raise NotFoundError(f"no warning names {min(unknown)}; see `hacore status`")
             new.services = add_dismissals(new.services, unowned, names)
 
-        revision = write_configuration(self, note, dry_run=dry_run)
-        return sorted(sid for sid, resource in revision.services.items() if resource != revision.old.services[sid])
+        draft = write_configuration(self, note, dry_run=dry_run)
+        return sorted(sid for sid, resource in draft.services.items() if resource != draft.old.services[sid])
 
 
-def _conclude_service(cluster: StoreConnection, revision: Revision, sid: str) -> Applied:
+def _conclude_service(cluster: StoreConnection, draft: Draft, sid: str) -> Applied:
     """Return the result of a change that is done when the service is in its requested state."""
-    warn_of_services(revision, [sid])
-    return conclude(cluster, revision, [sid])
+    warn_of_services(draft, [sid])
+    return conclude(cluster, draft, [sid])
 
 
-def _await_adoption(cluster: StoreConnection, sid: str, revision: Revision, timeout_s: float) -> None:
+def _await_adoption(cluster: StoreConnection, sid: str, draft: Draft, timeout_s: float) -> None:
     """Wait until the nodes have searched for a new service, and a new unit has been started."""
 
-    def mark_outdated(new: Revision) -> None:
+    def mark_outdated(new: Draft) -> None:
         new.services[sid] = count_change(get_configured(new.services, sid), restart=False)
 
-    is_managed = revision.services[sid].state != "ignored"
+    is_managed = draft.services[sid].state != "ignored"
     if is_managed and not follow(_silence(cluster), partial(goals.search_other_nodes, sid), timeout_s).done:
         _withdraw_if_running(cluster, sid)
-    if any(warning.code == WarningCode.RESTART_NEEDED for warning in revision.warnings):
+    if any(warning.code == WarningCode.RESTART_NEEDED for warning in draft.warnings):
         write_configuration(cluster, mark_outdated)  # only now, because the LRM adopts a service at its current version
     follow(cluster, partial(goals.finish_first_start, sid), min(timeout_s, MAX_FIRST_START_WAIT_S))
 
@@ -304,7 +304,7 @@ def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
         reports = reports_on_new_service(snapshot, status_of(snapshot), sid)
         return [node for node, report in reports.items() if report == "running"]
 
-    def withdraw(new: Revision) -> None:
+    def withdraw(new: Draft) -> None:
         if list_running(new.snapshot):
             new.remove_service(sid)
 
@@ -330,15 +330,15 @@ def _copy_definition(source: Resource, target: Resource) -> Resource:
     return replace(target, **{name: getattr(source, name) for name in fields})
 
 
-def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> None:
+def _await_admission(cluster: StoreConnection, sid: str, draft: Draft) -> None:
     """Return when the master has admitted the service's new definition. Otherwise undo it, and raise RefusedError.
 
     No LRM reads a definition before its admission. So if the caller is killed, the change only stays held back.
     """
-    previous, written = revision.old.services[sid], revision.services[sid]
+    previous, written = draft.old.services[sid], draft.services[sid]
     goal = partial(goals.admit_definition, sid, written)
 
-    def undo(new: Revision) -> None:
+    def undo(new: Draft) -> None:
         current = new.services.get(sid)
         if current is None or current.config != written.config or goals.check_goal(goal, new.before).done:
             return
@@ -360,7 +360,7 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
 def _allow_another_stop(cluster: StoreConnection, sid: str) -> None:
     """Return when the state disabled would cause a stop. After a failed one, the master must see another state."""
 
-    def request_stopped(new: Revision) -> None:
+    def request_stopped(new: Draft) -> None:
         new.services[sid] = replace(get_managed(new.snapshot, sid), state="stopped")
 
     record = status_of(read(cluster.store)).services.get(sid)
@@ -372,22 +372,22 @@ def _allow_another_stop(cluster: StoreConnection, sid: str) -> None:
 
 
 def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None, *, dry_run: bool) -> None:
-    def disable(new: Revision) -> None:
+    def disable(new: Draft) -> None:
         resource = get_configured(new.services, sid)
         if resource.state == "ignored":
             raise RefusedError(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
         check_stable(new.snapshot, sid, UNSTABLE_STATES - {"request_stop"})
-        removal = Revision(new.snapshot)
+        removal = Draft(new.snapshot)
         removal.remove_service(sid)
         check_rules_are_followed(removal)  # a refusal must precede the stop
         new.services[sid] = replace(resource, state="disabled")
 
     if not dry_run:
         _allow_another_stop(cluster, sid)
-    revision = write_configuration(cluster, disable, dry_run=dry_run)
-    if dry_run or sid not in revision.before.manager.services:
+    draft = write_configuration(cluster, disable, dry_run=dry_run)
+    if dry_run or sid not in draft.before.manager.services:
         return
     try:
-        conclude(cluster, revision, [sid]).wait(timeout_s)
+        conclude(cluster, draft, [sid]).wait(timeout_s)
     except WaitTimeoutError as problem:
         raise WaitTimeoutError(f"{problem} When {sid} is stopped, run `hacore remove {sid}`.") from None

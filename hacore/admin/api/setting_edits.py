@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from hacore.admin.api import goals
 from hacore.admin.api.cluster_settings import merge_settings
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.admin.api.node_queries import get_levels
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import Applied, conclude, write_configuration
@@ -56,7 +56,7 @@ class SettingsEditor(StoreConnection):
         Raises RefusedError if the id is in use, if the rule cannot be followed, or if it would switch off another rule.
         """
 
-        def insert(new: Revision) -> None:
+        def insert(new: Draft) -> None:
             if id_ in new.rules:
                 raise RefusedError(f"rule {id_} already exists; remove it with `hacore cluster rule {id_} --remove`")
             new.rules[id_] = rule
@@ -66,7 +66,7 @@ class SettingsEditor(StoreConnection):
     def remove_rule(self, id_: str, *, dry_run: bool = False) -> Applied:
         """Remove a rule. Raises NotFoundError."""
 
-        def drop(new: Revision) -> None:
+        def drop(new: Draft) -> None:
             if id_ not in new.rules:
                 existing = ", ".join(sorted(new.rules)) or "none"
                 raise NotFoundError(f"there is no rule {id_}; existing rules: {existing}")
@@ -85,7 +85,7 @@ class SettingsEditor(StoreConnection):
         and RefusedError for a timing that is too short for corosync's timeouts.
         """
 
-        def merge(new: Revision) -> None:
+        def merge(new: Draft) -> None:
             new.settings = merge_settings(self.directory, new.settings, changes)
 
         # A repeated command also waits for the timing, which the nodes may not use yet.
@@ -113,7 +113,7 @@ class SettingsEditor(StoreConnection):
                 )
         device = FenceDevice(agent, dict(parameters))
 
-        def insert(new: Revision) -> None:
+        def insert(new: Draft) -> None:
             levels = [list(devices) for devices in new.settings.fencing.get(node, [])]
             if level is None or level == len(levels) + 1:
                 levels.append([device])
@@ -128,7 +128,7 @@ class SettingsEditor(StoreConnection):
     def remove_fence_devices(self, node: str, *, level: int | None = None) -> Applied:
         """Remove all fence devices of a node, or those of one level; later levels move up. Raises NotFoundError."""
 
-        def drop(new: Revision) -> None:
+        def drop(new: Draft) -> None:
             levels = get_levels(new.settings, node)
             if level is not None and not 1 <= level <= len(levels):
                 raise NotFoundError(f"{node} has no level {level}, only {len(levels)}")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.admin.api.file_text import Mistakes
 from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.schema import (
@@ -26,7 +26,7 @@ from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import ServiceError
 
 
-def refuse_unsupported(change: Revision, mistakes: Mistakes) -> None:
+def refuse_unsupported(change: Draft, mistakes: Mistakes) -> None:
     """Raise RefusedError if the change begins to use a feature that a node is not known to support."""
     node_levels = {node: read_schema_level(change.snapshot, node) for node in change.nodes}
     with mistakes.at("settings"):

@@ -26,7 +26,7 @@ from hacore.admin.api.change_checks import ChangeChecks
 from hacore.admin.api.configuration import (
     READ_KEYS,
     Difference,
-    Revision,
+    Draft,
     find_differences,
 )
 from hacore.admin.api.control import Operation
@@ -48,7 +48,7 @@ from hacore.core.protocol.requests import JSON, Snapshot
 
 RESTARTABLE_STATES = frozenset({"started", "freeze"})
 """States in which a service runs, and in which a requested restart is carried out."""
-Edit: TypeAlias = Callable[[Revision], None]
+Edit: TypeAlias = Callable[[Draft], None]
 """Changes a copy of the current configuration. After a conflict, it is called again with a new copy."""
 
 
@@ -60,7 +60,7 @@ def write_configuration(
     mistakes: Mistakes = NO_FILE,
     depends_on: tuple[str, ...] = (),
     is_undo: bool = False,
-) -> Revision:
+) -> Draft:
     """Edit the configuration, check the result, and write it in one transaction. With ``dry_run``, nothing is written.
 
     ``depends_on`` names the documents besides READ_KEYS that must not change between the checks and the write.
@@ -71,19 +71,19 @@ def write_configuration(
     Raises the errors of ``edit``, InvalidInputError, NotFoundError, RefusedError and StoreError.
     """
     checks = ChangeChecks(cluster, mistakes)
-    attempts: list[Revision] = []
+    attempts: list[Draft] = []
 
     def attempt(snapshot: Snapshot) -> dict[str, JSON]:
-        revision = Revision(snapshot)
-        attempts.append(revision)
-        edit(revision)
-        revision.place_services()
-        for key, value in revision.writes.items():
+        draft = Draft(snapshot)
+        attempts.append(draft)
+        edit(draft)
+        draft.place_services()
+        for key, value in draft.writes.items():
             if invalid := check_document(key, value):  # a struct, such as a rule, does not check its types
                 raise ArgumentError(f"nothing was changed, because the result is invalid: {invalid[0]}")
         if not is_undo:
-            checks.run(revision)
-        return {} if dry_run else revision.writes
+            checks.run(draft)
+        return {} if dry_run else draft.writes
 
     update_all(cluster.store, attempt, READ_KEYS + depends_on)
     return attempts[-1]
@@ -92,40 +92,40 @@ def write_configuration(
 class Applied(Operation, frozen=True, kw_only=True, dict=True):
     """A change of the configuration that was written, or would be after a dry run."""
 
-    _revision: Revision
+    _draft: Draft
 
     @cached_property
     def differences(self) -> tuple[Difference, ...]:
         """The added, changed and removed entries, as in a cluster file."""
-        return tuple(find_differences(self._revision.old.to_tables(), self._revision.to_tables()))
+        return tuple(find_differences(self._draft.old.to_tables(), self._draft.to_tables()))
 
     @property
     def plan(self) -> Plan:
         """What the master does because of the change."""
-        return self._revision.plan
+        return self._draft.plan
 
     @property
     def restarts(self) -> tuple[str, ...]:
         """The running services that are restarted."""
-        revision = self._revision
-        requested = revision.list_restart_requests()
-        return tuple(sid for sid in requested if is_outdated(revision.before, sid, revision.services[sid]))
+        draft = self._draft
+        requested = draft.list_restart_requests()
+        return tuple(sid for sid in requested if is_outdated(draft.before, sid, draft.services[sid]))
 
 
-def conclude(cluster: StoreConnection, revision: Revision, sids: Iterable[str] = (), *awaited: goals.Goal) -> Applied:
+def conclude(cluster: StoreConnection, draft: Draft, sids: Iterable[str] = (), *awaited: goals.Goal) -> Applied:
     """Return the result of a change that is done when the goals are reached, and these services are as requested."""
-    before, services = revision.before, revision.services
+    before, services = draft.before, draft.services
     states = {sid: services[sid].state for sid in sids}
     failing = (sid for sid in states if sid in before.problems or sid in before.manager.crash_loops)
-    is_corrected = any(services[sid] != revision.old.services.get(sid) for sid in failing)
+    is_corrected = any(services[sid] != draft.old.services.get(sid) for sid in failing)
     goal = goals.recover_states(before, states) if is_corrected else partial(goals.reach_states, before, states)
     applied = Applied(
         cluster,
         partial(goals.reach_all, [*awaited, goal]),
-        revision.warnings,
+        draft.warnings,
         _outcome=partial(goals.describe_services, states),
-        is_changed=revision.is_changed,
-        _revision=revision,
+        is_changed=draft.is_changed,
+        _draft=draft,
     )
     starts = any(state == "started" and not before.is_running(sid) for sid, state in states.items())
     return replace(applied, _starts_services=starts or bool(applied.restarts))
@@ -139,12 +139,12 @@ def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
     return view.lrms[record.node].versions.get(sid, 0) < resource.version
 
 
-def warn_of_services(revision: Revision, sids: Iterable[str]) -> None:
+def warn_of_services(draft: Draft, sids: Iterable[str]) -> None:
     """Add the conditions of these services that matter after the change to its warnings."""
-    searched = {sid for sid in revision.redefined if is_search_needed(revision.before, sid, revision.services[sid])}
-    searched |= revision.newly_managed
+    searched = {sid for sid in draft.redefined if is_search_needed(draft.before, sid, draft.services[sid])}
+    searched |= draft.newly_managed
     advice = {sid: [WarningCode.NODES_UNCHECKED] if sid in searched else [] for sid in sids}
-    revision.warnings += find_request_warnings(revision.after, advice, revision.redefined)
+    draft.warnings += find_request_warnings(draft.after, advice, draft.redefined)
 
 
 def is_search_needed(view: ClusterView, sid: str, new: Resource) -> bool:

@@ -7,7 +7,7 @@ from itertools import permutations
 import pytest
 
 from hacore.admin.api.cluster import Planner
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, Rule
 from hacore.core.documents.schema import machine_key
@@ -266,9 +266,9 @@ def test_reports_are_written_on_change_only_and_removed_with_the_rule() -> None:
 
 
 def test_plan_assumes_that_a_new_check_passes() -> None:
-    revision = Revision(SimulatedCluster().snapshot)
-    revision.rules |= {"gateway": NodeCheck([APP], CheckOfNode("ping")), "home": prefer(APP, "n2")}
-    assert revision.plan.nodes[APP] == "n2"
+    draft = Draft(SimulatedCluster().snapshot)
+    draft.rules |= {"gateway": NodeCheck([APP], CheckOfNode("ping")), "home": prefer(APP, "n2")}
+    assert draft.plan.nodes[APP] == "n2"
 
 
 @pytest.mark.thorough

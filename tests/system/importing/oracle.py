@@ -18,7 +18,7 @@ from xml.etree import ElementTree
 import pytest
 
 from hacore.admin.api.cluster_file import read_cluster_file
-from hacore.admin.api.configuration import Revision
+from hacore.admin.api.configuration import Draft
 from hacore.admin.importing.translation import Remark, Translation
 from hacore.core.documents.rules import close_transitively
 from hacore.core.documents.schema import MEMBERS, Settings
@@ -106,7 +106,7 @@ class ImportedCluster:
             Path(directory, "file").write_text(result.render())
             file = read_cluster_file(Path(directory, "file"))
         empty = Snapshot({MEMBERS: Document(file.nodes, 1)}, 1)
-        configuration = Revision(empty)
+        configuration = Draft(empty)
         configuration.settings = Settings(**file.settings)
         configuration.services, configuration.rules = file.services, file.rules
         configuration.place_services()
