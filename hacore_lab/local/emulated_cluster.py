@@ -45,7 +45,7 @@ from hacore.linux.own_process import own_command
 from hacore.linux.priority import set_realtime_priority
 from hacore.linux.procfs import TreeKill, become_subreaper, die_with_parent, find_descendants, reap
 from hacore.linux.unix_socket import Connection, Message, Server, serve
-from hacore.node.config.directory import read_members, read_settings, timing_of
+from hacore.node.config.directory import read_node_names, read_settings, timing_of
 from hacore_lab.local.emulated_watchdog import EmulatedWatchdog
 from hacore_lab.local.process_kills import kill_descendants, kill_marked, remove_empty_cgroups
 
@@ -357,4 +357,4 @@ def run_local_cluster(
     create(directory, [f"node{number + 1}" for number in range(node_count)], timing, STORE_START_TIMEOUT_S)
     timing_of(read_settings(directory))  # no node could start with an invalid timing
     make_command = partial(own_command, directory.resolve(), "daemon", "node")
-    LocalCluster(directory, read_members(directory), make_command, boot_s, report).run()
+    LocalCluster(directory, read_node_names(directory), make_command, boot_s, report).run()

@@ -48,7 +48,7 @@ class Operator:
             case "crm", node, action, *args if action not in {"start", "stop"}:
                 self.queue_command(" ".join([action, *([node] if action.endswith("-node-maintenance") else args)]))
             case "member", node, action:
-                others = [member for member in self.members if member != node]
+                others = [other for other in self.node_names if other != node]
                 self.sim.write(MEMBERS, [*others, node] if action == "add" else others)
             case "check", node, name, outcome:
                 self.sim.services.check_outcomes[node, name] = outcome
@@ -76,7 +76,7 @@ class Operator:
         return parse(self.sim.store[RESOURCES], dict[str, Resource], RESOURCES)
 
     @property
-    def members(self) -> list[str]:
+    def node_names(self) -> list[str]:
         return parse(self.sim.store[MEMBERS], list[str], MEMBERS)
 
     def configure(self, sid: str, resource: Resource | None) -> None:

@@ -32,7 +32,7 @@ from hacore.core.documents.schema import (
     Command,
     ServiceRecord,
     Status,
-    members_of,
+    node_names_of,
     status_summary_of,
 )
 from hacore.core.manager import disarm_steps, nodes, services
@@ -120,7 +120,7 @@ class PveRoundState(RoundState):
     def decide(self, facts: Mapping[str, ServiceFacts]) -> Decision:
         """Run the round. Raises DocumentError if a document is malformed."""
         self.facts, self.tables = facts, _COMPILED_TABLES
-        self.rules = compile_rules(rules_of(self.snapshot), self.members, like_pve=True)
+        self.rules = compile_rules(rules_of(self.snapshot), self.node_names, like_pve=True)
         stored, records = self.snapshot[KEPT_COMMANDS].value or {}, self.status.services
         waiting = {sid: text for sid, text in stored.items() if sid in records and self.is_managed(sid)}
         for sid, text in waiting.items():
@@ -315,7 +315,7 @@ class PveCrm(Crm):
 
     @performs(substitution.RESTART_OFFLINE_TIMERS)
     def _restart_offline_timers(self) -> None:
-        nodes = set(members_of(self.snapshot)) | set(status_summary_of(self.snapshot).nodes)
+        nodes = set(node_names_of(self.snapshot)) | set(status_summary_of(self.snapshot).nodes)
         self._tracker.restart_stale(map(heartbeat_key, nodes), self.timing.offline_s, self.now_s)
 
 

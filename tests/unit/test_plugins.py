@@ -27,7 +27,7 @@ from hacore.core.protocol.requests import (
     Start,
 )
 from hacore.linux.clock import now_s
-from hacore.node.config.directory import read_members
+from hacore.node.config.directory import read_node_names
 from hacore.node.config.machine import CONFIG_NAME, ConfigError, load_config
 from hacore.node.config.store_backends import STORE_ENGINES
 from hacore.node.runtime.service_killer import ServiceKiller
@@ -272,7 +272,7 @@ def test_store_of_the_guide_is_selected_in_the_configuration(install: Install, t
         load_config(tmp_path)
     install(f"{source}\nPlugin = FileBackend", name="file", group="stores")
     assert create(tmp_path, ["alpha"], {})
-    assert read_members(tmp_path) == ["alpha"]
+    assert read_node_names(tmp_path) == ["alpha"]
     assert (tmp_path / "cluster.db").exists()
     (tmp_path / CONFIG_NAME).write_text(f"{settings}paht = 1")
     with pytest.raises(ConfigError, match="unknown field `paht`"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from hacore.core.documents.schema import InvalidNameError, Resource, check_node, check_sid, members_of, resources_of
+from hacore.core.documents.schema import InvalidNameError, Resource, check_node, check_sid, node_names_of, resources_of
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.protocol.requests import Snapshot
 
@@ -22,10 +22,10 @@ def suggest_name(name: str, known: Collection[str]) -> str:
     return suggest_closest(name, known, listed)
 
 
-def require_member(snapshot: Snapshot, node: str) -> None:
+def require_node(snapshot: Snapshot, node: str) -> None:
     """Raise NotFoundError unless the node belongs to the cluster."""
-    if node not in (members := members_of(snapshot)):
-        raise NotFoundError(f"{node} is not a node of this cluster; {suggest_name(node, members)}")
+    if node not in (node_names := node_names_of(snapshot)):
+        raise NotFoundError(f"{node} is not a node of this cluster; {suggest_name(node, node_names)}")
 
 
 def check_node_names(nodes: Sequence[str]) -> None:

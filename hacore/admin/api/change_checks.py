@@ -13,7 +13,7 @@ from pathlib import Path
 from hacore.admin.api.arguments import (
     check_node_names,
     get_configured,
-    require_member,
+    require_node,
 )
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.disk_name_checks import refuse_unstable_names
@@ -43,7 +43,7 @@ from hacore.core.documents.schema import (
     Resource,
     Settings,
     dump,
-    members_of,
+    node_names_of,
 )
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.manager.dry_run import (
@@ -96,10 +96,10 @@ def check_consistency(draft: Draft, mistakes: Mistakes) -> None:
     snapshot, old = draft.snapshot, draft.old
     for sid in sorted(draft.services.keys() - old.services.keys()):
         with mistakes.at("services", sid, "node"):
-            require_member(snapshot, draft.services[sid].node)
+            require_node(snapshot, draft.services[sid].node)
     for node, _ in _list_new_devices(draft):
         with mistakes.at("fence_devices", node):
-            require_member(snapshot, node)
+            require_node(snapshot, node)
     for id_, rule in _find_new_rules(draft).items():
         refuse_masks(dump(rule).get("check"), "check")
         table = show_rule(dump(rule))
@@ -107,7 +107,7 @@ def check_consistency(draft: Draft, mistakes: Mistakes) -> None:
             for name in table.get(key, ()):
                 with mistakes.at("rules", id_, key):
                     if key in NODE_RULES:
-                        require_member(snapshot, name)
+                        require_node(snapshot, name)
                     else:
                         get_configured(draft.services, name)
     if draft.services != old.services or draft.nodes != old.nodes:
@@ -118,7 +118,7 @@ def check_rules_are_followed(draft: Draft, mistakes: Mistakes = NO_FILE) -> None
     """Raise RefusedError if the master would ignore a new rule, or one that it follows now."""
     if draft.rules == draft.old.rules:
         return
-    new_rules, nodes = _find_new_rules(draft), members_of(draft.snapshot)
+    new_rules, nodes = _find_new_rules(draft), node_names_of(draft.snapshot)
     before, after = compile_rules(draft.old.rules, nodes), compile_rules(draft.rules, nodes)
     ignored = after.infeasible
     reasons = find_newly_ignored(before, after) | {id_: ignored[id_] for id_ in sorted(new_rules.keys() & ignored)}
@@ -237,7 +237,7 @@ class ChangeChecks:
                 for other, reason in sorted(self._couplings[sid].items()):
                     advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
                     raise RefusedError(f"{sid} could run twice, because {reason}; {advice}")
-                yield from check_new_service(home, self._node, sid, new, members_of(draft.snapshot))
+                yield from check_new_service(home, self._node, sid, new, node_names_of(draft.snapshot))
 
     def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:
         from hacore.admin.machine.fence_devices import validate_device

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Self
 
 from msgspec.structs import replace
 
-from hacore.admin.api.arguments import get_configured, require_member
+from hacore.admin.api.arguments import get_configured, require_node
 from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command, read_view
 from hacore.admin.api.drill import DrillController
 from hacore.admin.api.file_edits import FileEditor
-from hacore.admin.api.members import MemberEditor
+from hacore.admin.api.members import NodeEditor
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, DeviceStatus, query_devices
 from hacore.admin.api.redundancy import NO_QUORUM
 from hacore.admin.api.repairs import Repairer
 from hacore.admin.api.service_edits import ServiceEditor
 from hacore.admin.api.setting_edits import SettingsEditor
-from hacore.admin.api.status_reader import ClusterStatus, StatusReader, view_with_members
+from hacore.admin.api.status_reader import ClusterStatus, StatusReader, view_with_etcd_members
 from hacore.admin.api.store_access import Report, describe_service, open_as_operator, read, report_nothing
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
@@ -53,8 +53,8 @@ class Planner:
 
     def node_down(self, node: str) -> Plan:
         """Preview what happens if the node fails now and is fenced."""
-        require_member(self._snapshot, node)
-        view = view_with_members(self._store, self._snapshot)
+        require_node(self._snapshot, node)
+        view = view_with_etcd_members(self._store, self._snapshot)
         warnings, reason = _list_warnings(view, node), explain_no_power_off(view, node)
         is_recovered = not (reason or any(warn_of_quorum(view, node)))
         expected = plan(self._snapshot, lambda seen: seen, [node] if is_recovered else [], describe=describe_service)
@@ -69,8 +69,8 @@ class Planner:
 
     def drain(self, node: str) -> Plan:
         """Preview what happens if the node is drained."""
-        require_member(self._snapshot, node)
-        warnings = _list_warnings(view_with_members(self._store, self._snapshot), node)
+        require_node(self._snapshot, node)
+        warnings = _list_warnings(view_with_etcd_members(self._store, self._snapshot), node)
         expected = plan_command(self._snapshot, DrainNode(node))
         stranded = {**find_stuck_drain(self._snapshot, node), **expected.stranded}
         return replace(expected, stranded=stranded, warnings=warnings)
@@ -78,7 +78,7 @@ class Planner:
     def move(self, sid: str, node: str, *, restart: bool = False) -> Plan:
         """Preview the move of a service."""
         get_configured(resources_of(self._snapshot), sid)
-        require_member(self._snapshot, node)
+        require_node(self._snapshot, node)
         move = RelocateService(sid, node) if restart else MigrateService(sid, node)
         expected = plan_command(self._snapshot, move)
         stuck = find_stuck_stops(self._snapshot, [sid], may_be_live=not restart)
@@ -89,7 +89,7 @@ def _list_warnings(view: ClusterView, node: str) -> tuple[str, ...]:
     return tuple(warning.text for warning in (*warn_of_quorum(view, node), *warn_of_lost_redundancy(view)))
 
 
-class Cluster(ServiceEditor, FileEditor, SettingsEditor, MemberEditor, DrillController, Repairer):
+class Cluster(ServiceEditor, FileEditor, SettingsEditor, NodeEditor, DrillController, Repairer):
     """A connection to the store of a cluster, for one thread. Use :meth:`open` in a ``with`` statement.
 
     Every method may raise StoreError, and InvalidInputError or NotFoundError for its arguments.

@@ -38,7 +38,7 @@ from hacore.core.documents.schema import (
     FenceDevice,
     commands_of,
     dump,
-    members_of,
+    node_names_of,
     resources_of,
     settings_of,
     status_of,
@@ -64,7 +64,7 @@ class Configuration:
     """A copy of the documents that operators write. A cluster file determines all but the ``nodes``."""
 
     def __init__(self, snapshot: Snapshot) -> None:
-        self.settings, self.nodes = settings_of(snapshot), list(members_of(snapshot))
+        self.settings, self.nodes = settings_of(snapshot), list(node_names_of(snapshot))
         self.services, self.rules = dict(resources_of(snapshot)), dict(rules_of(snapshot))
 
     def to_documents(self) -> dict[str, JSON]:

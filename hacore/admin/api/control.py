@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api import goals
-from hacore.admin.api.arguments import get_managed, require_member
+from hacore.admin.api.arguments import get_managed, require_node
 from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.admin.explain.cluster_view import ClusterView
@@ -193,7 +193,7 @@ class Controller(StoreConnection):
         """
         before = read_view(self)
         drain = DrainNode(node)
-        require_member(before.snapshot, node)
+        require_node(before.snapshot, node)
         _refuse_moves(before.snapshot, find_stuck_drain(before.snapshot, node))
         outcome = f"{node} is drained, and runs no services until `hacore node resume {node}`."
         is_needed = changes_drain(before.snapshot, node, is_drained=True)
@@ -208,7 +208,7 @@ class Controller(StoreConnection):
     def resume_node(self, node: str) -> Operation:
         """Return a node to service; done when it is online, and its services have moved back."""
         before = read_view(self)
-        require_member(before.snapshot, node)
+        require_node(before.snapshot, node)
         goal, outcome = partial(goals.return_node, node), partial(goals.describe_node, node)
         is_needed = changes_drain(before.snapshot, node, is_drained=False)
         return self._queue_moves(before, ResumeNode(node), goal, outcome, is_needed=is_needed)
@@ -281,7 +281,7 @@ class Controller(StoreConnection):
     def _check_fenceable(self, node: str) -> ClusterView:
         """Return the present view. Raises NotFoundError and RefusedError unless the node can be fenced."""
         view = read_view(self)
-        require_member(view.snapshot, node)
+        require_node(view.snapshot, node)
         if view.manager.disarm:
             raise RefusedError("the cluster is paused, so no services are recovered; run `hacore cluster resume`")
         return view
@@ -427,7 +427,7 @@ def _check_move(view: ClusterView, sid: str, node: str, *, may_be_live: bool) ->
     """Raise NotFoundError or RefusedError for a move that could not succeed."""
     snapshot, placement = view.snapshot, view.state.placement
     resource = get_managed(snapshot, sid)
-    require_member(snapshot, node)
+    require_node(snapshot, node)
     if node == view.manager.services.get(sid, resource).node:
         raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
     if node in view.manager.maintenance and not _is_queued(snapshot, ResumeNode):

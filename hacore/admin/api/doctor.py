@@ -18,7 +18,7 @@ from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.admin.machine.shared_volumes import find_autoactivation
 from hacore.core.documents.node_reports import DEVICES_REPORT, PREREQUISITES_REPORT
-from hacore.core.documents.schema import Settings, dump, members_of, resources_of, settings_of
+from hacore.core.documents.schema import Settings, dump, node_names_of, resources_of, settings_of
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.core.operations.driver import ServiceError
@@ -60,7 +60,7 @@ def _run_checks(directory: Path) -> Iterator[Condition]:
         yield WarningCode.CONFIG_INVALID("", str(problem), "fix it, or delete it and run `hacore node join`")
         return
     if is_keyless_witness(directory):
-        yield from store_checks.check_own_member(directory)
+        yield from store_checks.check_own_etcd_member(directory)
         return
     is_witness = store_checks.is_witness(directory)
     if is_witness and has_authority(directory):
@@ -128,7 +128,7 @@ def _refresh_own_reports(directory: Path, node: str, view: ClusterView) -> Clust
 
 def check_registration(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Condition]:
     """Check that the cluster has the node, and that the node does not belong to another machine."""
-    if node not in members_of(snapshot):
+    if node not in node_names_of(snapshot):
         problem = f"the store has no cluster with the node {node}"
         fix = "correct `node` in hacore.toml, or run `hacore cluster create` or `hacore node join`"
         yield WarningCode.NODE_NOT_REGISTERED(node, problem, fix)
@@ -189,7 +189,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield WarningCode.LOCAL_DATA(sid, risk, fix)
         if search.found:
             yield WarningCode.SERVICE_OTHER_STARTER(
-                sid, search.explain(sid, members_of(snapshot)), "do that on every node"
+                sid, search.explain(sid, node_names_of(snapshot)), "do that on every node"
             )
     for conflict in change_checks.find_disk_conflicts(resources, resources):
         yield WarningCode.SERVICE_DISK_CONFLICT("", conflict, change_checks.DISK_ADVICE)

@@ -118,7 +118,7 @@ def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
     Only what operators have configured counts as an exclusion.
     """
     placement, targets = view.state.placement, []
-    for node in sorted(view.state.members - {report.node}):
+    for node in sorted(view.state.node_names - {report.node}):
         if reason := STRICT_RULE.explain(placement, report.services[0], node):
             report.excluded[node] = reason
         elif node in view.manager.maintenance:

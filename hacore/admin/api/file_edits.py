@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from hacore.admin.api import goals
 from hacore.admin.api.arguments import (
     get_configured,
-    require_member,
+    require_node,
 )
 from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
 from hacore.admin.api.cluster_settings import export_settings, list_settings, merge_settings
@@ -188,7 +188,7 @@ def _merge_file(
     for sid, wanted in file.services.items():
         if wanted.node:
             with mistakes.at("services", sid, "node"):
-                require_member(new.snapshot, wanted.node)
+                require_node(new.snapshot, wanted.node)
         resource = wanted
         if stored := old.services.get(sid):
             resource = _merge_service(stored, wanted)

@@ -9,21 +9,21 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from hacore.admin.api.arguments import check_node_names, require_member
+from hacore.admin.api.arguments import check_node_names, require_node
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.codes import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.generation import generation_of, is_missing
-from hacore.core.documents.schema import Settings, members_of
+from hacore.core.documents.schema import Settings, node_names_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration, machine_of
 from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.shape_changes import remove_voter
 from hacore.core.protocol.locks import agent_lock_key
-from hacore.node.config.directory import read_members, timing_of
+from hacore.node.config.directory import read_node_names, timing_of
 from hacore.node.config.machine import has_authority, load_config
 from hacore.node.history.history_store import record_command
 from hacore.node.runtime.joining import identify_machine, try_to_register
@@ -57,16 +57,16 @@ def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, f
         planned = Settings(timing={**backend.timing, **timing})
         warnings += refuse_failures(check_corosync(directory, planned, is_new=True))
     if not create(directory, nodes, timing):
-        raise RefusedError(f"the store already has a cluster, with the nodes {', '.join(read_members(directory))}")
+        raise RefusedError(f"the store already has a cluster, with the nodes {', '.join(read_node_names(directory))}")
     return Membership(list(nodes), warnings)
 
 
-class MemberEditor(StoreConnection):
+class NodeEditor(StoreConnection):
     """The methods of ``Cluster`` for its nodes."""
 
     def members(self) -> list[str]:
         """Return the names of the nodes."""
-        return members_of(read(self.store))
+        return node_names_of(read(self.store))
 
     def add_member(self, node: str) -> Membership:
         """Add a node. It inherits no fence device, drain or defect from an earlier node with its name.
@@ -101,7 +101,7 @@ class MemberEditor(StoreConnection):
         """
 
         def drop(new: Draft) -> None:
-            new.nodes = [member for member in new.nodes if member != node]
+            new.nodes = [other for other in new.nodes if other != node]
             is_lost = generation_of(new.snapshot).number > 0 and is_missing(new.snapshot, node)
             new.forget_machine(node, keeps_devices=is_lost)
 
@@ -119,8 +119,10 @@ class MemberEditor(StoreConnection):
         """Remove the machine's etcd member unless it runs, and complete any earlier change of the shape."""
         settle_shape(self.directory, self.on_progress)  # a pair must end while each machine still knows its peer
         endpoints = load_backend(self.directory).endpoints
-        members = open_admin(self.directory, endpoints).list_members()
-        if any(member.name == name and is_listening(find_host(member.peer_url)) for member in members):
+        etcd_members = open_admin(self.directory, endpoints).list_members()
+        if any(
+            etcd_member.name == name and is_listening(find_host(etcd_member.peer_url)) for etcd_member in etcd_members
+        ):
             advice = (
                 "run `systemctl disable --now etcd` there, then repeat this command; "
                 "if you no longer control that machine, add --stolen"
@@ -135,7 +137,7 @@ class MemberEditor(StoreConnection):
 
     def check_member(self, node: str) -> None:
         """Raise NotFoundError unless the node belongs to the cluster."""
-        require_member(read(self.store), node)
+        require_node(read(self.store), node)
 
     def replace_member(self, node: str) -> MachineBoot:
         """Make this machine the node, and confirm that the machine that was the node is powered off. Needs root.

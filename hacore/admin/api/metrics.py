@@ -109,20 +109,20 @@ class ClusterCollector(Collector):
         if not status.outdated:
             yield from list_state_samples(view)
         if health:
-            for member in health.members:
-                yield "hacore_etcd_member_up", [member.name], not member.problem
+            for etcd_member in health.members:
+                yield "hacore_etcd_member_up", [etcd_member.name], not etcd_member.problem
             for subject, expiry_s in health.expiry_s.items():
                 yield "hacore_certificate_expiry_timestamp_seconds", [subject], expiry_s
         if space:
             yield from self._space_samples(space)
 
     def _space_samples(self, space: SpaceReport) -> Samples:
-        for url, member in space.members.items():
-            yield "hacore_etcd_size_bytes", [url], member.size_bytes
-            yield "hacore_etcd_near_quota", [url], member.is_near_quota()
-            yield "hacore_etcd_compaction_overdue", [url], member.is_compaction_overdue()
-            if member.quota_bytes:
-                yield "hacore_etcd_quota_bytes", [url], member.quota_bytes
+        for url, etcd_member in space.members.items():
+            yield "hacore_etcd_size_bytes", [url], etcd_member.size_bytes
+            yield "hacore_etcd_near_quota", [url], etcd_member.is_near_quota()
+            yield "hacore_etcd_compaction_overdue", [url], etcd_member.is_compaction_overdue()
+            if etcd_member.quota_bytes:
+                yield "hacore_etcd_quota_bytes", [url], etcd_member.quota_bytes
         if space.has_alarm is not None:
             yield "hacore_etcd_space_alarm", [], space.has_alarm
         for reason in space.problems.values():

@@ -23,7 +23,7 @@ from hacore.core.documents.schema import (
     Settings,
     StaticStats,
     dump,
-    members_of,
+    node_names_of,
     parse_memory,
     resources_of,
 )
@@ -171,7 +171,7 @@ def _list_missing_agents(services: Mapping[str, Resource]) -> tuple[str, ...]:
 def _simulate(start: Snapshot, failed: Collection[str]) -> Iterator[tuple[str, set[str]]]:
     """Yield the services that do not run after these machines have failed, by reason."""
     before = resources_of(start)
-    result = plan(start, lambda seen: seen, {*failed} & {*members_of(start)}, describe=describe_service)
+    result = plan(start, lambda seen: seen, {*failed} & {*node_names_of(start)}, describe=describe_service)
     unplaced = {sid for sid, node in result.nodes.items() if node in failed}
     moved = {sid for sid, node in result.nodes.items() if node != before[sid].node}
     yield NO_NODE, unplaced - result.shortages.keys()

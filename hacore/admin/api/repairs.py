@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from hacore.admin.api.arguments import require_member
+from hacore.admin.api.arguments import require_node
 from hacore.admin.api.change_checks import ChangeChecks
 from hacore.admin.api.configuration import READ_KEYS, Draft
 from hacore.admin.api.store_access import StoreConnection, read_unchecked, update
@@ -124,7 +124,7 @@ class Repairer(StoreConnection):
         """
 
         def change(snapshot: Snapshot) -> ReplicaRecord:
-            require_member(snapshot, node)
+            require_node(snapshot, node)
             if (current := read_current(snapshot, name)) is None:
                 raise NotFoundError(f"there is no record of replicas of {name}; see `hacore status`")
             if node in current:

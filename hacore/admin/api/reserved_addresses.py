@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.machine.relay import read_health
 from hacore.core.documents.node_reports import ADDRESSES_REPORT, AddressRole
-from hacore.core.documents.schema import Resource, members_of
+from hacore.core.documents.schema import Resource, node_names_of
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.machine import load_config
@@ -55,7 +55,7 @@ def list_cluster_addresses(cluster: StoreConnection, snapshot: Snapshot) -> dict
     reserved = list_store_addresses(config.store, cluster.store)
     if config.node or config.store.is_local:
         reserved |= list_local_addresses()
-    for node in members_of(snapshot):
+    for node in node_names_of(snapshot):
         reserved |= _describe_roles(ADDRESSES_REPORT.read(snapshot, node), node)
     return reserved
 
@@ -65,7 +65,7 @@ def list_store_addresses(backend: StoreBackend, store: Store) -> dict[str, str]:
     if not isinstance(backend, EtcdBackend):
         return {}
     health, addresses = read_health(store), {}
-    urls = {*backend.endpoints, *(member.url for member in health.members)} if health else backend.endpoints
+    urls = {*backend.endpoints, *(etcd_member.url for etcd_member in health.members)} if health else backend.endpoints
     for host in filter(None, (urlsplit(url).hostname for url in urls)):
         with suppress(OSError, UnicodeError):
             for *_, address in socket.getaddrinfo(host, None):

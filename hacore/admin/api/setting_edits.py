@@ -23,7 +23,7 @@ from hacore.core.documents.schema import (
     FenceDevice,
     Secret,
     Settings,
-    members_of,
+    node_names_of,
     settings_of,
 )
 from hacore.core.documents.secret_detector import is_secret
@@ -48,7 +48,7 @@ class SettingsEditor(StoreConnection):
         """Return the rules, and which of them cannot be followed."""
         seen = read(self.store)
         current = rules_of(seen)
-        return RuleReport(current, compile_rules(current, members_of(seen)).infeasible)
+        return RuleReport(current, compile_rules(current, node_names_of(seen)).infeasible)
 
     def add_rule(self, id_: str, rule: Rule, *, dry_run: bool = False) -> Applied:
         """Add a rule for services that exist.

@@ -140,10 +140,10 @@ def diagnose_outage(directory: Path) -> list[Condition]:
 
 def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[Condition, ...]:
     """Ask etcd's members, and return a warning if the store would be lost with the machine of ``node``."""
-    return tuple(warn_of_quorum(view_with_members(store, snapshot), node))
+    return tuple(warn_of_quorum(view_with_etcd_members(store, snapshot), node))
 
 
-def view_with_members(store: Store | None, snapshot: Snapshot) -> ClusterView:
+def view_with_etcd_members(store: Store | None, snapshot: Snapshot) -> ClusterView:
     """Return a view of these documents, with the present answers of etcd's members."""
     health = read_health(store) if store else None
     return ClusterView(snapshot, time_of_day_s(), etcd=health, addresses=PeerDirectory.of(snapshot).index_addresses())

@@ -18,7 +18,7 @@ from hacore.admin.machine.etcd_health import find_version_risk, read_expiry_s, r
 from hacore.core.documents.schema import Settings
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.membership.etcd_member import find_member, read_own_address
-from hacore.core.membership.machine_requests import AskMembers
+from hacore.core.membership.machine_requests import AskEtcdMembers
 from hacore.core.protocol.durations import TimingError
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.peer_socket import find_addresses
@@ -41,10 +41,10 @@ def is_witness(directory: Path) -> bool:
     return not config.node and any(urlsplit(url).hostname in find_addresses() for url in endpoints)
 
 
-def check_own_member(directory: Path) -> Iterator[Condition]:
+def check_own_etcd_member(directory: Path) -> Iterator[Condition]:
     """Check what a witness can without a password: that its etcd member answers, and lists itself as a voter."""
     address = run_steps(directory, read_own_address())
-    if not (own := find_member(run_steps(directory, iter(AskMembers(address))), address)):
+    if not (own := find_member(run_steps(directory, iter(AskEtcdMembers(address))), address)):
         fix = "see `systemctl status etcd` here, and `hacore status` on a node"
         yield WarningCode.STORE_UNAVAILABLE("", "this witness's etcd member does not answer", fix)
     elif own.is_learner:

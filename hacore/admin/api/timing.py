@@ -10,7 +10,7 @@ from typing import Any
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.machine.first_documents import check_timing_names
 from hacore.core.protocol.durations import DERIVABLE_NAMES, DERIVED_NAMES, PRESETS, Timing
-from hacore.node.config.directory import read_members, read_settings
+from hacore.node.config.directory import read_node_names, read_settings
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, CorosyncError, PmxcfsBackend, read_timeouts
@@ -25,7 +25,7 @@ def preview_timing(directory: Path, changes: Mapping[str, Any]) -> tuple[Timing,
     configured: Mapping[str, float]
     if not has_store(directory):
         configured = EtcdBackend.timing
-    elif has_cluster(directory) and read_members(directory):
+    elif has_cluster(directory) and read_node_names(directory):
         configured = read_settings(directory).timing
     else:
         configured = load_config(directory).store.timing

@@ -36,7 +36,7 @@ from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import own_command
-from hacore.node.config.directory import read_members, read_settings, timing_of
+from hacore.node.config.directory import read_node_names, read_settings, timing_of
 from hacore.node.config.machine import ConfigError, load_config, state_path
 from hacore.node.history.history_store import commit_change
 from hacore.node.runtime.supervisor import DAEMONS
@@ -103,7 +103,7 @@ def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = 
     Stops at the first problem: with RefusedError if nothing was changed, otherwise with UpdateIncompleteError.
     """
     done: list[str] = []
-    for node in read_members(directory):
+    for node in read_node_names(directory):
         words = ["node", "update", node, "--", *command]
         if via:
             remote = shlex.join(["hacore", "-C", str(directory.resolve()), *words])

@@ -10,7 +10,7 @@ from typing import Annotated, TypeAlias
 import click
 
 from hacore.admin.api.store_access import connect_store, read
-from hacore.core.documents.schema import members_of, resources_of
+from hacore.core.documents.schema import node_names_of, resources_of
 from hacore.core.protocol.requests import Snapshot
 
 BASH_SCRIPT = r"""
@@ -53,14 +53,14 @@ def _complete(
 
 
 complete_service = partial(_complete, resources_of)
-complete_node = partial(_complete, members_of)
+complete_node = partial(_complete, node_names_of)
 Service: TypeAlias = Annotated[str, click.argument("sid", metavar="SERVICE", shell_complete=complete_service)]
 OptionalService: TypeAlias = Annotated[
     str | None, click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
 ]
 Node: TypeAlias = Annotated[str, click.argument("node", shell_complete=complete_node)]
 OptionalNode: TypeAlias = Annotated[str | None, click.argument("node", required=False, shell_complete=complete_node)]
-_complete_subject = partial(_complete, lambda snapshot: [*resources_of(snapshot), *members_of(snapshot)])
+_complete_subject = partial(_complete, lambda snapshot: [*resources_of(snapshot), *node_names_of(snapshot)])
 ServiceOrNode: TypeAlias = Annotated[
     str, click.argument("subject", metavar="[SERVICE|NODE]", default="", shell_complete=_complete_subject)
 ]

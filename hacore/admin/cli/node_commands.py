@@ -62,7 +62,7 @@ def daemon(
 def _run_node(directory: Path, name: str | None, lock: int | None, *, check: bool) -> None:
     from hacore.admin.api.store_checks import check_corosync
     from hacore.admin.cli.output import print_warnings
-    from hacore.node.config.directory import read_members
+    from hacore.node.config.directory import read_node_names
     from hacore.node.config.machine import CONFIG_NAME, load_config
     from hacore.node.runtime.generation_watch import choose_guard
     from hacore.node.runtime.joining import JoiningSupervisor
@@ -83,11 +83,11 @@ def _run_node(directory: Path, name: str | None, lock: int | None, *, check: boo
     # With a lock, services already run below this process, so it must not exit because of a slow store.
     if lock is None:
         try:
-            members = read_members(directory)
+            node_names = read_node_names(directory)
         finally:  # a machine that is outdated must record that even if it has no store, or is no node any more
             explain_wait()
-        if name not in members:
-            raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(members)}")
+        if name not in node_names:
+            raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(node_names)}")
         # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
         print_warnings(check_corosync(directory))
     JoiningSupervisor(directory, name, is_reload=lock is not None, explain_wait=explain_wait).run(lock)

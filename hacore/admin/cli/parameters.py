@@ -50,15 +50,15 @@ def from_signature(function: Function) -> Function:
 
 def _declare(parameter: Parameter) -> Decorator:
     name, kind = parameter.name, parameter.annotation
-    origin, members = get_origin(kind), get_args(kind)
+    origin, type_arguments = get_origin(kind), get_args(kind)
     if origin is Annotated:
-        shared: Decorator = members[1]
+        shared: Decorator = type_arguments[1]
         return shared
     settings = {} if parameter.default is Parameter.empty else dict(parameter.default)
     if origin is Literal:
-        settings["type"] = click.Choice(members)
+        settings["type"] = click.Choice(type_arguments)
     if parameter.kind is Parameter.POSITIONAL_OR_KEYWORD:
-        derived: dict[str, Any] = {"nargs": -1} if origin is tuple else {"required": NoneType not in members}
+        derived: dict[str, Any] = {"nargs": -1} if origin is tuple else {"required": NoneType not in type_arguments}
         return click.argument(name, **derived | settings)
     if not settings:  # another decorator declares it
         return lambda function: function

@@ -50,7 +50,7 @@ from hacore.core.documents.schema import (
     lrm_key,
     lrm_of,
     member_key,
-    members_of,
+    node_names_of,
     status_of,
     timing_or_default,
 )
@@ -381,7 +381,7 @@ class ClusterView(Struct, frozen=True, dict=True):
                 copy.members,
                 copy.is_on_own_node,
             )
-            for node in sorted(self.state.members)
+            for node in sorted(self.state.node_names)
             for sid, copy in COPIES_REPORT.read(self.snapshot, node).items()
         ]
 
@@ -393,7 +393,7 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     @cached_property
     def nodes(self) -> dict[str, NodeStatus]:
-        """The members, and the other nodes that the master has a record of."""
+        """The cluster's nodes, and the former ones that the master has a record of."""
         snapshot, nodes = self.snapshot, {}
         checks = self.state.placement.checks.by_check
         for node, (limit_bytes, declared_bytes) in sorted(read_memory(self.state).items()):
@@ -405,7 +405,7 @@ class ClusterView(Struct, frozen=True, dict=True):
             }
             nodes[node] = NodeStatus(
                 state=self.get_node_state(node),
-                member=node in self.state.members,
+                member=node in self.state.node_names,
                 maintenance_requested=node in self.manager.maintenance,
                 lrm=LrmMode(lrm.mode or None, lrm.generation) if snapshot[lrm_key(node)].revision else None,
                 lock=NodeLock(lock.owner or None, lock.token, lock.peers, lock.grace_s),
@@ -419,16 +419,16 @@ class ClusterView(Struct, frozen=True, dict=True):
         return nodes
 
     @cached_property
-    def absent_members(self) -> list[str]:
-        """The members that are not online."""
-        return [node for node in members_of(self.snapshot) if not self.is_online(node)]
+    def absent_nodes(self) -> list[str]:
+        """The nodes that are not online."""
+        return [node for node in node_names_of(self.snapshot) if not self.is_online(node)]
 
     @cached_property
-    def unsearched_members(self) -> list[str]:
-        """The members that will not search for a new service. Before the first master, their heartbeats decide."""
+    def unsearched_nodes(self) -> list[str]:
+        """The nodes that will not search for a new service. Before the first master, their heartbeats decide."""
         if self.manager.nodes:
-            return self.absent_members
-        ages_s = {node: self._get_heartbeat_age_s(node) for node in self.absent_members}
+            return self.absent_nodes
+        ages_s = {node: self._get_heartbeat_age_s(node) for node in self.absent_nodes}
         return [node for node, age_s in ages_s.items() if age_s is None or age_s >= self.timing.offline_s]
 
     @cached_property
@@ -448,8 +448,10 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     def list_voters_on(self, node: str) -> list[str]:
         """Return the names of etcd's voting members that have the node's name, or one of its addresses."""
-        members = self.etcd.members if self.etcd else ()
-        return [it.name for it in members if node in {it.name, self.addresses.get(urlsplit(it.url).hostname or "")}]
+        etcd_members = self.etcd.members if self.etcd else ()
+        return [
+            it.name for it in etcd_members if node in {it.name, self.addresses.get(urlsplit(it.url).hostname or "")}
+        ]
 
     def is_online(self, node: str) -> bool:
         """Whether the node is in operation, in maintenance or not."""
@@ -710,7 +712,9 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
     for sid, name in sorted((sid, name) for sid, names in status.replicas.items() for name in names):
         current = read_current(snapshot, name)
         reports = {
-            node: report for node in members_of(snapshot) if (report := REPLICAS_REPORT.read(snapshot, node).get(name))
+            node: report
+            for node in node_names_of(snapshot)
+            if (report := REPLICAS_REPORT.read(snapshot, node).get(name))
         }
         named = (node for report in reports.values() if isinstance(report, ReplicaReport) for node in report.nodes)
         for node in sorted({*named, *reports, *(current or ())}):

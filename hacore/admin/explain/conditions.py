@@ -29,7 +29,7 @@ from hacore.admin.explain.service_conditions import (
 )
 from hacore.admin.explain.timer_status import check_timers
 from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
-from hacore.core.documents.schema import members_of
+from hacore.core.documents.schema import node_names_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_lifecycle import TimingChange, list_old_nodes
@@ -53,12 +53,12 @@ def find_conditions(view: ClusterView) -> Conditions:
         yield from check_service(view, sid, service)
     yield from check_timers(view)
     yield from check_side_effects(view)
-    yield from check_prerequisites(view, members_of(view.snapshot))
+    yield from check_prerequisites(view, node_names_of(view.snapshot))
     yield from check_leases(view)
     yield from _check_authority(view)
     yield from _check_lost_machines(view)
     if view.etcd:
-        witnesses = etcd_urls_of(view.snapshot).keys() - members_of(view.snapshot)
+        witnesses = etcd_urls_of(view.snapshot).keys() - node_names_of(view.snapshot)
         yield from find_etcd_conditions(view.etcd, witnesses, is_pair=view.is_pair)
         yield from check_votes(view, view.etcd)
         yield from check_expiry(view.etcd, view.time_of_day_s)
@@ -156,7 +156,7 @@ def _check_lost_machines(view: ClusterView) -> Conditions:
 
 
 def _check_authority(view: ClusterView) -> Conditions:
-    holders = [node for node in members_of(view.snapshot) if AUTHORITY_REPORT.read(view.snapshot, node)]
+    holders = [node for node in node_names_of(view.snapshot) if AUTHORITY_REPORT.read(view.snapshot, node)]
     if len(holders) == 1:
         (node,) = holders
         yield WarningCode.AUTHORITY_SINGLE_COPY(

@@ -6,14 +6,14 @@ from collections.abc import Collection
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Conditions, WarningCode, format_age
-from hacore.core.documents.schema import PAIR_SIZE, members_of
+from hacore.core.documents.schema import PAIR_SIZE, node_names_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.evidence.etcd_verdicts import (
-    MemberVerdict,
+    EtcdMemberVerdict,
     has_leader,
     has_other_time,
     is_majority_absent,
-    judge_member,
+    judge_etcd_member,
 )
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
 
@@ -30,52 +30,52 @@ MAKE_ROOM_ADVICE = "make room: run `hacore cluster repair`"
 IF_OWN_ETCD = "if hacore has set etcd up"
 _CLOCK_ADVICE = "run `timedatectl` on both machines, and correct the wrong clock"
 _MEMBER_TEXTS = {
-    MemberVerdict.UNREACHABLE: (
+    EtcdMemberVerdict.UNREACHABLE: (
         WarningCode.ETCD_MEMBER_DOWN,
         "no TCP connection opens, so its machine is off or cut off",
         "check its power and the network",
     ),
-    MemberVerdict.NOT_RUNNING: (
+    EtcdMemberVerdict.NOT_RUNNING: (
         WarningCode.ETCD_MEMBER_DOWN,
         "etcd does not run there, or a firewall rejects the connection",
         "see `systemctl status etcd` there",
     ),
-    MemberVerdict.NOT_SERVING: (
+    EtcdMemberVerdict.NOT_SERVING: (
         WarningCode.ETCD_MEMBER_DOWN,
         "it accepts connections but does not answer, as when etcd hangs or has had no quorum since its start",
         "run `hacore doctor` and `journalctl -u etcd` there",
     ),
-    MemberVerdict.NO_LEADER: (
+    EtcdMemberVerdict.NO_LEADER: (
         WarningCode.ETCD_MEMBER_DOWN,
         "it runs, but is not part of a majority",
         "if the other members run, check the network between the members",
     ),
-    MemberVerdict.LARGE_PACKETS_LOST: (
+    EtcdMemberVerdict.LARGE_PACKETS_LOST: (
         WarningCode.ETCD_PACKETS_LOST,
         "it runs and answers in small packets, but large packets are lost",
         "compare the MTU of both machines (`ip link`) with that of the network between them",
     ),
-    MemberVerdict.CLOCKS_DIFFER: (
+    EtcdMemberVerdict.CLOCKS_DIFFER: (
         WarningCode.ETCD_CLOCK_DIFFERS,
         "it runs, but the date of a certificate is rejected, and {clocks}",
         _CLOCK_ADVICE,
     ),
-    MemberVerdict.OUT_OF_DATE_HERE: (
+    EtcdMemberVerdict.OUT_OF_DATE_HERE: (
         WarningCode.ETCD_CERTIFICATE_REJECTED,
         "it runs, but its certificate is not valid by this machine's clock",
         CLOCK_OR_RENEWAL_ADVICE,
     ),
-    MemberVerdict.OUT_OF_DATE_THERE: (
+    EtcdMemberVerdict.OUT_OF_DATE_THERE: (
         WarningCode.ETCD_CERTIFICATE_REJECTED,
         "it runs, but this machine's certificate is valid neither there nor here",
         CLOCK_OR_RENEWAL_ADVICE,
     ),
-    MemberVerdict.CERTIFICATE_REJECTED: (
+    EtcdMemberVerdict.CERTIFICATE_REJECTED: (
         WarningCode.ETCD_CERTIFICATE_REJECTED,
         "it runs, but a certificate is rejected",
         "check the clocks and the certificates: run `timedatectl` and `hacore doctor` on both machines",
     ),
-    MemberVerdict.UNKNOWN: (
+    EtcdMemberVerdict.UNKNOWN: (
         WarningCode.ETCD_MEMBER_DOWN,
         "the cause is unknown",
         "run `hacore doctor` and `journalctl -u etcd` there",
@@ -84,10 +84,10 @@ _MEMBER_TEXTS = {
 """The code, the meaning and the remedy of each verdict."""
 INVITE_WITNESS = "hacore node invite NAME ADDRESS --witness | ssh root@ADDRESS hacore node join --invitation -"
 _REPLACEMENTS = {
-    MemberVerdict.UNREACHABLE: (
+    EtcdMemberVerdict.UNREACHABLE: (
         "that machine is lost for good, run `hacore node join root@ANY-NODE --replace` on a new one"
     ),
-    MemberVerdict.NOT_RUNNING: "the member's data is damaged, run `hacore node join --replace` there",
+    EtcdMemberVerdict.NOT_RUNNING: "the member's data is damaged, run `hacore node join --replace` there",
 }
 """Further remedies, each after its condition. They need a quorum."""
 _WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE_WITNESS} --replace` on a node"
@@ -105,7 +105,7 @@ def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *,
     for member in health.members:
         if member.problem:
             yield _describe_failing_member(health, member, is_witness=member.name in witnesses)
-        if has_other_time(member) and judge_member(health, member) is not MemberVerdict.CLOCKS_DIFFER:
+        if has_other_time(member) and judge_etcd_member(health, member) is not EtcdMemberVerdict.CLOCKS_DIFFER:
             yield WarningCode.ETCD_CLOCK_DIFFERS(
                 member.name, f"etcd's member {member.name} answers, but {_compare_clocks(member)}", _CLOCK_ADVICE
             )
@@ -115,7 +115,7 @@ def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *,
 
 def check_votes(view: ClusterView, health: EtcdHealth) -> Conditions:
     """Yield a warning if etcd cannot spare a member, and one for each machine that should have a vote and has none."""
-    names, nodes = [member.name for member in health.members], members_of(view.snapshot)
+    names, nodes = [member.name for member in health.members], node_names_of(view.snapshot)
     if not (names and health.is_listed_by_etcd):
         return
     # A store on a single machine of its own is its operator's choice.
@@ -138,7 +138,7 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Conditions:
 
 def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition:
     effect = "it does not count for the store's quorum"
-    if name not in members_of(view.snapshot):
+    if name not in node_names_of(view.snapshot):
         remedy = f"run `{INVITE_WITNESS}` on a node, with --replace if it was a member"
     elif view.is_pair:
         effect = "it cannot take over"
@@ -149,7 +149,7 @@ def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition
 
 
 def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is_witness: bool) -> Condition:
-    verdict = judge_member(health, member)
+    verdict = judge_etcd_member(health, member)
     code, meaning, remedy = _MEMBER_TEXTS[verdict]
     meaning = meaning.format(clocks=_compare_clocks(member))
     working = [other.name for other in health.members if not other.problem]

@@ -52,12 +52,12 @@ def find_request_warnings(
     return tuple(filter(is_relevant, find_conditions(view)))
 
 
-def warn_of_other_nodes(named: Collection[str], members: Collection[str]) -> Conditions:
+def warn_of_other_nodes(named: Collection[str], node_names: Collection[str]) -> Conditions:
     """Yield a warning if a cluster file names other nodes than the cluster has."""
-    if named and {*named} != {*members}:
+    if named and {*named} != {*node_names}:
         yield WarningCode.NODES_DIFFER(
             "",
-            f"the file has the nodes {', '.join(named)}, but the cluster has {', '.join(members)}",
+            f"the file has the nodes {', '.join(named)}, but the cluster has {', '.join(node_names)}",
             "change the file, or see `hacore node --help`",
         )
 
@@ -105,7 +105,7 @@ def warn_of_quorum(view: ClusterView, node: str) -> Conditions:
         return
     if not view.is_pair:
         cause = f"it has only {len(health.members)} of 3 members"
-        if down := ", ".join(member.name for member in health.members if member.problem):
+        if down := ", ".join(etcd_member.name for etcd_member in health.members if etcd_member.problem):
             cause = f"its member {down} fails its check from this machine"
         effect += ", and unless it is shut down in order, all services may be killed"
     elif len(health.members) == 1:

@@ -443,7 +443,7 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Con
 
 def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield the advice for an operator who has just added or changed the service."""
-    if absent := view.unsearched_members:
+    if absent := view.unsearched_nodes:
         yield WarningCode.NODES_UNCHECKED(
             sid,
             f"hacore is not online on {', '.join(absent)}, so it cannot check whether {sid} runs there already",

@@ -52,7 +52,7 @@ def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
 def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None, str]:
     """Return whether the cluster can lose any one of the nodes that are online, and that as a sentence."""
     online = list(filter(view.is_online, view.nodes))
-    more = "another" if view.absent_members else "a"
+    more = "another" if view.absent_nodes else "a"
     if view.manager.shutdown:
         return False, "The cluster is shut down."
     if view.etcd and view.etcd.has_space_alarm:
@@ -66,7 +66,7 @@ def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None,
         return False, f"The cluster cannot lose {subject}: {example}{reason}."
     if doubt := doubt or next(_list_doubts(view, wanted), ""):
         return None, f"It is unknown whether the cluster can lose {more} node: {doubt}."
-    return True, "The cluster can lose another node." if view.absent_members else "The cluster can lose one node."
+    return True, "The cluster can lose another node." if view.absent_nodes else "The cluster can lose one node."
 
 
 def _explain_unsettled(view: ClusterView, wanted: list[str]) -> str:

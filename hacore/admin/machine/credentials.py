@@ -187,7 +187,7 @@ AUTHORITY_FILES = ("root-password", "authority.pem")
 """In this order, so that a machine which has the authority has both."""
 ALL_PASSWORDS = (*PASSWORDS, "authority/root-password")
 NODE_FILES = (*ALL_PASSWORDS, "ca.pem", "client.pem", "client.key", "authority/authority.pem")
-MEMBER_FILES = ("ca.pem", "member.pem", "member.key")
+ETCD_MEMBER_FILES = ("ca.pem", "member.pem", "member.key")
 """The files of an etcd member. A witness gets no others."""
 
 
@@ -282,7 +282,7 @@ def install_authority(directory: Path, node: str, archive: bytes) -> None:
 
 def pack_installed(directory: Path) -> bytes:
     """Return an archive of the files that this machine and its etcd member use. Raises OSError."""
-    paths = [*(directory.absolute() / name for name in NODE_FILES), *(ETCD_HOME / name for name in MEMBER_FILES)]
+    paths = [*(directory.absolute() / name for name in NODE_FILES), *(ETCD_HOME / name for name in ETCD_MEMBER_FILES)]
     return _pack({path: path.read_bytes() for path in paths})
 
 
@@ -294,7 +294,7 @@ def pack_passwords(directory: Path, *, are_new: bool) -> bytes:
 
 def is_complete_archive(archive: bytes, *, for_witness: bool) -> bool:
     """Whether the archive has the files of a node with the authority, or those of a witness, and no others."""
-    wanted = {("etcd", name) for name in MEMBER_FILES}
+    wanted = {("etcd", name) for name in ETCD_MEMBER_FILES}
     if not for_witness:
         wanted |= {("root", Path(name).name) for name in NODE_FILES}
     try:

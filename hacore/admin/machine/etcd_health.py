@@ -26,7 +26,7 @@ from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMembe
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import map_in_parallel
 from hacore.node.stores import StoreError
-from hacore.node.stores.etcd_admin import read_members
+from hacore.node.stores.etcd_admin import read_etcd_members
 from hacore.node.stores.etcd_connection import (
     EtcdConnection,
     EtcdEndpoint,
@@ -147,11 +147,11 @@ _ALERTS = {
 """By OpenSSL's name of the TLS alert that an etcd member has sent."""
 
 
-def read_member_health(gateway: Gateway) -> EtcdHealth:
+def read_etcd_member_health(gateway: Gateway) -> EtcdHealth:
     """Return the health of all voters that etcd lists, because hacore.toml need not name all of them."""
     listed = []
     with suppress(StoreError):
-        listed = read_members(gateway)
+        listed = read_etcd_members(gateway)
     voters = sorted((voter.name or voter.peer_url, voter.client_url) for voter in listed if not voter.is_learner)
     return _probe_all(gateway, voters)
 

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
-from hacore.admin.machine.etcd_health import read_member_health, read_space
+from hacore.admin.machine.etcd_health import read_etcd_member_health, read_space
 from hacore.core.errors import OperationFailedError, StoreError
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.store_backends import EtcdBackend
@@ -35,7 +35,7 @@ def make_room(directory: Path, backend: EtcdBackend) -> Iterator[str]:
             store = replace(backend, endpoints=tuple(urls)).open(directory, timeout_s)
             return stack.enter_context(closing(cast("EtcdStore", store))).gateway
 
-        health = read_member_health(connect([*backend.endpoints], OPERATOR_TIMEOUT_S))
+        health = read_etcd_member_health(connect([*backend.endpoints], OPERATOR_TIMEOUT_S))
         if not (urls := [member.url for member in health.members if not member.problem]):
             raise StoreError("etcd does not list its members; run `hacore doctor`")
         cluster = connect(urls, OPERATOR_TIMEOUT_S)

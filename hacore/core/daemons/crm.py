@@ -21,7 +21,7 @@ from hacore.core.documents.schema import (
     STATUS,
     NodeFailure,
     dump,
-    members_of,
+    node_names_of,
     settings_of,
     status_summary_of,
 )
@@ -153,7 +153,7 @@ class NodeWatch:
     def observe(self, snapshot: Snapshot, rules: CompiledRules, now_s: float) -> NodeObservations:
         """Return what the documents, and their changes up to now, show about the nodes."""
         timing, timer = self.timing, self._failure_timer
-        nodes = set(members_of(snapshot)) | set(status_summary_of(snapshot).nodes)
+        nodes = set(node_names_of(snapshot)) | set(status_summary_of(snapshot).nodes)
         keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, nodes), *map(heartbeat_key, nodes)]
         self.tracker.observe(snapshot, keys, now_s)
         silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
@@ -421,7 +421,7 @@ class Crm(Daemon):
 
     def _may_fence_live_node(self, snapshot: Snapshot) -> bool:
         """Whether a decision may need the votes, which cost requests to all members of the store."""
-        keys = (report.key(node) for node in members_of(snapshot) for report in (DEFECTS_REPORT, HANGS_REPORT))
+        keys = (report.key(node) for node in node_names_of(snapshot) for report in (DEFECTS_REPORT, HANGS_REPORT))
         resources, records = self.cache.resources(snapshot), self.cache.status(snapshot).services
         return any(snapshot[key].value for key in keys) or any(
             may_fence_for_stop(resource, self.cache.lrm(snapshot, record.node).results.get(record.request_id, ""))
@@ -436,7 +436,7 @@ class Crm(Daemon):
         is_repeated = self._is_master and self._observed_round_s == self.round_start_s
         if self._is_master:
             self._observed_round_s = self.round_start_s
-        rules = self.cache.rules(snapshot, frozenset(members_of(snapshot)))
+        rules = self.cache.rules(snapshot, frozenset(node_names_of(snapshot)))
         return replace(
             self.watch.observe(snapshot, rules, self.now_s),
             elected=self._elected_round_s == self.round_start_s,
@@ -458,10 +458,10 @@ class Crm(Daemon):
         yield from ()
         if not self.quorate:
             return {}
-        members, seen = {*members_of(self.snapshot)}, self.watch.observations
-        timed = members if self.granted else set()
+        node_names, seen = {*node_names_of(self.snapshot)}, self.watch.observations
+        timed = node_names if self.granted else set()
         # Each CRM also watches its own node, because a cluster without services has no master.
-        nodes = sorted(members) if self._is_master else [self.node]
+        nodes = sorted(node_names) if self._is_master else [self.node]
         counting = {"lrm": timed - seen.expired, "crm": timed & seen.online}
         stalls = self.stall_watch.make_reports(self.snapshot, nodes, counting, self.now_s)
         absence = self.lrm_watch.make_reports(self.snapshot, self.now_s, is_missing=self._is_lrm_missing())

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import PAIR_KEY, members_of, status_summary_of
+from hacore.core.documents.schema import PAIR_KEY, node_names_of, status_summary_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import ChangeTracker, Lock, has_departed, heartbeat_key
 from hacore.core.protocol.requests import (
@@ -66,29 +66,29 @@ class PeerSelection:
         if snapshot[PAIR_KEY].value:
             self.grace_s = 0.0
             return (self.node,)
-        # A node that was removed from the members while it runs can still be master.
+        # A node that was removed from the cluster while it runs can still be master.
         running = (
             node for node, state in status_summary_of(snapshot).nodes.items() if state in {"online", "maintenance"}
         )
-        members = sorted({self.node, *members_of(snapshot), *running})
+        node_names = sorted({self.node, *node_names_of(snapshot), *running})
         if now_s - self._selected_s > self.timing.offline_s:
             self._tracker.record_outage(self._selected_s, now_s)
         self._selected_s = now_s
-        self._tracker.observe(snapshot, map(heartbeat_key, members), now_s)
+        self._tracker.observe(snapshot, map(heartbeat_key, node_names), now_s)
         selected = [
             node
-            for node in members
+            for node in node_names
             if node == self.node
             or self._tracker.unchanged_s(heartbeat_key(node), now_s) < self.timing.offline_s
             or has_departed(snapshot, node)
         ]
-        if 2 * len(selected) > len(members):
+        if 2 * len(selected) > len(node_names):
             self._majority = selected
         else:
-            selected = [node for node in members if node in selected or self._may_be_late(node, now_s)]
-        listed = selected if 2 * len(selected) > len(members) else members
+            selected = [node for node in node_names if node in selected or self._may_be_late(node, now_s)]
+        listed = selected if 2 * len(selected) > len(node_names) else node_names
         peers = tuple(node for node in listed if node == self.node or not has_departed(snapshot, node))
-        self.grace_s = self.timing.reboot_s if 2 * len(peers) < len(members) else 0.0
+        self.grace_s = self.timing.reboot_s if 2 * len(peers) < len(node_names) else 0.0
         return peers
 
     def _may_be_late(self, node: str, now_s: float) -> bool:

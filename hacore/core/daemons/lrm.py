@@ -43,7 +43,7 @@ from hacore.core.documents.schema import (
     lrm_key,
     lrm_of,
     machine_key,
-    members_of,
+    node_names_of,
     resources_of,
     settings_of,
     status_of,
@@ -216,7 +216,7 @@ class Lrm(Daemon):
             self.duties = duties
             self.jobs.forget_removed(duties)
         if valid[RULES].revision != self.snapshot[RULES].revision:
-            self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), members_of(valid)), self.now_s)
+            self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), node_names_of(valid)), self.now_s)
         self.jobs.changes.restore_lost(earlier.lrm_status, self.duties)
         self.snapshot, self._read_s, self._has_documents = valid, self.now_s, True
         self.publication.status = self.duties.lrm_status

@@ -14,7 +14,7 @@ from hacore.core.documents.instructions import (
     ConfirmOff,
 )
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import COMMANDS, FenceDevice, commands_of, dump, members_of, settings_of, status_of
+from hacore.core.documents.schema import COMMANDS, FenceDevice, commands_of, dump, node_names_of, settings_of, status_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.reset import find_switch_time_s
 from hacore.core.manager import commands
@@ -61,7 +61,7 @@ class PairSettings(Struct, frozen=True):
     @classmethod
     def of(cls, snapshot: Snapshot, node: str) -> PairSettings:
         """Return the settings in valid documents; without devices, unless there is one peer. Raises TimingError."""
-        settings, others = settings_of(snapshot), {*members_of(snapshot)} - {node}
+        settings, others = settings_of(snapshot), {*node_names_of(snapshot)} - {node}
         peer, timing = others.pop() if len(others) == 1 else "", Timing.from_settings(settings.timing)
         # A machine whose own hacore is stopped waits as long as its peer does. Otherwise it would always be first.
         is_planned = has_departed(snapshot, peer) or has_departed(snapshot, node)
@@ -287,7 +287,7 @@ def confirm_others_off(unchecked: Snapshot, node: str) -> dict[str, JSON]:
     """Return the writes by which the next master recovers the services of all other nodes at once."""
     snapshot, writes = DocumentFilter().apply(unchecked), dict[str, JSON]()
     queue = commands_of(snapshot)
-    for other in sorted({*members_of(snapshot)} - {node}):
+    for other in sorted({*node_names_of(snapshot)} - {node}):
         revision = snapshot[agent_lock_key(other)].revision
         queue = commands.append(queue, ConfirmOff(other, revision))
         # A master that restarts forgets the command. Without this report, a lock that lists only its owner would stay.

@@ -39,7 +39,7 @@ from hacore.core.documents.schema import (
     dynamic_stats_of,
     is_from_this_boot,
     lrm_of,
-    members_of,
+    node_names_of,
     parse_memory,
     read_if_valid,
     reason_entry,
@@ -243,8 +243,8 @@ def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: 
 
 
 def load_reports_of(snapshot: Snapshot) -> dict[str, LoadReport]:
-    """Return the reports of the members, the newest last. Raises DocumentError."""
-    nodes = sorted(members_of(snapshot), key=lambda node: snapshot[LOAD_REPORT.key(node)].revision)
+    """Return the reports of the nodes, the newest last. Raises DocumentError."""
+    nodes = sorted(node_names_of(snapshot), key=lambda node: snapshot[LOAD_REPORT.key(node)].revision)
     return {node: report for node in nodes if (report := LOAD_REPORT.read(snapshot, node))}
 
 
@@ -372,8 +372,8 @@ def describe_defects(snapshot: Snapshot, node: str) -> str:
 
 
 def list_working_levels(snapshot: Snapshot, node: str) -> list[list[FenceDevice]]:
-    """Return the levels of the node's fence devices of which no member reports an error. Raises DocumentError."""
-    reports = (DEVICES_REPORT.read(snapshot, member).get(node, ()) for member in members_of(snapshot))
+    """Return the levels of the node's fence devices of which no node reports an error. Raises DocumentError."""
+    reports = (DEVICES_REPORT.read(snapshot, other).get(node, ()) for other in node_names_of(snapshot))
     failing = {number for errors in reports for number, error in enumerate(errors) if error}
     return [level for number, level in enumerate(settings_of(snapshot).fencing.get(node, ())) if number not in failing]
 

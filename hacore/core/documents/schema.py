@@ -824,7 +824,7 @@ admitted_of = make_reader(ADMITTED, dict[str, Admitted])
 settings_of = make_reader(SETTINGS, Settings)
 static_stats_of = make_reader(STATIC_STATS, StaticStats)
 dynamic_stats_of = make_reader(DYNAMIC_STATS, DynamicStats)
-members_of = make_reader(MEMBERS, list[str])
+node_names_of = make_reader(MEMBERS, list[str])
 commands_of = make_reader(COMMANDS, Commands)
 update_of = make_reader(UPDATE, Update)
 

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, members_of, read_if_valid
+from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, node_names_of, read_if_valid
 from hacore.core.protocol.locks import is_switched_off
 from hacore.core.protocol.requests import JSON, Snapshot
 
@@ -51,7 +51,7 @@ def list_daemon_endpoints(snapshot: Snapshot, local_urls: Collection[str]) -> li
 
 def has_shape_of_pair(snapshot: Snapshot) -> bool:
     """Whether the cluster has two nodes, and no other machine has or should have a vote."""
-    nodes = {*members_of(snapshot)}
+    nodes = {*node_names_of(snapshot)}
     return len(nodes) == PAIR_SIZE and nodes == etcd_urls_of(snapshot).keys()
 
 

@@ -13,7 +13,7 @@ MAX_CLOCK_OFFSET_S = 60.0
 """Far above the error of the measurement, which is a second plus the timeout."""
 
 
-class MemberVerdict(Enum):
+class EtcdMemberVerdict(Enum):
     """Why this machine cannot use an etcd member."""
 
     WORKING = auto()
@@ -36,20 +36,20 @@ class MemberVerdict(Enum):
 
 
 _VERDICTS = {
-    EtcdContact.HAS_LEADER: MemberVerdict.WORKING,
-    EtcdContact.NO_LEADER: MemberVerdict.NO_LEADER,
-    EtcdContact.NO_CONNECTION: MemberVerdict.UNREACHABLE,
-    EtcdContact.REFUSED: MemberVerdict.NOT_RUNNING,
-    EtcdContact.NEVER_STARTED: MemberVerdict.NOT_RUNNING,
-    EtcdContact.STALLED: MemberVerdict.NOT_SERVING,
-    EtcdContact.DATE_REJECTED_HERE: MemberVerdict.OUT_OF_DATE_HERE,
-    EtcdContact.DATE_REJECTED_THERE: MemberVerdict.OUT_OF_DATE_THERE,
-    EtcdContact.CERTIFICATE_REJECTED: MemberVerdict.CERTIFICATE_REJECTED,
-    EtcdContact.OTHER_ERROR: MemberVerdict.UNKNOWN,
+    EtcdContact.HAS_LEADER: EtcdMemberVerdict.WORKING,
+    EtcdContact.NO_LEADER: EtcdMemberVerdict.NO_LEADER,
+    EtcdContact.NO_CONNECTION: EtcdMemberVerdict.UNREACHABLE,
+    EtcdContact.REFUSED: EtcdMemberVerdict.NOT_RUNNING,
+    EtcdContact.NEVER_STARTED: EtcdMemberVerdict.NOT_RUNNING,
+    EtcdContact.STALLED: EtcdMemberVerdict.NOT_SERVING,
+    EtcdContact.DATE_REJECTED_HERE: EtcdMemberVerdict.OUT_OF_DATE_HERE,
+    EtcdContact.DATE_REJECTED_THERE: EtcdMemberVerdict.OUT_OF_DATE_THERE,
+    EtcdContact.CERTIFICATE_REJECTED: EtcdMemberVerdict.CERTIFICATE_REJECTED,
+    EtcdContact.OTHER_ERROR: EtcdMemberVerdict.UNKNOWN,
 }
 """The verdicts without further evidence."""
-_ABSENT = frozenset({MemberVerdict.UNREACHABLE, MemberVerdict.NOT_RUNNING})
-_WAITING = frozenset({MemberVerdict.NO_LEADER, MemberVerdict.NOT_SERVING})
+_ABSENT = frozenset({EtcdMemberVerdict.UNREACHABLE, EtcdMemberVerdict.NOT_RUNNING})
+_WAITING = frozenset({EtcdMemberVerdict.NO_LEADER, EtcdMemberVerdict.NOT_SERVING})
 
 
 def has_other_time(member: EtcdMemberHealth) -> bool:
@@ -57,14 +57,14 @@ def has_other_time(member: EtcdMemberHealth) -> bool:
     return member.clock_offset_s is not None and abs(member.clock_offset_s) > MAX_CLOCK_OFFSET_S
 
 
-def judge_member(health: EtcdHealth, member: EtcdMemberHealth) -> MemberVerdict:
+def judge_etcd_member(health: EtcdHealth, member: EtcdMemberHealth) -> EtcdMemberVerdict:
     """Return the verdict about one of the members of ``health``."""
     if member.contact is EtcdContact.STALLED and member.answers_in_small_packets:
-        return MemberVerdict.LARGE_PACKETS_LOST
+        return EtcdMemberVerdict.LARGE_PACKETS_LOST
     if member.contact is EtcdContact.DATE_REJECTED_HERE and has_other_time(member):
-        return MemberVerdict.CLOCKS_DIFFER
+        return EtcdMemberVerdict.CLOCKS_DIFFER
     if member.contact is EtcdContact.DATE_REJECTED_THERE and health.is_own_certificate_valid:
-        return MemberVerdict.CLOCKS_DIFFER
+        return EtcdMemberVerdict.CLOCKS_DIFFER
     return _VERDICTS[member.contact]
 
 
@@ -75,7 +75,7 @@ def has_leader(health: EtcdHealth) -> bool:
 
 def is_majority_absent(health: EtcdHealth) -> bool:
     """Whether too few members run for a quorum, and nothing else was observed that could explain an outage."""
-    verdicts = [judge_member(health, member) for member in health.members]
+    verdicts = [judge_etcd_member(health, member) for member in health.members]
     if health.is_listed_by_etcd or not health.is_own_certificate_valid or not {*verdicts} <= _ABSENT | _WAITING:
         return False
     absent = [verdict for verdict in verdicts if verdict in _ABSENT]

@@ -264,14 +264,14 @@ def _set_shutdown(round_state: RoundState, *, is_requested: bool) -> None:
         _disarm_or_arm(round_state, ArmCluster())
     if is_requested != round_state.status.shutdown:
         round_state.add_event("cluster_shutdown" if is_requested else "cluster_resumed")
-        round_state.status.awaited_nodes = [] if is_requested else sorted(round_state.members)
+        round_state.status.awaited_nodes = [] if is_requested else sorted(round_state.node_names)
     round_state.status.shutdown = is_requested
 
 
 def forget_awaited_nodes(round_state: RoundState) -> None:
     """Wait no longer for the nodes that have returned after a shutdown of the cluster, or are overdue."""
     status, observations = round_state.status, round_state.observations
-    awaited = round_state.members.intersection(status.awaited_nodes)
+    awaited = round_state.node_names.intersection(status.awaited_nodes)
     status.awaited_nodes = sorted(awaited - observations.online - observations.overdue)
 
 

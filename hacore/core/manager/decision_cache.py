@@ -34,7 +34,7 @@ from hacore.core.documents.schema import (
     convert,
     lrm_key,
     lrm_of,
-    members_of,
+    node_names_of,
     parse,
     settings_of,
 )
@@ -125,9 +125,11 @@ class DecisionCache(DocumentCache):
         """The facts of all services, for dry runs. A CRM requests them from its host."""
         return self.recall("facts", get_facts_basis(snapshot), lambda: collect_facts(snapshot, describe))
 
-    def rules(self, snapshot: Snapshot, members: frozenset[str]) -> CompiledRules:
+    def rules(self, snapshot: Snapshot, node_names: frozenset[str]) -> CompiledRules:
         return self.recall(
-            "compiled rules", (snapshot[RULES].revision, members), lambda: compile_rules(rules_of(snapshot), members)
+            "compiled rules",
+            (snapshot[RULES].revision, node_names),
+            lambda: compile_rules(rules_of(snapshot), node_names),
         )
 
     def figures(self, snapshot: Snapshot, rules: CompiledRules) -> tuple[Budget, StaticStats, DynamicStats]:
@@ -139,7 +141,7 @@ class DecisionCache(DocumentCache):
             usage = usages_of(snapshot) if settings.scheduler == "dynamic" else DynamicStats()
             return make_budget(sizes, resources, rules, settings.memory_ratio), sizes, usage
 
-        keys = (RESOURCES, RULES, SETTINGS, STATIC_STATS, DYNAMIC_STATS, *map(LOAD_REPORT.key, members_of(snapshot)))
+        keys = (RESOURCES, RULES, SETTINGS, STATIC_STATS, DYNAMIC_STATS, *map(LOAD_REPORT.key, node_names_of(snapshot)))
         return self.recall("figures", {key: snapshot[key].revision for key in keys}, compute)
 
     def placement(
@@ -180,7 +182,7 @@ class DecisionCache(DocumentCache):
         """Return the locks that nodes in operation report for their own services."""
         return {
             sid: busy
-            for node in members_of(snapshot)
+            for node in node_names_of(snapshot)
             if status.nodes.get(node) in HEALTHY_NODE_STATES
             for sid, busy in self.lrm(snapshot, node).busy.items()
             if sid in status.services and status.services[sid].node == node

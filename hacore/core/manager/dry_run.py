@@ -28,7 +28,7 @@ from hacore.core.documents.schema import (
     agent_lock_of,
     dump,
     lrm_key,
-    members_of,
+    node_names_of,
     resources_of,
     settings_of,
     status_of,
@@ -192,7 +192,7 @@ def _find_futile_recoveries(after: RoundState, events: Collection[Event]) -> dic
 def _find_unattended_starts(snapshot: Snapshot, starts: Collection[tuple[str, str]]) -> dict[str, str]:
     """Return the services that would wait for a stalled LRM, and why. The master avoids only defective nodes."""
     timing = timing_or_default(snapshot)
-    stalled = {node for node in members_of(snapshot) if is_stalled(snapshot, node, "lrm", timing)}
+    stalled = {node for node in node_names_of(snapshot) if is_stalled(snapshot, node, "lrm", timing)}
     return {sid: f"cannot start on {node}: {describe_stall('lrm')}" for sid, node in starts if node in stalled}
 
 
@@ -286,10 +286,10 @@ def _delay_starts(
 
 
 def _observe_nodes(view: RoundState, failed_nodes: frozenset[str]) -> NodeObservations:
-    """Keep online and offline nodes as they are, except for ``failed_nodes``; new members are assumed to be online."""
+    """Keep online and offline nodes as they are, except for ``failed_nodes``; new nodes are assumed to be online."""
     offline = {node for node, state in view.status.nodes.items() if state not in HEALTHY_NODE_STATES}
-    online = view.members - offline - failed_nodes
-    lost = view.members.union(view.status.nodes) - online
+    online = view.node_names - offline - failed_nodes
+    lost = view.node_names.union(view.status.nodes) - online
     return replace(view.observations, online=online, lost=lost, overdue=failed_nodes, expired=lost)
 
 
@@ -325,14 +325,14 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
 
     Raises RefusedError if the cluster has no nodes.
     """
-    members, status = members_of(snapshot), status_of(snapshot)
+    node_names, status = node_names_of(snapshot), status_of(snapshot)
     # A service that was removed just now still has its record, and may run there.
     nodes = {sid: service.node for sid, service in services.items() if service.node}
     nodes = {sid: record.node for sid, record in status.services.items() if sid in services} | nodes
-    if services.keys() - nodes.keys() and not members:
+    if services.keys() - nodes.keys() and not node_names:
         raise RefusedError("the cluster has no nodes; run `hacore node add NODE`")
-    usable = [node for node in members if status.nodes.get(node, "online") == "online"] or members
-    rules = compile_rules(rules_of(snapshot), members)
+    usable = [node for node in node_names if status.nodes.get(node, "online") == "online"] or node_names
+    rules = compile_rules(rules_of(snapshot), node_names)
     snapshot = with_documents(snapshot, {RESOURCES: dump(dict(services)), **assume_passing(snapshot)})
     cache = DecisionCache()
     budget = cache.figures(snapshot, rules)[0]
@@ -346,7 +346,7 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
         return budget.rank(sid).negated_priority, len(placement.allowed_nodes(sid)), budget.rank(sid), sid
 
     for sid in sorted(services.keys() - nodes.keys(), key=order):
-        allowed = [node for node in (*usable, *members) if rules.allows(sid, node)] or usable
+        allowed = [node for node in (*usable, *node_names) if rules.allows(sid, node)] or usable
         nodes[sid] = choose_node("best", sid, ServiceRecord("new", "", ""), placement) or allowed[0]
         placement.set_record(sid, ServiceRecord(states[sid], nodes[sid], ""))
     return {sid: replace(service, node=nodes[sid]) for sid, service in services.items()}
@@ -369,7 +369,7 @@ def check_change(
     ``locate`` returns the context in which a service is removed or compared with others. It may collect the errors.
     """
     old, new = list_managed(resources_of(before)), list_managed(resources_of(after))
-    for node in sorted({*members_of(before)} - {*members_of(after)}):
+    for node in sorted({*node_names_of(before)} - {*node_names_of(after)}):
         check_node_can_leave(before, node)
     for sid in sorted(old.keys() - new.keys()):
         with locate(sid):
@@ -442,8 +442,8 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
     if agent_lock_of(snapshot, node).owner or state in HEALTHY_NODE_STATES:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
-    rules, members = rules_of(snapshot), members_of(snapshot)
-    ignored = find_newly_ignored(compile_rules(rules, members), compile_rules(rules, {*members} - {node}))
+    rules, node_names = rules_of(snapshot), node_names_of(snapshot)
+    ignored = find_newly_ignored(compile_rules(rules, node_names), compile_rules(rules, {*node_names} - {node}))
     for id_, reasons in ignored.items():
         raise RefusedError(
             f"the removal of {node} would switch off rule {id_}, because {reasons[0]}; add another node first, or "

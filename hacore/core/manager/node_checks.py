@@ -36,7 +36,7 @@ from hacore.core.documents.schema import (
     Status,
     dump,
     is_from_this_boot,
-    members_of,
+    node_names_of,
     status_summary_of,
 )
 from hacore.core.protocol.requests import JSON, Snapshot
@@ -60,7 +60,7 @@ class ExpectedFailure(Struct, frozen=True):
 def _read_expected_failures(snapshot: Snapshot, rules: CompiledRules) -> dict[str, dict[str, ExpectedFailure]]:
     """Return the lacks by service and node, except those that a part or a companion usually provides."""
     failures: dict[str, dict[str, ExpectedFailure]] = {}
-    for node in members_of(snapshot):
+    for node in node_names_of(snapshot):
         is_current = is_from_this_boot(snapshot, PREREQUISITES_REPORT.key(node), node)
         for sid, lack in PREREQUISITES_REPORT.read(snapshot, node).items():
             if not isinstance(lack, Lack):
@@ -129,14 +129,14 @@ NO_CHECKS = CheckReports(NO_RULES, {})
 
 
 def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> CheckReports:
-    """Return the reports of all members, by default for the snapshot's rules. Raises DocumentError."""
-    rules = rules or compile_rules(rules_of(snapshot), members_of(snapshot))
+    """Return the reports of all nodes, by default for the snapshot's rules. Raises DocumentError."""
+    rules = rules or compile_rules(rules_of(snapshot), node_names_of(snapshot))
     replicas: dict[str, dict[str, list[str] | None]] = {}
     for user, names in status_summary_of(snapshot).replicas.items():
         for sid in rules.companions(user):
             replicas.setdefault(sid, {}).update({name: read_current(snapshot, name) for name in names})
-    defects = {node: text for node in members_of(snapshot) if (text := describe_defects(snapshot, node))}
-    reports = {node: CHECKS_REPORT.read_since_boot(snapshot, node) for node in members_of(snapshot)}
+    defects = {node: text for node in node_names_of(snapshot) if (text := describe_defects(snapshot, node))}
+    reports = {node: CHECKS_REPORT.read_since_boot(snapshot, node) for node in node_names_of(snapshot)}
     by_check = {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
     return CheckReports(rules, by_check, replicas, defects, _read_expected_failures(snapshot, rules))
 
@@ -144,7 +144,7 @@ def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> Check
 def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
     """Return the documents to replace in a preview, in which a check passes on each node that has not reported it."""
     passing = dict.fromkeys(read_checks(snapshot).by_check, CheckReport("passing"))
-    reports = {node: CHECKS_REPORT.read_since_boot(snapshot, node) for node in members_of(snapshot)}
+    reports = {node: CHECKS_REPORT.read_since_boot(snapshot, node) for node in node_names_of(snapshot)}
     return {
         CHECKS_REPORT.key(node): dump({**passing, **own})
         for node, own in reports.items()

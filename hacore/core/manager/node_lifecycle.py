@@ -34,7 +34,7 @@ from hacore.core.documents.schema import (
     join_names,
     lrm_of,
     machine_key,
-    members_of,
+    node_names_of,
     read_if_valid,
     resources_of,
     settings_of,
@@ -66,9 +66,9 @@ def refusal_reason(snapshot: Snapshot, node: str) -> str:
 
 
 def _refusal_reasons(snapshot: Snapshot, node: str) -> Iterator[str]:
-    status, members = status_of(snapshot), members_of(snapshot)
-    if node not in members:
-        yield f"{node} is not a node of this cluster: {', '.join(members)}"
+    status, node_names = status_of(snapshot), node_names_of(snapshot)
+    if node not in node_names:
+        yield f"{node} is not a node of this cluster: {', '.join(node_names)}"
     if other := update_of(snapshot).node:
         yield (
             f"{other} is being updated, and only one node may be updated at a time; "
@@ -252,7 +252,7 @@ class TimingChange:
 
 def _read_records(snapshot: Snapshot) -> Mapping[str, Timing]:
     records = {}
-    for node in members_of(snapshot):
+    for node in node_names_of(snapshot):
         if isinstance(value := snapshot[timing_key(node)].value, dict):
             with suppress(TimingError):
                 records[node] = Timing.from_settings(value)
@@ -317,7 +317,7 @@ def upgraded_key(node: str) -> str:
 
 def list_old_nodes(snapshot: Snapshot) -> list[str]:
     """Return the nodes that have last run hacore 0.2.0. One that is off would start that version when it returns."""
-    machines = {node: machine_of(snapshot, node) for node in members_of(snapshot)}
+    machines = {node: machine_of(snapshot, node) for node in node_names_of(snapshot)}
     return [node for node, it in machines.items() if it and snapshot[upgraded_key(node)].value != it.instance]
 
 

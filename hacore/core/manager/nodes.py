@@ -22,7 +22,7 @@ class NodeStep(Struct, frozen=True):
 
 FACTS: dict[Fact, Callable[[NodeStep], bool]] = {
     table.ONLINE: lambda case: case.node in case.round_state.observations.online,
-    table.MEMBER: lambda case: case.node in case.round_state.members,
+    table.MEMBER: lambda case: case.node in case.round_state.node_names,
     table.ABSENCE_TIMEOUT: lambda case: case.node in case.round_state.observations.gone_long,
     table.LRM_MAINTENANCE: lambda case: case.round_state.lrm(case.node).mode == "maintenance",
     table.LRM_LEAVING: lambda case: case.round_state.lrm(case.node).mode in {"shutdown", "restart"},
@@ -54,7 +54,7 @@ def step_all(round_state: RoundState) -> None:
     """Take one step with every node, online nodes first. Nodes that must be marked are left to :func:`mark_nodes`."""
     nodes_to_fence = _nodes_to_fence(round_state)
     for node in sorted(
-        round_state.members | set(round_state.status.nodes),
+        round_state.node_names | set(round_state.status.nodes),
         key=lambda node: (node not in round_state.observations.online, node),
     ):
         if node not in nodes_to_fence or round_state.node_state(node) == "fence":

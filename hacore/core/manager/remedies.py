@@ -25,7 +25,7 @@ from hacore.core.documents.schema import (
     Resource,
     Status,
     lrm_of,
-    members_of,
+    node_names_of,
     status_summary_of,
     timing_or_default,
 )
@@ -143,10 +143,10 @@ def explain_quorum_cost(snapshot: Snapshot, status: Status, votes: Votes | None,
     """Return why the store may lose its quorum with the node; "" if it would keep it, or a takeover would follow.
 
     Only online nodes count. One in maintenance does not, because its operator was told that it may be switched off.
-    If the votes are unknown, each member is assumed to have one.
+    If the votes are unknown, each node is assumed to have one.
     """
-    members = members_of(snapshot)
-    votes = votes or Votes(len(members), dict.fromkeys(members, 1))
+    node_names = node_names_of(snapshot)
+    votes = votes or Votes(len(node_names), dict.fromkeys(node_names, 1))
     absent = {node, *status.maintenance, *(name for name, state in status.nodes.items() if state != "online")}
     absent |= status.find_nodes_with("fence")
     absent.update(name for name in status.nodes if lrm_of(snapshot, name).mode in {"shutdown", "restart"})

@@ -81,7 +81,7 @@ def can_be_master(
     """
     round_state = RoundState.from_snapshot(own_node, snapshot, observations, cache=cache)
     marked = round_state.status.find_nodes_with("fence")
-    is_last_choice = round_state.members <= observations.lost | marked
+    is_last_choice = round_state.node_names <= observations.lost | marked
     return (own_node not in marked or is_last_choice) and has_work(round_state)
 
 

@@ -37,7 +37,7 @@ from hacore.core.documents.schema import (
     admitted_of,
     agent_lock_of,
     commands_of,
-    members_of,
+    node_names_of,
     settings_of,
     working_copy,
 )
@@ -128,7 +128,7 @@ class RoundState(Struct, dict=True):
     """Replaced by :meth:`configure`, never changed in place."""
     admitted: dict[str, Admitted]
     settings: Settings
-    members: frozenset[str]
+    node_names: frozenset[str]
     commands: Commands
     original: tuple[Mapping[str, ServiceRecord], Mapping[str, Resource]]
     """Records and resources as they were read."""
@@ -180,19 +180,19 @@ class RoundState(Struct, dict=True):
         cache = cache or DecisionCache()
         status = cache.status(snapshot)
         resources = cache.resources(snapshot)
-        members = frozenset(members_of(snapshot))
-        nodes = members | set(status.nodes)
+        node_names = frozenset(node_names_of(snapshot))
+        nodes = node_names | set(status.nodes)
         return cls(
             own_node=own_node,
             snapshot=snapshot,
             observations=observations,
             status=working_copy(status),
-            rules=cache.rules(snapshot, members),
+            rules=cache.rules(snapshot, node_names),
             cache=cache,
             resources=dict(resources),
             admitted=dict(cache.read(snapshot, ADMITTED, admitted_of)),
             settings=cache.read(snapshot, SETTINGS, settings_of),
-            members=members,
+            node_names=node_names,
             commands=commands_of(snapshot),
             original=(status.services, resources),
             lrms={node: cache.lrm(snapshot, node) for node in nodes},
@@ -434,7 +434,7 @@ class RoundState(Struct, dict=True):
 
     def collect_reports(self, request_id: str, home: str) -> dict[str, str]:
         """The answers of all nodes but ``home`` to a search; "" if there is none yet. Raises DocumentError."""
-        nodes = (self.members | self.status.nodes.keys()) - self.find_ended_nodes() - {home}
+        nodes = (self.node_names | self.status.nodes.keys()) - self.find_ended_nodes() - {home}
         return {node: self.cache.presence(self.snapshot, node).get(request_id, "") for node in sorted(nodes)}
 
     def find_ended_nodes(self) -> frozenset[str]:
@@ -458,7 +458,7 @@ class RoundState(Struct, dict=True):
 
     def explain_no_maintenance(self, node: str) -> str:
         """Return why maintenance cannot be requested for the node; "" if it can."""
-        return "" if node in self.members else f"{node} is not a node of this cluster"
+        return "" if node in self.node_names else f"{node} is not a node of this cluster"
 
     def refuse(self, command: Command, reason: str) -> None:
         """Refuse a command, and publish the reason for the operator."""

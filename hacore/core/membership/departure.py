@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from hacore.core.daemons.takeover import CheckVote, Takeover
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, members_of
+from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, node_names_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
@@ -19,12 +19,12 @@ from hacore.core.manager.node_lifecycle import may_run_services
 from hacore.core.membership import etcd_member
 from hacore.core.membership.etcd_member import CURRENT_FILE, DATA_DIRECTORY, OUTDATED_DIRECTORY, find_host
 from hacore.core.membership.machine_requests import (
-    AskMembers,
+    AskEtcdMembers,
     CallStore,
     CopyPath,
     LoadConfig,
     MoveLeader,
-    RemoveMember,
+    RemoveEtcdMember,
     RemovePath,
     RenamePath,
     poll,
@@ -56,7 +56,7 @@ def can_leave(snapshot: Snapshot, node: str) -> bool:
 
 def is_peer_leaving(snapshot: Snapshot, node: str) -> bool:
     claimant = snapshot[CLAIM_KEY].value
-    return claimant != node and claimant in members_of(snapshot) and has_departed(snapshot, claimant)
+    return claimant != node and claimant in node_names_of(snapshot) and has_departed(snapshot, claimant)
 
 
 class _DepartureSteps(TakeoverSteps):
@@ -74,7 +74,7 @@ class _DepartureSteps(TakeoverSteps):
             protocol.COPY_DATA: _copy_data,
             protocol.MOVE_LEADER: lambda: iter(MoveLeader([self._own.client_url], self._peer.id)),
             # Through the peer's member, because a member that removes itself may end before it answers.
-            protocol.REMOVE_MEMBER: lambda: iter(RemoveMember([self._peer.client_url], self._own.id)),
+            protocol.REMOVE_MEMBER: lambda: iter(RemoveEtcdMember([self._peer.client_url], self._own.id)),
             protocol.END_CLAIM: self._end_claim,
             protocol.RESTORE_COPY: _restore_copy,
         }
@@ -90,7 +90,7 @@ class _DepartureSteps(TakeoverSteps):
         answer = yield from CallStore(Read(("",)), self._address)
         if not isinstance(answer, Snapshot) or is_peer_leaving(snapshot := leave_out_invalid(answer), self._node):
             return False
-        members = yield from AskMembers(self._address)  # after the read, so that a peer that has left is not listed
+        members = yield from AskEtcdMembers(self._address)  # after the read, so that a peer that has left is not listed
         own = etcd_member.find_member(members, self._address)
         if not own or any(member.is_learner for member in members):
             return False

@@ -19,14 +19,14 @@ from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
     PEER_PORT,
     AddLearner,
-    AskMembers,
+    AskEtcdMembers,
     CallStore,
     HasPath,
-    ListForcedMembers,
-    ListMembers,
+    ListEtcdMembers,
+    ListForcedEtcdMembers,
     MakeDirectory,
     ReadFile,
-    RemoveMember,
+    RemoveEtcdMember,
     RemovePath,
     RenamePath,
     ReportStep,
@@ -247,7 +247,7 @@ def has_quorum(address: str) -> RequestGenerator[bool]:
 
 
 def is_only_voter(address: str) -> RequestGenerator[bool]:
-    members = yield from AskMembers(address)
+    members = yield from AskEtcdMembers(address)
     return [find_host(member.peer_url) for member in members if not member.is_learner] == [address]
 
 
@@ -262,10 +262,12 @@ def discard_failing_member(endpoints: Sequence[str], address: str) -> RequestGen
     """Remove this machine's member and put its data aside, unless it works in the store at these endpoints."""
     if not (yield from HasPath(DATA_DIRECTORY)):
         return
-    if listed := find_member((yield from ListMembers(endpoints)), address):
+    if listed := find_member((yield from ListEtcdMembers(endpoints)), address):
         if (yield from _is_working(address, listed.id)):
             return
-        yield from RemoveMember(endpoints, listed.id)  # this needs a quorum, so it shows that the others have all data
+        yield from RemoveEtcdMember(
+            endpoints, listed.id
+        )  # this needs a quorum, so it shows that the others have all data
     aside = yield from put_data_aside()
     yield from ReportStep(f"the data of the old etcd member is now in {aside}")
 
@@ -283,7 +285,7 @@ def drop_outdated_member() -> RequestGenerator[None]:
 
 def _is_working(address: str, member_id: str) -> RequestGenerator[bool]:
     """Whether this machine's etcd member has this id, and confirms calls or is the learner of an interrupted join."""
-    own = find_member((yield from AskMembers(address)), address)
+    own = find_member((yield from AskEtcdMembers(address)), address)
     return own is not None and own.id == member_id and (own.is_learner or (yield from has_quorum(address)))
 
 
@@ -292,9 +294,9 @@ def add_learner(endpoints: Sequence[str], name: str, address: str) -> RequestGen
     peer_url = format_url(address, PEER_PORT)
     # A member that has lost its data must get a new id: under the old one, it could vote twice in an election.
     if not (yield from has_etcd_data()):
-        old = find_member((yield from ListMembers(endpoints)), address)
+        old = find_member((yield from ListEtcdMembers(endpoints)), address)
         if old and old.name:
-            yield from RemoveMember(endpoints, old.id)
+            yield from RemoveEtcdMember(endpoints, old.id)
     members = yield from AddLearner(endpoints, peer_url)
     others = {other.name or other.id: other.peer_url for other in members if other.peer_url != peer_url}
     if not (yield from has_etcd_data()):
@@ -398,9 +400,9 @@ def force_member() -> RequestGenerator[None]:
 def remove_learners(address: str) -> RequestGenerator[None]:
     """Remove the learners of a forced member, because their logs may have entries that it has dropped."""
     # etcd 3.4 and 3.5.16 keep those of their last snapshot: findings/etcd-forced-member-keeps-a-learner.sh.
-    for member in (yield from ListForcedMembers(address)):
+    for member in (yield from ListForcedEtcdMembers(address)):
         if member.is_learner:
-            yield from RemoveMember([format_url(address, FORCED_PORT)], member.id)
+            yield from RemoveEtcdMember([format_url(address, FORCED_PORT)], member.id)
 
 
 def clear_decision() -> RequestGenerator[None]:

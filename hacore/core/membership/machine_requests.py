@@ -180,7 +180,7 @@ class RecordTakeover(MachineRequest[None], frozen=True):
     port: int
 
 
-class AskMembers(MachineRequest[list[EtcdMember]], frozen=True):
+class AskEtcdMembers(MachineRequest[list[EtcdMember]], frozen=True):
     """The members that the one at this address has on record, also without a quorum; none if it is silent."""
 
     address: str
@@ -192,13 +192,13 @@ class AskRevision(MachineRequest[int], frozen=True):
     address: str
 
 
-class ListForcedMembers(MachineRequest[list[EtcdMember]], frozen=True):
+class ListForcedEtcdMembers(MachineRequest[list[EtcdMember]], frozen=True):
     """The list of a forced member, read as the node's user, so that a takeover needs no root. Raises StoreError."""
 
     address: str
 
 
-class ListMembers(MachineRequest[list[EtcdMember]], frozen=True):
+class ListEtcdMembers(MachineRequest[list[EtcdMember]], frozen=True):
     """The members of the cluster. This and the next four requests retry for a minute, and then raise StoreError."""
 
     endpoints: Sequence[str]
@@ -225,7 +225,7 @@ class MoveLeader(MachineRequest[None], frozen=True):
     member_id: str
 
 
-class RemoveMember(MachineRequest[None], frozen=True):
+class RemoveEtcdMember(MachineRequest[None], frozen=True):
     """Remove a member, if it is listed."""
 
     endpoints: Sequence[str]

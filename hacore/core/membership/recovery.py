@@ -17,7 +17,7 @@ from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavaila
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member, generations
 from hacore.core.membership.machine_requests import (
-    AskMembers,
+    AskEtcdMembers,
     AskRevision,
     CallStore,
     FindListening,
@@ -34,13 +34,13 @@ from hacore.core.membership.unit_control import control_unit, reload_units
 from hacore.core.protocol.requests import JSON, Committed, Read, RequestGenerator, Snapshot, Transact, WallClock, ask
 from hacore.core.protocol.tables import takeover_table as protocol
 
-MEMBER_START_S = 40.0
+ETCD_MEMBER_START_S = 40.0
 """How long the own member may take to answer. After an interruption, its stop may have to end first."""
 ELECTION_S, FORCE_TIMEOUT_S = 3.0, 120.0
 ELSEWHERE_ADVICE = "run this on another machine, or see `hacore cluster restore --help`"
 
 
-def recover_member(takeover: Takeover) -> RequestGenerator[None]:
+def recover_etcd_member(takeover: Takeover) -> RequestGenerator[None]:
     """Make this machine's etcd member the only one. The caller must have locked the member.
 
     Raises RefusedError before anything is changed, if another machine answers or is on. Raises OperationFailedError.
@@ -96,11 +96,11 @@ def _ask_own_member(address: str) -> RequestGenerator[list[EtcdMember]]:
     members: list[EtcdMember] = []
 
     def is_voter() -> RequestGenerator[bool]:
-        members[:] = yield from AskMembers(address)
+        members[:] = yield from AskEtcdMembers(address)
         return any(member.name == name and not member.is_learner for member in members)
 
     # One answer decides nothing: without a quorum, systemd restarts the member every 90 s, and it then replays its log.
-    if not (yield from poll(is_voter, MEMBER_START_S)):
+    if not (yield from poll(is_voter, ETCD_MEMBER_START_S)):
         raise RefusedError(f"this machine's etcd member does not run, or has not finished joining; {ELSEWHERE_ADVICE}")
     return members
 
@@ -206,7 +206,7 @@ def restore_store(
     """
     joined = []
     if is_repeated and (yield from etcd_member.has_etcd_data()):
-        joined = yield from AskMembers((yield from etcd_member.read_own_address()))
+        joined = yield from AskEtcdMembers((yield from etcd_member.read_own_address()))
     yield from _refuse_answers({*old_addresses} - {etcd_member.find_host(member.peer_url) for member in joined})
     voters = yield from CreateStore()
     yield from write_documents(documents, command)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, members_of
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, node_names_of
 from hacore.core.documents.shape import (
     ETCD_KEY,
     WITHDRAWN,
@@ -29,13 +29,13 @@ from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
     PEER_PORT,
     AddLearner,
-    AskMembers,
+    AskEtcdMembers,
     CallStore,
     FindListening,
-    ListMembers,
+    ListEtcdMembers,
     LoadConfig,
     PromoteLearner,
-    RemoveMember,
+    RemoveEtcdMember,
     ReportStep,
     SaveShape,
     poll,
@@ -48,7 +48,7 @@ SHAPE_KEYS = (MEMBERS, ETCD_KEY, PAIR_KEY)
 CHANGE_TIMEOUT_S = 60.0
 
 
-def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: bool) -> RequestGenerator[None]:
+def join_etcd_member(endpoints: Sequence[str], name: str, address: str, *, replaces: bool) -> RequestGenerator[None]:
     """Give this machine a voting member, as `hacore node join` does.
 
     ``replaces``: discard a member of this name that does not work, or has another address. A pair ends only when the
@@ -56,9 +56,9 @@ def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: 
     """
     yield from _refuse_endless_pair(name)
     if replaces:
-        for member in (yield from ListMembers(endpoints)):
+        for member in (yield from ListEtcdMembers(endpoints)):
             if member.name == name and find_host(member.peer_url) != address:
-                yield from RemoveMember(endpoints, member.id)
+                yield from RemoveEtcdMember(endpoints, member.id)
         yield from etcd_member.discard_failing_member(endpoints, address)
     yield from etcd_member.add_learner(endpoints, name, address)
     yield from grant_vote(endpoints, name, address)
@@ -77,9 +77,9 @@ def offer_vote(endpoints: Sequence[str], name: str, address: str) -> RequestGene
     yield from _refuse_endless_pair(name)
     if (generation := (yield from etcd_member.ask_for_generation(""))) is None:
         raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
-    for member in (yield from ListMembers(endpoints)):
+    for member in (yield from ListEtcdMembers(endpoints)):
         if member.name == name and not (yield from _is_working_at(address, member, generation)):
-            yield from RemoveMember(endpoints, member.id)
+            yield from RemoveEtcdMember(endpoints, member.id)
     return VoteOffer(address, (yield from AddLearner(endpoints, format_url(address, PEER_PORT))), generation)
 
 
@@ -98,7 +98,7 @@ def has_other_data(offer: VoteOffer) -> RequestGenerator[bool]:
         raise RefusedError("the invitation is for an etcd member whose data this machine lacks; make a new one")
     if listed.name or not has_data:
         return False
-    own = etcd_member.find_member((yield from AskMembers(offer.address)), offer.address)
+    own = etcd_member.find_member((yield from AskEtcdMembers(offer.address)), offer.address)
     return own is None or own.id != listed.id
 
 
@@ -122,7 +122,7 @@ def _refuse_endless_pair(name: str) -> RequestGenerator[None]:
     """Raise RefusedError for a third machine of a pair that lacks ETCD_KEY. Both others could still take over."""
     if not (snapshot := (yield from _read_shape())):
         raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
-    if snapshot[PAIR_KEY].value and not etcd_urls_of(snapshot) and name not in members_of(snapshot):
+    if snapshot[PAIR_KEY].value and not etcd_urls_of(snapshot) and name not in node_names_of(snapshot):
         raise RefusedError(
             f"this pair can get no third machine, because its document {ETCD_KEY} is missing or damaged, as after an "
             "upgrade from 0.2.0; rebuild the cluster as docs/howto/backup.md shows"
@@ -134,7 +134,7 @@ def enter_voter(name: str, address: str) -> RequestGenerator[None]:
     url = format_url(address, CLIENT_PORT)
 
     def enter(snapshot: Snapshot) -> dict[str, str]:
-        urls, nodes = etcd_urls_of(snapshot), members_of(snapshot)
+        urls, nodes = etcd_urls_of(snapshot), node_names_of(snapshot)
         if name not in {*urls, *nodes}:  # a new machine takes the place that is reserved for a witness
             urls = {other: it for other, it in urls.items() if it or other in nodes}
         # Another machine that has had this address keeps its place, until it has joined again or is removed.
@@ -145,9 +145,9 @@ def enter_voter(name: str, address: str) -> RequestGenerator[None]:
 
 def remove_voter(endpoints: Sequence[str], name: str) -> RequestGenerator[None]:
     """Remove the etcd member with this name, if there is one, and record that the machine needs no vote."""
-    for member in (yield from ListMembers(endpoints)):
+    for member in (yield from ListEtcdMembers(endpoints)):
         if member.name == name:
-            yield from RemoveMember(endpoints, member.id)
+            yield from RemoveEtcdMember(endpoints, member.id)
     yield from _change_voters(lambda seen: {other: url for other, url in etcd_urls_of(seen).items() if other != name})
 
 
@@ -169,7 +169,7 @@ def settle_pair(endpoints: Sequence[str]) -> RequestGenerator[None]:
             yield from _write(snapshot, PAIR_KEY, {WITHDRAWN: []})
             return False
         # The voters are listed after the announcement: a machine that gets its vote later has to read that first.
-        voters = {member.name for member in (yield from ListMembers(endpoints)) if not member.is_learner}
+        voters = {member.name for member in (yield from ListEtcdMembers(endpoints)) if not member.is_learner}
         awaited[:] = sorted(voters.difference(withdrawn_of(snapshot) or ()))
         return not awaited and (yield from _write(snapshot, PAIR_KEY, None))
 
@@ -185,7 +185,7 @@ def settle_pair(endpoints: Sequence[str]) -> RequestGenerator[None]:
 
 def _begin_pair(endpoints: Sequence[str], snapshot: Snapshot) -> RequestGenerator[bool]:
     """Write the document of a pair, unless etcd has a third member. Returns False if that must be tried again."""
-    hosts = {find_host(member.peer_url) for member in (yield from ListMembers(endpoints))}
+    hosts = {find_host(member.peer_url) for member in (yield from ListEtcdMembers(endpoints))}
     if third := hosts - {*map(find_host, endpoints_of(snapshot))}:
         yield from ReportStep(f"the two nodes are no pair, because etcd has a member at {min(third)}")
         return True

@@ -20,7 +20,7 @@ from hacore.core.daemons.takeover import (
     distrust_replicas,
 )
 from hacore.core.documents.generation import GENERATION_KEY, raise_generation
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, dump, members_of, settings_of
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, dump, node_names_of, settings_of
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, permits_takeover, record_withdrawal
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError, RefusedError, StoreError
@@ -29,11 +29,11 @@ from hacore.core.membership import etcd_member, generations
 from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
     PEER_PORT,
-    AskMembers,
+    AskEtcdMembers,
     CallStore,
     HasCarrier,
     HasPath,
-    ListMembers,
+    ListEtcdMembers,
     LoadConfig,
     MonitorDevices,
     Pause,
@@ -214,7 +214,7 @@ class TakeoverSteps:
             if not (yield from HasPath(WORKED_FILE)):  # the failure counts from now
                 yield from etcd_member.note_working()
             yield from WriteFile(etcd_member.PROBE_FILE, "hacore checks this disk while etcd has no quorum.\n")
-            is_answering = bool((yield from AskMembers(self._address)))
+            is_answering = bool((yield from AskEtcdMembers(self._address)))
             if is_answering and self._takeover.watch.working_s >= SETTLED_S:
                 yield from etcd_member.note_working()
         except OSError:
@@ -228,7 +228,7 @@ class TakeoverSteps:
             return seen
         if noted:
             return (yield from _compare_with_peer(seen)) if has_departed(self._snapshot, noted.peer) else seen
-        voters = [member for member in (yield from AskMembers(self._address)) if not member.is_learner]
+        voters = [member for member in (yield from AskEtcdMembers(self._address)) if not member.is_learner]
         if not voters:
             return PairObservation()
         # The first machine of a new pair is the only voter, too. But its peer has no data, and no heartbeat.
@@ -239,7 +239,7 @@ class TakeoverSteps:
 
     def _are_others_off(self) -> RequestGenerator[bool]:
         valid = leave_out_invalid(self._snapshot)
-        peers = {*members_of(valid)} - {self._node}
+        peers = {*node_names_of(valid)} - {self._node}
         levels = settings_of(valid).fencing.get(min(peers), []) if len(peers) == 1 else []
         return (yield from generations.is_reported_off(levels))
 
@@ -302,7 +302,7 @@ class TakeoverSteps:
         endpoints = [etcd_member.format_url((yield from _find_peer_address()), CLIENT_PORT)]
         yield from self._require_place()
         has_data = yield from HasPath(etcd_member.DATA_DIRECTORY)
-        if has_data and not etcd_member.find_member((yield from ListMembers(endpoints)), self._address):
+        if has_data and not etcd_member.find_member((yield from ListEtcdMembers(endpoints)), self._address):
             # A store of an older generation may have writes that the peer lacks.
             yield from etcd_member.put_data_aside(is_disposable=not (yield from HasPath(etcd_member.OUTDATED_FILE)))
         yield from etcd_member.add_learner(endpoints, self._node, self._address)

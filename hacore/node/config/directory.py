@@ -14,7 +14,7 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, members_of, settings_of
+from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, node_names_of, settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import OUTAGE_ADVICE
 from hacore.core.protocol.durations import Timing, TimingError
@@ -45,9 +45,9 @@ def require_readable_timing(snapshot: Snapshot) -> Snapshot:
     return valid
 
 
-def read_members(directory: Path) -> list[str]:
+def read_node_names(directory: Path) -> list[str]:
     """Read the nodes of an existing cluster. Raises StoreError or ConfigError."""
-    return members_of(DocumentFilter().apply(read_documents(directory, MEMBERS, STATUS)))
+    return node_names_of(DocumentFilter().apply(read_documents(directory, MEMBERS, STATUS)))
 
 
 def read_documents(directory: Path, *keys: str) -> Snapshot:

@@ -18,7 +18,7 @@ from hacore.core.documents.instructions import (
 )
 from hacore.core.documents.node_reports import find_last_reason
 from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_effect, rules_of
-from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, members_of, status_of, update_of
+from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, node_names_of, status_of, update_of
 from hacore.core.documents.validation import DocumentFilter, valid_value
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import read_checks
@@ -165,7 +165,7 @@ def _explain_move(change: SubjectChange, record: JSON, snapshot: Snapshot) -> st
 
 def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
     queued = list_instructions(commands_of(snapshot).queue)
-    rules = compile_rules(rules_of(snapshot), members_of(snapshot))
+    rules = compile_rules(rules_of(snapshot), node_names_of(snapshot))
     named = [move.sid for move in queued if isinstance(move, MoveInstruction) and move.node == target]
     if not (moved := [other for other in named if other in rules.companions(sid)]):
         return "hacore evened out the load"
@@ -174,7 +174,7 @@ def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
 
 def _list_placement_reasons(sid: str, source: str, target: str, snapshot: Snapshot) -> Iterator[str]:
     """Yield why placement may prefer ``target`` for a service or a companion: a check, a maintenance, or rules."""
-    rules, records = compile_rules(rules_of(snapshot), members_of(snapshot)), status_of(snapshot).services
+    rules, records = compile_rules(rules_of(snapshot), node_names_of(snapshot)), status_of(snapshot).services
     if failed := read_checks(snapshot, rules).find_failed(sid, source):
         yield from (report.describe(name, source) for name, report in failed.items())
         return

@@ -31,7 +31,7 @@ from hacore.linux.tasks import BackgroundTask, map_in_parallel
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import SYSTEM_DIRECTORY, load_config, state_path
 from hacore.node.runtime.lease_messages import Listener, PeerDirectory, listen, ping_peers
-from hacore.node.runtime.member_host import lock_member, run_steps
+from hacore.node.runtime.member_host import lock_etcd_member, run_steps
 from hacore.node.stores import Store
 
 A = TypeVar("A")
@@ -72,7 +72,7 @@ def send_notices(snapshot: Snapshot) -> list[str]:
 
 def _run_guard(directory: Path, steps: RequestGenerator[A]) -> A:
     def run_locked(request: guards.RunLocked) -> None:
-        with lock_member(waits=False):
+        with lock_etcd_member(waits=False):
             run_steps(directory, request.steps)
 
     def run_in_background(request: guards.RunInBackground) -> bool:

@@ -84,13 +84,13 @@ class PeerDirectory(Struct, frozen=True):
 
     @classmethod
     def of(cls, snapshot: Snapshot) -> PeerDirectory:
-        """Return the directory in a snapshot, without invalid documents and former members."""
-        secret, listeners, members = _Secret(""), {}, snapshot[MEMBERS].value
+        """Return the directory in a snapshot, without invalid documents and former nodes."""
+        secret, listeners, node_names = _Secret(""), {}, snapshot[MEMBERS].value
         with suppress(msgspec.ValidationError):
             secret = msgspec.convert(snapshot[SECRET_KEY].value, _Secret)
         for key, document in snapshot.documents.items():
             node = key.removeprefix(listener_key(""))
-            if node != key and (not isinstance(members, list) or node in members):
+            if node != key and (not isinstance(node_names, list) or node in node_names):
                 with suppress(msgspec.ValidationError):
                     listeners[node] = msgspec.convert(document.value, Listener)
         return cls(PeerKeys.derive(secret.secret), listeners, [PeerKeys.derive(it.secret) for it in secret.former])

@@ -59,11 +59,11 @@ def run_steps(
     handlers: Handlers | None = None,
 ) -> A:
     """Run steps on this machine, and return their result. ``handlers`` add to those of the host, or replace them."""
-    with closing(MemberHost(directory, report, handlers or {})) as host:
+    with closing(EtcdMemberHost(directory, report, handlers or {})) as host:
         return host.run(steps)
 
 
-class MemberHost:
+class EtcdMemberHost:
     """Runs steps on this machine. Keeps its connections to the store as long as they work."""
 
     def __init__(self, directory: Path, report: Callable[[str], object], handlers: Handlers) -> None:
@@ -91,14 +91,14 @@ class MemberHost:
             requests.CallStore: self._call_store,
             requests.RecordCommand: lambda it: record_command(self._connect("", CLIENT_PORT), it.text, ""),
             requests.RecordTakeover: lambda it: record_takeover(self._connect(it.address, it.port), it),
-            requests.AskMembers: _ask_as_peer,
+            requests.AskEtcdMembers: _ask_as_peer,
             requests.AskRevision: _ask_as_peer,
-            requests.ListForcedMembers: self._list_forced_members,
-            requests.ListMembers: lambda it: open_admin(directory, it.endpoints).list_members(),
+            requests.ListForcedEtcdMembers: self._list_forced_members,
+            requests.ListEtcdMembers: lambda it: open_admin(directory, it.endpoints).list_members(),
             requests.AddLearner: lambda it: open_admin(directory, it.endpoints).add_learner(it.peer_url),
             requests.PromoteLearner: lambda it: open_admin(directory, it.endpoints).promote(it.peer_url),
             requests.MoveLeader: lambda it: open_admin(directory, it.endpoints).move_leader(it.member_id),
-            requests.RemoveMember: lambda it: open_admin(directory, it.endpoints).remove(it.member_id),
+            requests.RemoveEtcdMember: lambda it: open_admin(directory, it.endpoints).remove(it.member_id),
             requests.FindListening: lambda it: _find_listening(it.addresses),
             requests.PingNodes: self._ping_nodes,
             requests.HasCarrier: lambda it: has_carrier(it.address),
@@ -144,12 +144,12 @@ class MemberHost:
             self._stores.pop(key).close()
         return answer
 
-    def _list_forced_members(self, request: requests.ListForcedMembers) -> object:
+    def _list_forced_members(self, request: requests.ListForcedEtcdMembers) -> object:
         from hacore.node.stores import etcd, etcd_admin  # noqa: PLC0415 - a CRM with another store needs no etcd
 
         store = self._connect(request.address, FORCED_PORT)
         assert isinstance(store, etcd.EtcdStore)
-        return etcd_admin.read_members(store.gateway)
+        return etcd_admin.read_etcd_members(store.gateway)
 
     def _ping_nodes(self, _: requests.PingNodes) -> dict[str, float]:
         node = load_config(self._directory).node
@@ -169,7 +169,7 @@ def _remove_path(path: Path) -> None:
 
 
 @contextmanager
-def lock_member(*, waits: bool = True) -> Iterator[None]:
+def lock_etcd_member(*, waits: bool = True) -> Iterator[None]:
     """Exclude other commands and the takeover from changing the member. Waits for them, or raises BlockingIOError."""
     with os.fdopen(open_lock_file(LOCK_FILE)) as lock:
         fcntl.flock(lock, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -197,11 +197,11 @@ def open_admin(directory: Path, endpoints: Sequence[str], root_password: str = "
     return etcd_admin.EtcdAdmin(endpoints, tls, root_password or read_root_password(directory))
 
 
-def _ask_as_peer(request: requests.AskMembers | requests.AskRevision) -> object:
+def _ask_as_peer(request: requests.AskEtcdMembers | requests.AskRevision) -> object:
     from hacore.node.stores import etcd_admin, etcd_connection  # noqa: PLC0415 - a CRM with another store needs no etcd
 
-    wants_members = isinstance(request, requests.AskMembers)
-    read = etcd_admin.read_known_members if wants_members else etcd_admin.read_applied_revision
+    wants_members = isinstance(request, requests.AskEtcdMembers)
+    read = etcd_admin.read_known_etcd_members if wants_members else etcd_admin.read_applied_revision
     tls = etcd_connection.TlsFiles(*(Path(ETCD_DIRECTORY, name) for name in ("ca.pem", "member.pem", "member.key")))
     return read(format_url(request.address, PEER_PORT), tls, OPERATOR_TIMEOUT_S)
 

@@ -27,7 +27,7 @@ from hacore.linux.tasks import map_in_parallel
 from hacore.node.config.machine import SYSTEM_DIRECTORY, load_config, state_path
 from hacore.node.fence_agents import PowerError, power_off, query_status
 from hacore.node.runtime.crm_host import MONITOR_INTERVAL_S, MONITOR_TIMEOUT_S, DeviceMonitor
-from hacore.node.runtime.member_host import MemberHost, lock_member, run_steps
+from hacore.node.runtime.member_host import EtcdMemberHost, lock_etcd_member, run_steps
 
 RETRY_INTERVAL_S = 10.0
 """How often a device is queried until it reports on. Only then does a later "off" count."""
@@ -44,12 +44,12 @@ def run_takeover(directory: Path) -> NoReturn:
         print(text, file=sys.stderr, flush=True)
         systemd.notify(text)
 
-    host = MemberHost(directory, report, PeerDevices(directory).handlers)
+    host = EtcdMemberHost(directory, report, PeerDevices(directory).handlers)
     steps = TakeoverSteps(load_config(directory).node, Takeover())
     systemd.notify("examining the store")
     while True:
         began_s = now_s()
-        with lock_member():
+        with lock_etcd_member():
             host.run(steps.run_round())
         time.sleep(max(ROUND_S / 10, began_s + ROUND_S - now_s()))
 
@@ -66,7 +66,7 @@ def _query_devices(request: QueryDevices) -> list[str]:
 def run_departure(directory: Path) -> None:
     """Give up this machine's vote for its shutdown, if it belongs to a pair that can spare it."""
     if load_config(directory).is_pair:
-        with lock_member():
+        with lock_etcd_member():
             run_steps(directory, leave_pair(Takeover()))
 
 

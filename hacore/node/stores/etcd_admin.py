@@ -132,7 +132,7 @@ def _list_etcd_members(call: Call) -> list[EtcdMember]:
     return parse_etcd_members(call("cluster/member/list", {}))
 
 
-def read_known_members(peer_url: str, tls: TlsFiles | None, timeout_s: float) -> list[EtcdMember]:
+def read_known_etcd_members(peer_url: str, tls: TlsFiles | None, timeout_s: float) -> list[EtcdMember]:
     """Return the list that an etcd member shows to its peers, also without a quorum; empty if it does not answer."""
     listed = _fetch_as_peer(peer_url, tls, timeout_s, "/members") or ()
     return parse_etcd_members({"members": [{**entry, "ID": str(entry["id"])} for entry in listed]})
@@ -154,7 +154,7 @@ def _fetch_as_peer(peer_url: str, tls: TlsFiles | None, timeout_s: float, path: 
     return None
 
 
-def read_members(gateway: Gateway) -> list[EtcdMember]:
+def read_etcd_members(gateway: Gateway) -> list[EtcdMember]:
     """Return etcd's members, which any of its users may list. Raises StoreError."""
     try:
         return parse_etcd_members(gateway.call("/v3/cluster/member/list", {}, idempotent=True))
@@ -164,7 +164,7 @@ def read_members(gateway: Gateway) -> list[EtcdMember]:
 
 def check_voters(gateway: Gateway) -> list[EtcdMemberHealth]:
     """Ask each etcd member with a vote whether it is healthy. Raises StoreError if etcd does not list them."""
-    members = read_members(gateway)
+    members = read_etcd_members(gateway)
     return [EtcdMemberHealth(it.name, it.client_url, _find_problem(gateway, it)) for it in members if not it.is_learner]
 
 

@@ -96,7 +96,7 @@ def request_fields(request: Request[Any]) -> dict[str, Any]:
 _encode = msgspec.json.Encoder().encode
 _Value: TypeAlias = msgspec.Raw | dict[str, Any]
 """A JSON text, or an object of such values."""
-_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class LineSeries:
@@ -131,7 +131,7 @@ def _split_object(value: _Value) -> dict[str, Any] | None:
     """Return the members of an object; None for any other value."""
     if isinstance(value, dict):
         return value
-    return _decode_members(value) if memoryview(value)[0] == ord("{") else None
+    return _decode_fields(value) if memoryview(value)[0] == ord("{") else None
 
 
 def _find_delta(before: _Value, after: _Value) -> dict[str, Any] | None:

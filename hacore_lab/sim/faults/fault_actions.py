@@ -488,8 +488,8 @@ class FaultActions(RealState):
     def _provide_mirror(self) -> Mirror | None:
         """Return the cluster's replicated device, if it has two nodes. The first call adds it, with a service."""
         mirrors = self.sim.mirrors
-        if not mirrors and len(self.members) > 1:
-            first, second = self.rng.sample(sorted(self.members), 2)
+        if not mirrors and len(self.node_names) > 1:
+            first, second = self.rng.sample(sorted(self.node_names), 2)
             self.sim.add_mirror(MIRROR_NAME, first, second)
             self.configure(MIRRORED_SID, Resource(first, config={"device": MIRROR_NAME}))
         return next(iter(mirrors.values()), None)
@@ -563,7 +563,7 @@ class FaultActions(RealState):
         node = self._pick_node()
         restarts = self.rng.randint(0, 2)
         rare = self._flip_coin()
-        if node not in self.members or self.find_nodes(sid):
+        if node not in self.node_names or self.find_nodes(sid):
             return ""
         state = self.service_state(sid)
         if sid in self.resources:

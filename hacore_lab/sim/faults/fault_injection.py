@@ -351,7 +351,7 @@ class FaultInjector(GuestFaults):
                 return f"{sid} has a second copy on {copies}"
         if outdated := self.sim.list_outdated_timings():
             return f"{outdated} use an old timing"
-        states = {name: it for name, it in self.status.get("nodes", {}).items() if name in self.members}
+        states = {name: it for name, it in self.status.get("nodes", {}).items() if name in self.node_names}
         unexpected = {name: state for name, state in states.items() if state != "online"}
         problem = self.sim.find_replica_problem() or self.sim.find_store_problem()
         return f"node states {unexpected}" if unexpected or not states else problem

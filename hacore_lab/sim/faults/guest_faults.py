@@ -42,7 +42,7 @@ class GuestFaults(Workload):
         """
         services = self.services
         if not (guests := [sid for sid in self.resources if sid.startswith("guest:")]):
-            self.configure(GUEST_SID, Resource(self.rng.choice(self.members)))
+            self.configure(GUEST_SID, Resource(self.rng.choice(self.node_names)))
             return ""
         sid = self.rng.choice(guests)
         record = self.records.get(sid)

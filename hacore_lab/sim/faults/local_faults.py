@@ -112,7 +112,7 @@ class LocalFaults(FaultInjector):
         """Add a rule. ``make_rule`` gets the sick service, and up to two others."""
         others = sorted(self.resources.keys() - {self.sid})
         rules = {"local": make_rule([self.sid, *self.rng.sample(others, min(2, len(others)))])}
-        if others and not compile_rules(rules, self.members).infeasible:
+        if others and not compile_rules(rules, self.node_names).infeasible:
             self._write(RULES, dump(rules))
 
     def _add_companion(self) -> None:

@@ -28,7 +28,7 @@ from hacore.core.membership.machine_requests import (
     CopyPath,
     FindListening,
     PromoteLearner,
-    RemoveMember,
+    RemoveEtcdMember,
     RemovePath,
     RenamePath,
     ResetMachine,
@@ -85,7 +85,7 @@ CRASH_EFFECTS = ("kill", "power", "pause")
 PAUSE_S = 12.0
 CHANGING_REQUESTS = (
     *(WriteFile, RemovePath, RenamePath, SyncDirectory, Systemctl),
-    *(AddLearner, PromoteLearner, RemoveMember, SwitchOff, CopyPath),
+    *(AddLearner, PromoteLearner, RemoveEtcdMember, SwitchOff, CopyPath),
     ResetMachine,
     *(FindListening, QueryPeerPower),  # these change only what the process believes
 )

@@ -257,7 +257,7 @@ class MemberSequenceRun(MemberFaultRun):
 
     def _step_recover(self, name: str) -> str:
         machine = self.nodes[name]
-        can_vote = machine.data and machine.data.is_voter and name in self.operation.members
+        can_vote = machine.data and machine.data.is_voter and name in self.operation.node_names
         if not (self._can_type(name) and can_vote) or machine.authority != self._find_inviter().authority:
             return ""
         self._type_command(name, partial(self._give_up_others, name, partial(self.sim.recover, name)))
@@ -265,7 +265,7 @@ class MemberSequenceRun(MemberFaultRun):
 
     def _step_restore(self, name: str) -> str:
         sim = self.sim
-        if not self._can_type(name) or self._given_up or len(self.operation.members) < len(self.nodes):
+        if not self._can_type(name) or self._given_up or len(self.operation.node_names) < len(self.nodes):
             return ""
         restore = partial(self._give_up_others, name, partial(sim.restore, name, sim.save_backup()))
         sim.replace_machine(name)
@@ -289,7 +289,7 @@ class MemberSequenceRun(MemberFaultRun):
         inviter = self._find_inviter()
         machine = self.nodes[name]
         can_join = self.sim.is_current(inviter.name) and inviter.authority == machine.authority
-        if not (self._can_type(name) and can_join and name in self.operation.members) or inviter is machine:
+        if not (self._can_type(name) and can_join and name in self.operation.node_names) or inviter is machine:
             return ""
         self._type_command(name, partial(self._join, name))
         return f"{name} joins again"
@@ -309,7 +309,7 @@ class MemberSequenceRun(MemberFaultRun):
             self._type_command(name, partial(sim.remove_member, name, last))
             return f"{last} shuts down, and is removed"
         sim.boot(last)
-        is_witness = last not in self.operation.members and self._flip_coin()
+        is_witness = last not in self.operation.node_names and self._flip_coin()
         if not self._can_type(last):
             return f"{last} boots"
         self._unfinished.clear()
@@ -360,6 +360,6 @@ class MemberSequenceRun(MemberFaultRun):
         for name in sorted(voters):
             needs_operator = name in self._given_up or not sim.store[PAIR_KEY].value
             if needs_operator and not sim.is_current(name):
-                is_witness = name not in self.operation.members
+                is_witness = name not in self.operation.node_names
                 sim.boot(name)
                 self._repeat_command(name, self._join, name, is_witness)

@@ -166,7 +166,7 @@ class Workload(FaultActions):
         rule = draw(self.rng.sample(sids, 2))
         rule.disable = self.rng.randrange(10) == 0
         rules = {**rules_of(self.snapshot), id_: rule}
-        if compile_rules(rules, self.members).infeasible:
+        if compile_rules(rules, self.node_names).infeasible:
             return ""
         self._write(RULES, dump(rules))
         verb = "disables" if rule.disable else "sets"
@@ -184,7 +184,7 @@ class Workload(FaultActions):
         return self.rng.sample(names, self.rng.randint(1, len(names)))
 
     def _draw_preference(self, sids: list[str]) -> Rule:
-        nodes = {node: self.rng.randint(1, 2) for node in self._draw_some(self.members)}
+        nodes = {node: self.rng.randint(1, 2) for node in self._draw_some(self.node_names)}
         return NodeAffinity(self._draw_some(sids), nodes, strict=self._flip_coin())
 
     def _draw_avoidance(self, sids: list[str]) -> Rule:
@@ -246,7 +246,7 @@ class Workload(FaultActions):
     def _crash_member(self) -> str:
         """Let a member of the group crash. The first time, add the group."""
         if GROUP_SID not in (resources := self.resources):
-            resources[GROUP_SID] = Resource(self.rng.choice(self.members), config={"members": [*GROUP_PARTS]})
+            resources[GROUP_SID] = Resource(self.rng.choice(self.node_names), config={"members": [*GROUP_PARTS]})
             self._write(RESOURCES, dump(resources))
             return f"an operator adds {GROUP_SID}"
         return self.crash(GROUP_SID, self.rng.choice(GROUP_PARTS))
@@ -256,7 +256,7 @@ class Workload(FaultActions):
         sid = self.rng.choice(DISK_SIDS)
         device = self.rng.choice(DEVICES)
         resources = self.resources
-        resource = resources.setdefault(sid, Resource(self.rng.choice(self.members)))
+        resource = resources.setdefault(sid, Resource(self.rng.choice(self.node_names)))
         resource.config = {"device": device}
         resource.version += 1
         if self._flip_coin():
@@ -281,9 +281,9 @@ class Workload(FaultActions):
 
     def _change_members(self) -> str:
         """Add a node that was removed, or else retire one."""
-        members = self.members
-        for name in sorted(self.nodes.keys() - members):
-            self._write(MEMBERS, [*members, name])
+        node_names = self.node_names
+        for name in sorted(self.nodes.keys() - node_names):
+            self._write(MEMBERS, [*node_names, name])
             self.nodes[name].is_defective = False
             self.sim.boot(name)
             return f"an operator adds {name}"
@@ -293,7 +293,7 @@ class Workload(FaultActions):
         node = self.nodes[name]
 
         def remove() -> None:
-            others = [member for member in self.members if member != name]
+            others = [other for other in self.node_names if other != name]
             is_due = node.is_defective and self.sim.now < self.phase_end_s
             if is_due and (node.powered or not self._try_to_write(MEMBERS, others)):
                 self.sim.schedule(REMOVAL_RETRY_S, remove)

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from msgspec import field
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import PAIR_KEY, members_of
+from hacore.core.documents.schema import PAIR_KEY, node_names_of
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.membership.etcd_member import (
@@ -178,7 +178,7 @@ class EtcdUnits(Simulator):
         return True
 
     def _check_power_off(self, machine: SimMachine, state: RaftState) -> None:
-        names = {*members_of(state.store.read()), *(it.name for it in state.list_voters())}
+        names = {*node_names_of(state.store.read()), *(it.name for it in state.list_voters())}
         for other in self.nodes.values():
             is_missed = other is not machine and other.powered and other.booted_s < machine.left_s
             if is_missed and other.name in names and not machine.is_confirmed:
@@ -188,7 +188,7 @@ class EtcdUnits(Simulator):
     def _check_finished(self, machine: SimMachine, log: RaftLog) -> None:
         snapshot = log.state.store.read()
         name = machine.name
-        if not all(is_switched_off(snapshot, other) for other in members_of(snapshot) if other != name):
+        if not all(is_switched_off(snapshot, other) for other in node_names_of(snapshot) if other != name):
             self.checker.fail(FORCED_IN_PRIVATE, f"the member of {name} is within reach too early")
         log.is_unfinished = False
 

@@ -22,15 +22,15 @@ from hacore.core.membership.etcd_member import FORCED_PORT, find_host, find_memb
 from hacore.core.membership.generation_guards import RunLocked
 from hacore.core.membership.machine_requests import (
     AddLearner,
-    AskMembers,
+    AskEtcdMembers,
     AskRevision,
     CallStore,
     CopyPath,
     FindListening,
     HasCarrier,
     HasPath,
-    ListForcedMembers,
-    ListMembers,
+    ListEtcdMembers,
+    ListForcedEtcdMembers,
     LoadConfig,
     MachineRequest,
     MakeDirectory,
@@ -43,7 +43,7 @@ from hacore.core.membership.machine_requests import (
     ReadFile,
     RecordCommand,
     RecordTakeover,
-    RemoveMember,
+    RemoveEtcdMember,
     RemovePath,
     RenamePath,
     ReportStep,
@@ -173,14 +173,14 @@ class MachineHandlers:
             CallStore: self._call_store,
             RecordCommand: lambda _: self._call_store(CallStore(Transact())),
             RecordTakeover: lambda it: self._call_store(CallStore(Transact(), it.address, it.port)),
-            AskMembers: self._ask_members,
+            AskEtcdMembers: self._ask_members,
             AskRevision: self._ask_revision,
-            ListForcedMembers: lambda it: self._administer([format_url(it.address, FORCED_PORT)], list_members),
-            ListMembers: lambda it: self._administer(it.endpoints, list_members),
+            ListForcedEtcdMembers: lambda it: self._administer([format_url(it.address, FORCED_PORT)], list_members),
+            ListEtcdMembers: lambda it: self._administer(it.endpoints, list_members),
             AddLearner: lambda it: self._administer(it.endpoints, partial(self._add_learner, it.peer_url)),
             PromoteLearner: lambda it: self._administer(it.endpoints, partial(_promote, it.peer_url)),
             MoveLeader: lambda it: self._administer(it.endpoints, bool),  # any current member leads here
-            RemoveMember: lambda it: self._administer(it.endpoints, partial(_remove, it.member_id)),
+            RemoveEtcdMember: lambda it: self._administer(it.endpoints, partial(_remove, it.member_id)),
             FindListening: self._find_listening,
             PingNodes: self._ping_nodes,
             HasCarrier: lambda _: not machine.cut_off,
@@ -350,7 +350,7 @@ class MachineHandlers:
         assert isinstance(request.call, Transact)
         return self._sim.write_through(group, request.call)
 
-    def _ask_members(self, request: AskMembers) -> RequestGenerator[list[EtcdMember]]:
+    def _ask_members(self, request: AskEtcdMembers) -> RequestGenerator[list[EtcdMember]]:
         data = yield from self._ask_as_peer(request.address)
         return list_members([data]) if data else []
 

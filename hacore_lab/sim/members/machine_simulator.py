@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from hacore.core.daemons.takeover import QueryPeerPower, Takeover
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of, is_missing
 from hacore.core.documents.node_reports import read_current, record_key
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, SETTINGS, STATUS, dump, members_of
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, SETTINGS, STATUS, dump, node_names_of
 from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of, list_daemon_endpoints
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError, StoreError
@@ -53,7 +53,7 @@ from hacore.core.membership.generation_guards import (
 from hacore.core.membership.machine_requests import (
     CallStore,
     FindListening,
-    ListMembers,
+    ListEtcdMembers,
     MachineConfig,
     MachineRequest,
 )
@@ -407,7 +407,7 @@ class MachineSimulator(MachineControl):
             machine.notices = set()
             problem = yield from guard.explain_wait(notices)
             group = self._find_group(machine)
-            if problem or not group or machine.name not in members_of(group[0].state.store.read()):
+            if problem or not group or machine.name not in node_names_of(group[0].state.store.read()):
                 ready_s = self.unskipped_s + REGISTRATION_S
             elif self.unskipped_s >= ready_s:
                 break
@@ -519,13 +519,13 @@ class MachineSimulator(MachineControl):
         address = machine.address
         machine.is_confirmed = True
 
-        def recover_member() -> Steps:
+        def recover_etcd_member() -> Steps:
             if (yield from etcd_member.read_own_address()) not in {"", address}:
                 yield from recovery.change_address(address)
-            yield from recovery.recover_member(self._make_takeover())
+            yield from recovery.recover_etcd_member(self._make_takeover())
 
         def run(host: MachineHandlers) -> Steps:
-            yield from host.run_locked(recover_member())
+            yield from host.run_locked(recover_etcd_member())
             self._announce_address(machine)
             yield from shape_changes.enter_voter(name, address)
             yield from _settle_shape(machine)
@@ -586,7 +586,7 @@ class MachineSimulator(MachineControl):
 
         def run(host: MachineHandlers) -> Steps:
             machine.authority = other.authority
-            members = yield from ListMembers([other.client_url])
+            members = yield from ListEtcdMembers([other.client_url])
             endpoints = [member.client_url for member in members if member.client_url and not member.is_learner]
             machine.config = MachineConfig("" if is_witness else name, endpoints, machine.config.is_pair)
             if is_witness:
@@ -594,7 +594,7 @@ class MachineSimulator(MachineControl):
                 yield from host.wait_for(partial(self.stop_daemons, machine))
                 steps = _join_witness(endpoints, name, machine.address)
             else:
-                steps = shape_changes.join_member(endpoints, name, machine.address, replaces=True)
+                steps = shape_changes.join_etcd_member(endpoints, name, machine.address, replaces=True)
             yield from host.run_locked(steps)
             if not is_witness:
                 yield from _change_nodes(lambda nodes: nodes | {name})
@@ -651,8 +651,8 @@ def _join_witness(endpoints: list[str], name: str, address: str) -> Steps:
 
 def _change_nodes(change: Callable[[set[str]], set[str]]) -> Steps:
     snapshot = yield from _read_store()
-    nodes = sorted(change({*members_of(snapshot)}))
-    if nodes != sorted(members_of(snapshot)):
+    nodes = sorted(change({*node_names_of(snapshot)}))
+    if nodes != sorted(node_names_of(snapshot)):
         check_change(snapshot, with_documents(snapshot, {MEMBERS: nodes}), describe_service)
         write = Transact({key: snapshot[key].revision for key in shape_changes.SHAPE_KEYS}, {MEMBERS: nodes})
         if not isinstance((yield from CallStore(write)), Committed):

@@ -8,7 +8,7 @@ from hacore.core.documents.schema import MEMBERS, PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, DECISION_FILE
-from hacore.core.membership.machine_requests import AskMembers
+from hacore.core.membership.machine_requests import AskEtcdMembers
 from hacore.core.protocol.properties import ONE_STORE
 from hacore.core.protocol.requests import RequestGenerator
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
@@ -227,7 +227,7 @@ def test_removed_node_returns_as_a_witness() -> None:
 def test_recovery_waits_for_a_member_that_still_replays_its_log(monkeypatch: pytest.MonkeyPatch) -> None:
     room, ask_members, lengths = Room(nodes=3), MachineHandlers._ask_members, [1, 0]
 
-    def list_first_members(host: MachineHandlers, request: AskMembers) -> RequestGenerator[list[EtcdMember]]:
+    def list_first_members(host: MachineHandlers, request: AskEtcdMembers) -> RequestGenerator[list[EtcdMember]]:
         members = yield from ask_members(host, request)
         return members[: lengths.pop(0)] if lengths else members
 

@@ -117,9 +117,9 @@ BUGS = {
     ),
     "restore keeps no generation": skip(recovery, "restore_store", "etcd_member.write_generation", "lost_all"),
     "etcd's settings are not synced": Bug(etcd_member, "start_etcd_member", "write_durably", "WriteFile", "lost_data"),
-    "an empty member keeps its old id": skip(etcd_member, "add_learner", "RemoveMember", "lost_data", nodes=3),
+    "an empty member keeps its old id": skip(etcd_member, "add_learner", "RemoveEtcdMember", "lost_data", nodes=3),
     "join keeps outdated data": skip(
-        shape_changes, "join_member", "etcd_member.discard_failing_member", "lost_majority", nodes=3
+        shape_changes, "join_etcd_member", "etcd_member.discard_failing_member", "lost_majority", nodes=3
     ),
     "join keeps the mark of outdated data": skip(
         etcd_member, "start_etcd_member", "_clear_outdated_mark", "lost_majority", nodes=3

@@ -11,7 +11,7 @@ import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import Condition, WarningCode
-from hacore.node.config.directory import read_members, read_settings
+from hacore.node.config.directory import read_node_names, read_settings
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.runtime.supervisor import NodeSupervisor
 from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, PmxcfsBackend, read_timeouts
@@ -94,7 +94,7 @@ def test_timing_is_checked_when_the_cluster_has_grown(directory: Path, monkeypat
         assert (daemon.exit_code, fix in daemon.output) == (0, True)
         operator.replace_document("settings", "timing", value=timing)
         assert not operator.add_node("pve3").warnings
-    assert read_members(directory) == ["pve1", "pve2", "pve3"]
+    assert read_node_names(directory) == ["pve1", "pve2", "pve3"]
 
 
 def test_doctor_reports_missing_pmxcfs_processes(directory: Path, pmxcfs: PmxcfsCluster) -> None:

@@ -19,7 +19,7 @@ from hacore.core.protocol.locks import DEPARTED, heartbeat_key
 from hacore.core.protocol.requests import JSON, Committed, Handlers, Read, Transact
 from hacore.node.runtime.member_host import run_steps
 from hacore.node.stores.etcd import EtcdStore
-from hacore.node.stores.etcd_admin import EtcdAdmin, read_known_members
+from hacore.node.stores.etcd_admin import EtcdAdmin, read_known_etcd_members
 from tests.support.etcd.cluster import call_member
 from tests.support.etcd.member import EtcdMember, free_url, needs_etcd, wait_for_answer
 from tests.support.waiting import wait_until
@@ -75,9 +75,9 @@ class Pair:
             requests.LoadConfig: lambda _: requests.MachineConfig(name, (), is_pair=True),
             requests.Systemctl: send_signal,
             requests.CallStore: self._call_store,
-            requests.AskMembers: lambda it: read_known_members(self.peer_urls[it.address], None, TIMEOUT_S),
+            requests.AskEtcdMembers: lambda it: read_known_etcd_members(self.peer_urls[it.address], None, TIMEOUT_S),
             requests.MoveLeader: lambda it: OpenAdmin(it.endpoints, None, "").move_leader(it.member_id),
-            requests.RemoveMember: lambda it: OpenAdmin(it.endpoints, None, "").remove(it.member_id),
+            requests.RemoveEtcdMember: lambda it: OpenAdmin(it.endpoints, None, "").remove(it.member_id),
         }
         run_steps(self._directory, leave_pair(Takeover()), messages.append, handlers)
         (message,) = messages

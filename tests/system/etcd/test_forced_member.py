@@ -7,7 +7,7 @@ import pytest
 
 from hacore.core.documents.schema import PAIR_KEY
 from hacore.node.stores.etcd import EtcdStore
-from hacore.node.stores.etcd_admin import read_applied_revision, read_known_members
+from hacore.node.stores.etcd_admin import read_applied_revision, read_known_etcd_members
 from tests.support.etcd.cluster import commit
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, free_url, needs_etcd, wait_for_answer
 from tests.support.waiting import wait_until
@@ -46,4 +46,4 @@ def test_value_that_a_call_has_written_or_shown_is_kept(tmp_path: Path, survivor
         members[survivor].start()
         kept = wait_for_answer(connect(survivor))
         assert (kept["record"].value, kept.revision) == ("new", written.revision)
-        assert [member.name for member in read_known_members(peers[survivor], None, MAX_WAIT_S)] == [survivor]
+        assert [member.name for member in read_known_etcd_members(peers[survivor], None, MAX_WAIT_S)] == [survivor]

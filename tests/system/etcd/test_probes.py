@@ -10,7 +10,7 @@ import pytest
 
 from hacore.admin.api.status_reader import diagnose_outage
 from hacore.admin.machine.etcd_health import probe_endpoints
-from hacore.core.evidence.etcd_verdicts import MemberVerdict, judge_member
+from hacore.core.evidence.etcd_verdicts import EtcdMemberVerdict, judge_etcd_member
 from hacore.node.config.machine import open_store
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd import stand_in
@@ -20,29 +20,29 @@ from tests.support.etcd.stand_in import TLS_FILES, serve_metrics, write_certific
 DAY_S = 86400
 
 
-def judge(directory: Path, url: str) -> MemberVerdict:
+def judge(directory: Path, url: str) -> EtcdMemberVerdict:
     write_store_config(directory, [url], TLS_FILES if url.startswith("https") else "")
     with closing(open_store(directory, 3)) as store:
         assert isinstance(store, EtcdStore)
         health = probe_endpoints(store.gateway)
-    return judge_member(health, health.members[0])
+    return judge_etcd_member(health, health.members[0])
 
 
-@pytest.mark.parametrize(("leaders", "verdict"), [(1, MemberVerdict.WORKING), (0, MemberVerdict.NO_LEADER)])
-def test_member_that_answers_is_probed_once(tmp_path: Path, leaders: int, verdict: MemberVerdict) -> None:
+@pytest.mark.parametrize(("leaders", "verdict"), [(1, EtcdMemberVerdict.WORKING), (0, EtcdMemberVerdict.NO_LEADER)])
+def test_member_that_answers_is_probed_once(tmp_path: Path, leaders: int, verdict: EtcdMemberVerdict) -> None:
     accepted: list[socket.socket] = []
     with serve_metrics(leaders=leaders, accepted=accepted) as url:
         assert (judge(tmp_path, url), len(accepted)) == (verdict, 1 + leaders), (
             "with a leader, its alarms are read, too"
         )
-    assert judge(tmp_path, url) is MemberVerdict.NOT_RUNNING
+    assert judge(tmp_path, url) is EtcdMemberVerdict.NOT_RUNNING
 
 
 @pytest.mark.parametrize("stalls", [1, 99])
 def test_stall_is_not_blamed_on_the_mtu(tmp_path: Path, stalls: int) -> None:
     write_certificates(tmp_path)
     with serve_metrics(tmp_path, stalls=stalls) as url:
-        assert judge(tmp_path, url) is MemberVerdict.NOT_SERVING
+        assert judge(tmp_path, url) is EtcdMemberVerdict.NOT_SERVING
 
 
 @pytest.mark.parametrize(
@@ -71,7 +71,7 @@ def test_wrong_clock_and_old_certificate_are_told_apart(
 def test_time_of_a_server_with_another_name_is_not_used(tmp_path: Path) -> None:
     write_certificates(tmp_path, member=30, address="10.0.0.1")
     with serve_metrics(tmp_path, ahead_s=30 * DAY_S) as url:
-        assert judge(tmp_path, url) in {MemberVerdict.CERTIFICATE_REJECTED, MemberVerdict.OUT_OF_DATE_HERE}
+        assert judge(tmp_path, url) in {EtcdMemberVerdict.CERTIFICATE_REJECTED, EtcdMemberVerdict.OUT_OF_DATE_HERE}
 
 
 @needs_namespaces
@@ -82,8 +82,8 @@ def test_lost_large_packets_and_a_lost_machine_are_told_apart(tmp_path: Path) ->
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as server:
             assert server.stdout
             url = server.stdout.readline().strip()
-            assert judge(tmp_path, url) is MemberVerdict.WORKING
+            assert judge(tmp_path, url) is EtcdMemberVerdict.WORKING
             net.drop_large_answers(0)
-            assert judge(tmp_path, url) is MemberVerdict.LARGE_PACKETS_LOST
+            assert judge(tmp_path, url) is EtcdMemberVerdict.LARGE_PACKETS_LOST
             net.unplug(0)
-            assert judge(tmp_path, url) is MemberVerdict.UNREACHABLE
+            assert judge(tmp_path, url) is EtcdMemberVerdict.UNREACHABLE

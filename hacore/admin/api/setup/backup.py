@@ -27,7 +27,7 @@ from hacore.admin.api.setup import (
     read_origin,
     start_node,
 )
-from hacore.admin.api.setup.create import start_first_member
+from hacore.admin.api.setup.create import start_first_etcd_member
 from hacore.admin.api.store_access import Report, connect_store, read_unchecked, record_in_history, report_nothing
 from hacore.admin.machine.relay import read_health
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of
@@ -36,7 +36,7 @@ from hacore.core.documents.schema import (
     MEMBERS,
     RULES,
     dump,
-    members_of,
+    node_names_of,
     resources_of,
     settings_of,
 )
@@ -118,7 +118,7 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
         snapshot, health = read_unchecked(store), read_health(store)
     if problem := _find_invalid(snapshot):  # such a backup must not replace a good one
         raise RefusedError(f"no backup was written: {problem}; see `hacore status`")
-    if not members_of(valid := DocumentFilter().apply(snapshot)):
+    if not node_names_of(valid := DocumentFilter().apply(snapshot)):
         raise RefusedError("no backup was written, because the store has no cluster; see `hacore doctor`")
     peers, common = PeerDirectory.of(snapshot), CommonSettings.read(directory, valid)
     addresses = {name: find_host(url) for name, url in etcd_urls_of(snapshot).items()}
@@ -127,7 +127,7 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
     documents = select_documents(snapshot)
     made_at = datetime.fromtimestamp(time_of_day_s(), UTC)
     number, lost = generation_of(snapshot).number, [it.for_successor() for it in list_lost_machines(snapshot)]
-    backup = Backup(made_at, members_of(valid), addresses, peers.for_successor(), common, documents, number, lost)
+    backup = Backup(made_at, node_names_of(valid), addresses, peers.for_successor(), common, documents, number, lost)
     content = msgspec.json.encode(backup)
     replace_private(path, _format_heading(content) + b"\n" + content)
     sync_directory(path.parent)
@@ -193,7 +193,7 @@ def restore_backup(
     planned = {**backup.addresses, **addresses, **witnesses}
     handlers: Handlers = {
         PingNodes: lambda _: find_answering(backup.peers),
-        CreateStore: lambda _: start_first_member(directory, planned, backup.common, origin, report),
+        CreateStore: lambda _: start_first_etcd_member(directory, planned, backup.common, origin, report),
     }
     command = f"restored the backup of {backup.made_at:%Y-%m-%d %H:%M} UTC"
     steps = restore_store({*backup.addresses.values()} - {""}, make_documents(backup), command, is_repeated=is_repeated)

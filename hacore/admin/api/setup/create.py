@@ -49,7 +49,7 @@ from hacore.core.membership.etcd_member import (
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.directory import read_members, timing_of
+from hacore.node.config.directory import read_node_names, timing_of
 from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.fence_agents import PowerError, query_status
@@ -86,8 +86,10 @@ def create_first_node(
     if pair_file:
         _check_pair(names, pair_file)
     witnesses = [FUTURE_WITNESS] if len(names) == PAIR_SIZE and not pair_file else []
-    voters = start_first_member(directory, dict.fromkeys(witnesses, "") | etcd_addresses, CommonSettings(), "", report)
-    if read_members(directory):
+    voters = start_first_etcd_member(
+        directory, dict.fromkeys(witnesses, "") | etcd_addresses, CommonSettings(), "", report
+    )
+    if read_node_names(directory):
         report("the cluster exists; its nodes and its timing were not changed")
     else:
         create_cluster(directory, names, timing)
@@ -114,7 +116,7 @@ def _check_pair(names: list[str], path: Path) -> None:
                 raise RefusedError(f"the fence device of {node} fails: {problem}; fix that, {WITNESS_ADVICE}") from None
 
 
-def start_first_member(
+def start_first_etcd_member(
     directory: Path, machines: Mapping[str, str], common: CommonSettings, origin: str, report: Report
 ) -> list[str]:
     """Set up an empty store for etcd members with these addresses, by name. Returns the members that vote so far.

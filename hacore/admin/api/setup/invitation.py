@@ -24,13 +24,13 @@ from hacore.admin.machine.credentials import (
     read_addresses,
     rotate_credentials,
 )
-from hacore.core.documents.schema import check_node, members_of
+from hacore.core.documents.schema import check_node, node_names_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import find_host, read_own_address, read_setting
 from hacore.core.membership.shape_changes import VoteOffer
 from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.directory import read_documents, read_members
+from hacore.node.config.directory import read_documents, read_node_names
 from hacore.node.config.machine import has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import load_backend, open_admin, run_steps
@@ -83,7 +83,7 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
     """Issue the certificates of a node. Only the history is changed. Raises RefusedError and StoreError."""
     store = require_authority(directory)
     snapshot = DocumentFilter().apply(read_documents(directory, ""))
-    nodes = members_of(snapshot)
+    nodes = node_names_of(snapshot)
     etcd_addresses = {find_host(url) for url in store.endpoints} & set(addresses)
     for other in nodes:
         # A node of the cluster may have got the old address of another one.
@@ -114,7 +114,7 @@ def invite_itself(directory: Path) -> Invitation | None:
 
 def list_machines(directory: Path) -> dict[str, list[str]]:
     """Return the nodes and witnesses, each with the address of its etcd member, if it has one. Raises StoreError."""
-    machines: dict[str, list[str]] = {node: [] for node in read_members(directory)}
+    machines: dict[str, list[str]] = {node: [] for node in read_node_names(directory)}
     members = open_admin(directory, load_backend(directory).endpoints).list_members()
     return machines | {member.name: [find_host(member.peer_url)] for member in members if member.name}
 
@@ -124,7 +124,7 @@ def rotate_certificates(directory: Path, rotation: Rotation, report: Report) -> 
     if not is_authority_shared(directory):
         return rotate_credentials(directory, rotation)
     try:
-        machines, nodes = list_machines(directory), read_members(directory)
+        machines, nodes = list_machines(directory), read_node_names(directory)
     except StoreError as problem:
         if rotation != "certificates":  # a machine that is left out would lose the store
             raise

@@ -31,7 +31,7 @@ from hacore.admin.machine.credentials import (
 from hacore.admin.machine.etcd_setup import has_etcd_authority_of, prepare_etcd
 from hacore.admin.machine.template import format_witness_config
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
-from hacore.core.documents.schema import members_of
+from hacore.core.documents.schema import node_names_of
 from hacore.core.documents.shape import endpoints_of, etcd_urls_of
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.evidence.observations import EtcdMember
@@ -44,12 +44,12 @@ from hacore.core.membership.etcd_member import (
     is_etcd_configured,
 )
 from hacore.core.membership.machine_requests import PEER_PORT
-from hacore.core.membership.shape_changes import join_member, remove_voter
+from hacore.core.membership.shape_changes import join_etcd_member, remove_voter
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import CONFIG_NAME, load_config, parse_config
-from hacore.node.runtime.member_host import is_listening, load_backend, lock_member, open_admin, run_steps
+from hacore.node.runtime.member_host import is_listening, load_backend, lock_etcd_member, open_admin, run_steps
 from hacore.node.runtime.shape_keeper import follow_shape, settle_shape
 
 REPORT_TIMEOUT_S = 25.0
@@ -98,7 +98,7 @@ def join_cluster(
     is_new = not (directory / CONFIG_NAME).exists()
     _write_config(directory, invitation, endpoints)
     try:
-        if invitation.name in members_of(snapshot):
+        if invitation.name in node_names_of(snapshot):
             _add_node(directory, replaces, report)
     except RefusedError:
         if is_new:  # the name is taken, so this machine may join with another one
@@ -111,10 +111,10 @@ def join_cluster(
     if address:
         report(f"starting a member of etcd on {address}")
         install_archive(directory, invitation.archive, with_etcd=True)
-        with lock_member():
-            run_steps(directory, join_member(endpoints, invitation.name, address, replaces=replaces), report)
+        with lock_etcd_member():
+            run_steps(directory, join_etcd_member(endpoints, invitation.name, address, replaces=replaces), report)
     elif replaces:
-        with lock_member():
+        with lock_etcd_member():
             run_steps(directory, drop_outdated_member(), report)
     return finish_patiently(lambda: _finish(directory, invitation.name, report))
 
@@ -177,7 +177,7 @@ def find_predecessor(name: str, snapshot: Snapshot, voters: list[EtcdMember]) ->
     Raises RefusedError for a new machine that cannot reach a witness. A witness has no heartbeat, so nothing shows
     whether it is dead, or its firewall only lacks the new address.
     """
-    view, nodes = ClusterView(snapshot, time_of_day_s()), members_of(snapshot)
+    view, nodes = ClusterView(snapshot, time_of_day_s()), node_names_of(snapshot)
     silent = [it.name for it in voters if not view.is_online(it.name) and not is_listening(find_host(it.peer_url))]
     predecessor = next((voter for voter in silent if voter in nodes), "")
     if silent and not predecessor and name not in nodes:

@@ -20,13 +20,13 @@ from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from
-from hacore.core.membership.recovery import change_address, recover_member
+from hacore.core.membership.recovery import change_address, recover_etcd_member
 from hacore.core.membership.shape_changes import enter_voter
 from hacore.core.membership.unit_control import control_unit
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import load_config
-from hacore.node.runtime.member_host import load_backend, lock_member, open_admin, run_steps
+from hacore.node.runtime.member_host import load_backend, lock_etcd_member, open_admin, run_steps
 from hacore.node.runtime.shape_keeper import follow_shape, settle_shape
 from hacore.node.runtime.takeover_host import PeerDevices
 
@@ -54,14 +54,14 @@ def recover_store(directory: Path, report: Report = report_nothing, *, address: 
             f"this machine lacks the address {address} for its etcd member, and has {', '.join(own)}; "
             "to continue with one of these, run `hacore cluster recover --address ADDRESS`"
         )
-    with lock_member():
+    with lock_etcd_member():
         if old and address != old:
             report(f"moving this machine's etcd member from {old} to {address}")
             addresses = {name: [*dict.fromkeys([address, old, *read_addresses(directory, name)])]}
             archive = create_credentials(directory, addresses, with_authority=True).read_archive(name)
             install_archive(directory, archive, with_etcd=True)
             run_steps(directory, change_address(address))
-        run_steps(directory, recover_member(Takeover()), report, PeerDevices().handlers)
+        run_steps(directory, recover_etcd_member(Takeover()), report, PeerDevices().handlers)
     _announce_address(directory, name, address)
     settle_shape(directory, report)
     if load_config(directory).node:
@@ -84,7 +84,7 @@ def fence_peer(directory: Path, peer: str, report: Report = report_nothing) -> N
     Raises RefusedError before anything is changed, and OperationFailedError.
     """
     prepare_system(directory)
-    with lock_member():
+    with lock_etcd_member():
         run_steps(directory, take_over_from(peer, ManualTakeover()), report, PeerDevices(directory).handlers)
     _wait_for_master(directory, report)
 

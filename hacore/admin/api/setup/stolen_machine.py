@@ -36,7 +36,7 @@ from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import replace_private, sync_directory
-from hacore.node.config.directory import read_documents, read_members
+from hacore.node.config.directory import read_documents, read_node_names
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.runtime.member_host import ROOT_PASSWORD_FILE, load_backend, open_admin, read_root_password
@@ -74,7 +74,7 @@ class StolenMachineRemoval:
             )
         self.remaining = {check_node(other): hosts for other, hosts in machines.items() if other != name}
         """The machines that get the new keys, each with the address of its etcd member, if it has one."""
-        self._nodes = [node for node in read_members(directory) if node in self.remaining]
+        self._nodes = [node for node in read_node_names(directory) if node in self.remaining]
         self._hosts = [host for hosts in self.remaining.values() for host in hosts]
         if not self._hosts:
             raise RefusedError(f"{name} has the only etcd member; see docs/howto/backup.md")

@@ -20,7 +20,7 @@ from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.credentials import create_credentials, install_archive
 from hacore.admin.machine.etcd_setup import prepare_etcd
 from hacore.admin.machine.template import format_witness_config
-from hacore.core.documents.schema import check_node, members_of
+from hacore.core.documents.schema import check_node, node_names_of
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
@@ -35,7 +35,7 @@ from hacore.core.membership.shape_changes import accept_vote, grant_vote, has_ot
 from hacore.linux.file_access import replace_file
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
-from hacore.node.runtime.member_host import is_listening, load_backend, lock_member, open_admin, run_steps
+from hacore.node.runtime.member_host import is_listening, load_backend, lock_etcd_member, open_admin, run_steps
 from hacore.node.runtime.shape_keeper import settle_shape
 from hacore.services.execution import wait_until
 
@@ -47,7 +47,7 @@ def invite_witness(directory: Path, name: str, addresses: Sequence[str], report:
     endpoints, address = require_authority(directory).endpoints, addresses[0]
     with connect_store(directory) as store:
         snapshot = read(store)
-    if check_node(name) in members_of(snapshot):
+    if check_node(name) in node_names_of(snapshot):
         raise RefusedError(f"{name} is a node of the cluster; to make it a witness, run `hacore node remove {name}`")
     members = open_admin(directory, endpoints).list_members()
     hosts = {member.name: find_host(member.peer_url) for member in members}
@@ -80,7 +80,7 @@ def join_as_witness(directory: Path, invitation: WitnessInvitation, report: Repo
         )
     if not run_steps(directory, is_etcd_configured()):
         prepare_etcd(directory)
-    with lock_member():
+    with lock_etcd_member():
         if run_steps(directory, has_other_data(offer)):
             if not replaces:
                 raise RefusedError(f"{DATA_DIRECTORY} has the data of another member; to put that aside, add --replace")

@@ -250,7 +250,7 @@ def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
     host.patch.setattr(etcd.EtcdStore, "transact", lambda _, *request: host.cluster.store.transact(*request))
     host.answer(store_checks, "read_version", "3.5.5")
     host.answer(store_checks, "read_space", StoreError("no answer"))
-    host.answer(relay, "read_member_health", health or make_etcd())
+    host.answer(relay, "read_etcd_member_health", health or make_etcd())
     host.patch.setattr(store_checks, "LARGE_DOCUMENT_MIB", 0.0)
 
 

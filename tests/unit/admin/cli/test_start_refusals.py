@@ -6,7 +6,7 @@ import pytest
 from click.testing import Result
 
 from hacore.admin.machine.first_documents import create
-from hacore.node.config.directory import read_members, read_settings
+from hacore.node.config.directory import read_node_names, read_settings
 from hacore_lab.local.demo import TIMING
 from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.unit.admin.cli.fake_cluster import FakeCluster, run_hacore
@@ -62,7 +62,7 @@ def test_incomplete_cluster_is_completed(tmp_path: Path) -> None:
     SqliteStore.create(store_path(tmp_path))
     create(tmp_path, ["node1", "node2"], TIMING)
     create(tmp_path, ["node3"], {})
-    assert read_members(tmp_path) == ["node1", "node2"]
+    assert read_node_names(tmp_path) == ["node1", "node2"]
     assert read_settings(tmp_path).timing == TIMING
 
 

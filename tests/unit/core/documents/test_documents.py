@@ -62,7 +62,7 @@ READERS: dict[str, Any] = {
     SETTINGS: schema.settings_of,
     STATIC_STATS: schema.static_stats_of,
     DYNAMIC_STATS: schema.dynamic_stats_of,
-    MEMBERS: schema.members_of,
+    MEMBERS: schema.node_names_of,
     COMMANDS: schema.commands_of,
     lrm_key("n1"): lambda seen: schema.lrm_of(seen, "n1"),
 }

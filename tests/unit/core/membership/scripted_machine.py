@@ -80,7 +80,7 @@ def name_effect(request: Request[Any]) -> str:  # noqa: PLR0911
             return " ".join(words)
         case requests.CallStore(Transact(writes=writes)):
             return f"commit {' '.join(writes)}"
-        case requests.RemoveMember([url, *_], member_id) | requests.MoveLeader([url, *_], member_id):
+        case requests.RemoveEtcdMember([url, *_], member_id) | requests.MoveLeader([url, *_], member_id):
             return f"{type(request).__name__} {member_id} through {find_host(url)}"
         case requests.AddLearner(_, url) | requests.PromoteLearner(_, url):
             return f"{type(request).__name__} {find_host(url)}"
@@ -128,11 +128,11 @@ class ScriptedMachine:
             requests.LoadConfig: lambda _: self.config,
             requests.Systemctl: True,
             requests.CallStore: self._call_store,
-            requests.AskMembers: lambda query: [*self.lists.get(query.address, self.members)],
-            requests.ListMembers: lambda _: [*self.members],
-            requests.ListForcedMembers: lambda _: [*self.members],
+            requests.AskEtcdMembers: lambda query: [*self.lists.get(query.address, self.members)],
+            requests.ListEtcdMembers: lambda _: [*self.members],
+            requests.ListForcedEtcdMembers: lambda _: [*self.members],
             requests.AddLearner: self._add_learner,
-            requests.RemoveMember: self._remove_member,
+            requests.RemoveEtcdMember: self._remove_member,
             requests.AskRevision: 5,
             requests.FindListening: [],
             requests.PingNodes: {},
@@ -207,7 +207,7 @@ class ScriptedMachine:
             self.members.append(EtcdMember("id-new", "", request.peer_url, "", True))
         return [*self.members]
 
-    def _remove_member(self, request: requests.RemoveMember) -> None:
+    def _remove_member(self, request: requests.RemoveEtcdMember) -> None:
         self.members = [member for member in self.members if member.id != request.member_id]
 
     def remove(self, path: str) -> None:

@@ -23,7 +23,7 @@ from tests.unit.core.membership.scripted_machine import (
 )
 
 COMMIT_CLAIM = f"commit {CLAIM_KEY}"
-REMOVAL = f"RemoveMember id-a through {B}"
+REMOVAL = f"RemoveEtcdMember id-a through {B}"
 PEER_LEAVES = {CLAIM_KEY: "b", heartbeat_key("b"): {DEPARTED: True}}
 FROZEN = Status(services={"ct:1": ServiceRecord("freeze", "a", "7")})
 

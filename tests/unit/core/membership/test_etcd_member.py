@@ -33,7 +33,7 @@ from tests.unit.core.membership.scripted_machine import (
 )
 
 ENDPOINTS = [PEER.client_url]
-REMOVAL = f"RemoveMember id-a through {B}"
+REMOVAL = f"RemoveEtcdMember id-a through {B}"
 PUT_ASIDE = "RenamePath hacore hacore.old1"
 
 

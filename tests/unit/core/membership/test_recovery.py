@@ -67,7 +67,7 @@ class Survivor(ScriptedMachine):
         self.put({PAIR_KEY: None})
 
     def recover(self) -> None:
-        self.run(recovery.recover_member(Takeover()))
+        self.run(recovery.recover_etcd_member(Takeover()))
 
     def let_peer_show(self, sign: str) -> None:
         match sign:

@@ -40,7 +40,7 @@ ELSEWHERE = "192.0.2.9"
 def test_third_machine_votes_after_both_others_have_withdrawn(machine: ScriptedMachine) -> None:
     machine.remove(LOG_FILE)
     machine.answers[Pause] = lambda _: machine.put({PAIR_KEY: {WITHDRAWN: ["a", "b"]}})
-    machine.run(shape_changes.join_member(ENDPOINTS, "c", C, replaces=False))
+    machine.run(shape_changes.join_etcd_member(ENDPOINTS, "c", C, replaces=False))
     assert machine.has_done(
         f"AddLearner {C}", "restart etcd", f"commit {ETCD_KEY}", COMMIT_PAIR, COMMIT_PAIR, f"PromoteLearner {C}"
     )
@@ -79,23 +79,26 @@ def test_only_replace_discards_the_members_of_this_machine(
 ) -> None:
     machine.members.append(replace(make_member("a", ELSEWHERE), id="id-moved"))
     machine.lists[A] = []
-    machine.run(shape_changes.join_member(ENDPOINTS, "a", A, replaces=replaces))
-    assert [effect.split()[1] for effect in machine.effects if effect.startswith("RemoveMember")] == removed
+    machine.run(shape_changes.join_etcd_member(ENDPOINTS, "a", A, replaces=replaces))
+    assert [effect.split()[1] for effect in machine.effects if effect.startswith("RemoveEtcdMember")] == removed
     assert (LOG_FILE in machine.files) != replaces
 
 
 def test_replace_keeps_a_member_that_works(machine: ScriptedMachine) -> None:
-    machine.run(shape_changes.join_member(ENDPOINTS, "a", A, replaces=True))
+    machine.run(shape_changes.join_etcd_member(ENDPOINTS, "a", A, replaces=True))
     assert machine.members == [OWN, PEER]
 
 
 def test_pair_without_a_list_of_its_voters_takes_only_its_own_nodes(machine: ScriptedMachine) -> None:
     machine.put({ETCD_KEY: None})
-    for steps in (shape_changes.join_member(ENDPOINTS, "c", C, replaces=True), shape_changes.offer_vote([], "c", C)):
+    for steps in (
+        shape_changes.join_etcd_member(ENDPOINTS, "c", C, replaces=True),
+        shape_changes.offer_vote([], "c", C),
+    ):
         with pytest.raises(RefusedError, match="can get no third machine"):
             machine.run(steps)
         assert machine.effects == []
-    machine.run(shape_changes.join_member(ENDPOINTS, "a", A, replaces=False))
+    machine.run(shape_changes.join_etcd_member(ENDPOINTS, "a", A, replaces=False))
     assert not any(effect.startswith("commit") for effect in machine.effects)
     machine.put({PAIR_KEY: None})
     machine.run(shape_changes.offer_vote(ENDPOINTS, "c", C))
@@ -104,7 +107,7 @@ def test_pair_without_a_list_of_its_voters_takes_only_its_own_nodes(machine: Scr
 @pytest.mark.parametrize("step", ["join", "enter", "settle"])
 def test_nothing_changes_without_the_store(machine: ScriptedMachine, step: str) -> None:
     steps: dict[str, RequestGenerator[None]] = {
-        "join": shape_changes.join_member(ENDPOINTS, "c", C, replaces=True),
+        "join": shape_changes.join_etcd_member(ENDPOINTS, "c", C, replaces=True),
         "enter": shape_changes.enter_voter("c", C),
         "settle": shape_changes.settle_pair(ENDPOINTS),
     }
@@ -215,7 +218,7 @@ def test_pair_begins_after_the_third_voter_is_removed(machine: ScriptedMachine) 
     machine.put({PAIR_KEY: None, ETCD_KEY: THREE_URLS})
     machine.members.append(THIRD)
     machine.run(shape_changes.remove_voter(ENDPOINTS, "c"))
-    assert machine.effects == [f"RemoveMember id-c through {B}", f"commit {ETCD_KEY}"]
+    assert machine.effects == [f"RemoveEtcdMember id-c through {B}", f"commit {ETCD_KEY}"]
     machine.run(shape_changes.settle_pair(ENDPOINTS))
     assert machine.get(PAIR_KEY) is True
     assert "are a pair" in machine.reports[0]

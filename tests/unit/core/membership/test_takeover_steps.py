@@ -238,7 +238,7 @@ def test_takeover_continues_the_same_store_without_the_peer(
         if "SwitchOff" in daemon.effects:
             break
     assert daemon.has_done(
-        *("stop etcd", "SwitchOff", "WriteFile takeover", "start etcd", f"RemoveMember id-c through {A}"),
+        *("stop etcd", "SwitchOff", "WriteFile takeover", "start etcd", f"RemoveEtcdMember id-c through {A}"),
         *(f"commit {heartbeat_key('b')}", "stop etcd", "RemovePath takeover", "start --no-block etcd"),
     )
     assert is_switched_off(daemon.snapshot, "b")
