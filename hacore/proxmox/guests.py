@@ -234,7 +234,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         if judge_end(observations := self.observe(sid, config)).answer is YES:
             return observations
         if operation := self._find_operation(sid, self.node):
-            raise ServiceError(f"{sid}: it is not powered off during its {operation}")
+            raise ServiceError(f"it is not powered off during its {operation}", sid)
         self._run_tool(sid, KILL_WAIT_S, "stop", "--skiplock", "1")
         wait_until(lambda: self._has_ended(sid, config), KILL_WAIT_S, POLL_INTERVAL_S)
         return [Report("stopped", f"{self.tool} has stopped it"), *self.observe(sid, config)]
@@ -257,7 +257,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
                 send_signal(processes[pid], signal.SIGKILL)
         for task in tasks:
             if task.operation == "migration" or not wait_for_tasks([task], KILL_WAIT_S):
-                raise ServiceError(f"{sid}: its {task.operation} is still in progress (process {task.process.pid})")
+                raise ServiceError(f"its {task.operation} is still in progress (process {task.process.pid})", sid)
         return self.stop(sid, config, 0)
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
@@ -281,7 +281,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         except ServiceError as problem:
             if self.find_lock(sid, config, ()) or self._find_node(sid) != self.node:
                 raise
-            raise MoveFailedError(str(problem)) from problem
+            raise MoveFailedError(problem.reason) from problem
         return self._find_node(sid) == target and self._has_ended(sid, config)
 
     def _is_starter(self, number: str, process: Process) -> bool:
@@ -318,7 +318,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         owner = self._find_node(sid)
         if lock := self._read_settings(sid, owner).get("lock"):
             if lock not in STALE_LOCKS or self._find_operation(sid, owner):
-                raise ServiceError(f"{sid}: its lock '{lock}' is not known to be stale, so it is not removed")
+                raise ServiceError(f"its lock '{lock}' is not known to be stale, so it is not removed", sid)
             _run_checked(sid, CALL_TIMEOUT_S, "sh", "-c", REMOVE_LOCK_SCRIPT, self._config_path(sid, owner))
 
     def _find_operation(self, sid: str, node: str) -> str:
@@ -339,7 +339,9 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         """See :meth:`Inspectable.check_recovery`."""
         owner = self._find_node(sid)
         if not owner:
-            raise NoSuchServiceError(f"{sid}: no node has a guest of this type with this id; see `{self.tool} list`")
+            raise NoSuchServiceError(
+                "no node has a guest of this type with this id", sid, advice=f"see `{self.tool} list`"
+            )
         disks = self._list_local_disks(sid, owner)
         if not disks:
             return ""
@@ -366,17 +368,19 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         disks = self._list_local_disks(sid, owner)
         if not disks:
             return
-        text = f"{sid}: its disks are on {owner}"
+        text = f"its disks are on {owner}"
         if _is_online(sid, owner):
-            raise ServiceError(f"{text}; to move them, run `{self.tool} migrate {_guest_id(sid)} {self.node}` there")
+            raise ServiceError(
+                text, sid, advice=f"to move them, run `{self.tool} migrate {_guest_id(sid)} {self.node}` there"
+            )
         if not ProxmoxSettings.get(sid, config, "recover_from_replica"):
-            raise ServiceError(f"{text}, which is offline; start that node, or see `hacore doctor`")
+            raise ServiceError(f"{text}, which is offline", sid, advice="start that node, or see `hacore doctor`")
         if not (all(disks.values()) and self.node in _list_replica_nodes(sid)):
-            raise ServiceError(f"{text}, and are not all replicated to {self.node}")
+            raise ServiceError(f"{text}, and are not all replicated to {self.node}", sid)
         for disk in disks:
             content = f"/nodes/{self.node}/storage/{disk.partition(':')[0]}/content"
             if disk not in {entry["volid"] for entry in _query(sid, content, "--vmid", _guest_id(sid))}:
-                raise ServiceError(f"{text}, and {self.node} has no replica of {disk}")
+                raise ServiceError(f"{text}, and {self.node} has no replica of {disk}", sid)
 
     # ----------------------------------------------------------------------------------------------- querying Proxmox
 
@@ -403,7 +407,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         match fields := self._run_tool(sid, CALL_TIMEOUT_S, "status").split():
             case ["status:", status]:
                 return status
-        raise ServiceError(f"{sid}: {self.tool} status printed {' '.join(fields)!r}")
+        raise ServiceError(f"{self.tool} status printed {' '.join(fields)!r}", sid)
 
     def _find_node(self, sid: str) -> str:
         """Return the node that has the guest's configuration; "" if none has."""
@@ -411,7 +415,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         find = ("find", f"{PVE_ROOT}/nodes", "-mindepth", "3", "-maxdepth", "3", "-path", pattern)
         nodes = [Path(line).parts[-3] for line in _run_checked(sid, CALL_TIMEOUT_S, *find).splitlines()]
         if len(nodes) > 1:
-            raise ServiceError(f"{sid}: its configuration exists on several nodes: {', '.join(nodes)}")
+            raise ServiceError(f"its configuration exists on several nodes: {', '.join(nodes)}", sid)
         return nodes[0] if nodes else ""
 
     def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
@@ -424,7 +428,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         disks = self._list_local_disks(sid, self.node)
         for path in disks:
             if path.startswith("/"):
-                obstacle = f"{sid}: {path} cannot be moved; if all nodes share it, give it the option shared=1"
+                obstacle = f"{path} cannot be moved; if all nodes share it, give it the option shared=1"
                 return NodeTies(has_local_data=True, obstacle=obstacle)
         return NodeTies(has_local_data=True)
 
@@ -434,21 +438,21 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         if owner == self.node:
             return
         if not owner:
-            raise ServiceError(f"{sid}: no node has a guest with this id")
+            raise ServiceError("no node has a guest with this id", sid)
         if verdicts.find_holder(self.node, owner, released_by, partial(self._status_on, sid)):
-            raise ServiceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
+            raise ServiceError(f"{owner} has its configuration, and it may run there", sid, advice="see hacore status")
         self._require_disks(sid, config, owner)
         self._move_config(sid, owner, self.node)
 
     def _move_config(self, sid: str, source: str, target: str) -> None:
         if "lock" in self._read_settings(sid, source):
-            raise ServiceError(f"{sid}: it is locked on {source}")
+            raise ServiceError(f"it is locked on {source}", sid)
         if target != self.node and not _is_online(sid, target):  # the guest would wait for that node
-            raise ServiceError(f"{sid}: {target} is offline in Proxmox; see pvecm status")
+            raise ServiceError(f"{target} is offline in Proxmox", sid, advice="see pvecm status")
         paths = self._config_path(sid, source), self._config_path(sid, target)
         _run_checked(sid, CALL_TIMEOUT_S, "mv", "--no-clobber", "--no-target-directory", *paths)
         if self._find_node(sid) != target:
-            raise ServiceError(f"{sid}: could not move its configuration from {source} to {target}")
+            raise ServiceError(f"could not move its configuration from {source} to {target}", sid)
 
     def _status_on(self, sid: str, node: str) -> str | None:
         """Return the status of the guest on another node; None if that node is offline."""
@@ -494,7 +498,7 @@ class CtDriver(_Guest):
 def _guest_id(sid: str) -> str:
     number = sid.partition(":")[2]
     if not number.isdecimal() or str(int(number)) != number or int(number) < MIN_GUEST_ID:
-        raise ServiceError(f"{sid}: the id of a Proxmox guest is a number from {MIN_GUEST_ID}, such as vm:100")
+        raise ServiceError(f"the id of a Proxmox guest is a number from {MIN_GUEST_ID}, such as vm:100", sid)
     return number
 
 
@@ -505,7 +509,7 @@ def _parse_options(value: str) -> dict[str, str]:
 def _run_checked(sid: str, timeout_s: float, *command: str, watch: Callable[[], None] = lambda: None) -> str:
     starts_task = command[1] in {"start", "migrate"}
     result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"}, watch=watch)
-    return result.require_success(f"{sid}: {' '.join(command[:2])}")
+    return result.require_success(" ".join(command[:2]), sid)
 
 
 def _abort_tasks(sid: str, tasks: list[GuestTask]) -> None:
@@ -516,7 +520,7 @@ def _abort_tasks(sid: str, tasks: list[GuestTask]) -> None:
             signal_tasks(chosen, number)
             if wait_for_tasks(tasks, ABORT_WAIT_S):
                 return
-    raise ServiceError(f"{sid}: its {tasks[0].operation} cannot be ended (process {tasks[0].process.pid})")
+    raise ServiceError(f"its {tasks[0].operation} cannot be ended (process {tasks[0].process.pid})", sid)
 
 
 def _query(sid: str, path: str, *options: str, kind: type = list) -> Any:
@@ -536,7 +540,7 @@ def _run_json(sid: str, kind: type, *command: str) -> Any:
         if isinstance(answer, kind):
             return answer
     expected = "object" if kind is dict else "array"
-    raise ServiceError(f"{sid}: {' '.join(command)} did not print a JSON {expected}")
+    raise ServiceError(f"{' '.join(command)} did not print a JSON {expected}", sid)
 
 
 def _is_online(sid: str, node: str) -> bool:
@@ -544,4 +548,4 @@ def _is_online(sid: str, node: str) -> bool:
     match _run_json(sid, dict, "cat", f"{PVE_ROOT}/.members"):
         case {"cluster": {"quorate": 1}, "nodelist": dict(nodes)}:
             return node in nodes and nodes[node].get("online") == 1
-    raise ServiceError(f"{sid}: this node has no quorum in the Proxmox cluster; see pvecm status")
+    raise ServiceError("this node has no quorum in the Proxmox cluster", sid, advice="see pvecm status")

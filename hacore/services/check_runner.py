@@ -21,6 +21,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.process_search import in_session
 from hacore.linux.tasks import BackgroundTask
 from hacore.linux.tcp import connect_to_any
+from hacore.services import known_secrets
 from hacore.services.execution import helper_process
 from hacore.services.execution.helper_process import HelperTimeoutError
 
@@ -62,7 +63,7 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
         result = CheckResult("failed", "the answer is not HTTP")
     except Exception as problem:  # whatever it is: the end of a check's thread would have its node fenced
         result = CheckResult("unknown", str(problem.__cause__ or problem))
-    reason = result.reason
+    reason = known_secrets.mask(result.reason)
     if result.outcome == "failed" and not check.command:
         address = check.tcp or urlsplit(check.http).netloc  # the rest of a URL may have a secret
         reason += f" at {address}"

@@ -78,7 +78,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
         """Raise :class:`ServiceError` for a wrong name or setting."""
         DrbdSettings.parse(sid, config)
         if re.fullmatch(r"all|(minor-)?\d+", _name(sid)):
-            raise ServiceError(f"{sid}: DRBD's tools do not take this for the name of one resource; rename it")
+            raise ServiceError("DRBD's tools do not take this for the name of one resource", sid, advice="rename it")
 
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
@@ -91,12 +91,14 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Raise an error that names the fix, unless module, files and kernel are as the handler needs them."""
         if not MODULE_STATUS.exists() or not MODULE_STATUS.read_text().startswith("version: 8.4."):
-            raise StartRefusedError(f"{sid}: DRBD 8.4 is not loaded; run `apt-get install drbd-utils; modprobe drbd`")
+            raise StartRefusedError(
+                "DRBD 8.4 is not loaded", sid, advice="run `apt-get install drbd-utils; modprobe drbd`"
+            )
         files = _read_files(sid)
         nodes = self._list_nodes(files)
         if self.node not in nodes or len({*nodes} - {self.node}) != 1:
             sections = f"`on {self.node}`, `on PEER`; the host names must be the names of the nodes"
-            raise StartRefusedError(f"{sid}: define {_name(sid)} in /etc/drbd.d, with two sections: {sections}")
+            raise StartRefusedError(f"define {_name(sid)} in /etc/drbd.d, with two sections: {sections}", sid)
         _require_safe(sid, files)
 
     def check_recovery(self, sid: str, config: Config) -> str:
@@ -170,7 +172,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
         def promote() -> None:
             if disks := set(_read_state(sid)["device disk"]) - {"UpToDate", "Consistent"}:
                 advice = "connect it to its peer, or see 'DRBD refuses the disk' in docs/howto/postgresql-drbd.md"
-                raise ServiceError(f"{sid}: its disk on {self.node} is {min(disks)}; {advice}")
+                raise ServiceError(f"its disk on {self.node} is {min(disks)}", sid, advice=advice)
             _run(sid, "drbdadm", "primary", _name(sid))
 
         _retry(promote, DrbdSettings.get_timeout_s(config, "start_timeout_s"))
@@ -198,7 +200,7 @@ def _name(sid: str) -> str:
 
 def _report_role(sid: str, state: State) -> Report:
     if "Primary" in state["resource role"]:
-        return Report("running", f"it is still primary; see `drbdadm status {_name(sid)}`")
+        return Report("running", "it is still primary", f"see `drbdadm status {_name(sid)}`")
     return Report("stopped")
 
 
@@ -206,7 +208,7 @@ def _run(sid: str, *command: str) -> str:
     result = run(sid, command, COMMAND_TIMEOUT_S)
     if result.code != 0:  # the last line of the output only names the command
         reason = " ".join(result.errors.split()) or result.reason
-        raise ServiceError(f"{sid}: `{' '.join(command)}` failed: {reason}")
+        raise ServiceError(f"`{' '.join(command)}` failed: {reason}", sid)
     return result.output
 
 
@@ -250,7 +252,7 @@ def _list_missing_lines(text: str) -> list[str]:
 
 def _require_safe(sid: str, files: str) -> None:
     if risk := _explain_risk(sid, files, _read_state(sid)):
-        raise StartRefusedError(f"{sid}: {risk}")
+        raise StartRefusedError(risk, sid)
 
 
 def _explain_risk(sid: str, files: str, state: State) -> str:

@@ -130,7 +130,7 @@ def find_held(names: Collection[str]) -> dict[str, Leftover | Unknown]:
         present |= {name for it in containers if it.is_running or it.id in ids for name in it.names}
         # Only its engine has the name of a container, so one that runs without its engine may be any.
         if ids - {container.id for container in containers}:
-            doubt = Unknown("containers run, but their engine does not answer; start it")
+            doubt = Unknown("containers run, but their engine does not answer", "start it")
             held = {name: doubt for name in names if name.startswith("container:")}
     return held | {name: _describe_held(name) for name in names if name in present}
 

@@ -26,14 +26,14 @@ def list_members(sid: str, config: Config) -> list[Part]:
     """Return the parts of a group in start order. Raises :class:`ServiceError`."""
     ids = config.get("members")
     if not isinstance(ids, list) or not ids or not all(isinstance(part_id, str) for part_id in ids):
-        raise ServiceError(f"{sid}: a group needs a list of members, such as --members ocf:disk,unit:db")
+        raise ServiceError("a group needs a list of members, such as --members ocf:disk,unit:db", sid)
     parts = [Part(part_id, config.get(name_member(part_id), {})) for part_id in ids]
     for part in parts:
         if is_group(part.sid):
-            raise ServiceError(f"{part.sid}: unknown type 'group' for a member; groups cannot be nested")
+            raise ServiceError("unknown type 'group' for a member; groups cannot be nested", part.sid)
         stem = part.sid.removesuffix(".timer") if part.sid.startswith("unit:") else part.sid
         if "." in stem or name_member(part.sid) == "members":
-            raise ServiceError(f"{sid}: rename {part.sid}; a member's name cannot contain a dot or be 'members'")
+            raise ServiceError(f"rename {part.sid}; a member's name cannot contain a dot or be 'members'", sid)
         if not isinstance(part.config, Mapping):
-            raise ServiceError(f"{sid}: write the settings of {part.sid} as --set {name_member(part.sid)}.KEY=VALUE")
+            raise ServiceError(f"write the settings of {part.sid} as --set {name_member(part.sid)}.KEY=VALUE", sid)
     return parts

@@ -132,7 +132,7 @@ def _run_ip(sid: str, parameters: Parameters, *arguments: str) -> str:
     namespace = parameters.get("network_namespace")
     options = ("-netns", namespace) if namespace else ()
     command = ("ip", *options, *arguments)
-    return run(sid, command, CALL_TIMEOUT_S).require_success(f"{sid}: {' '.join(command)}")
+    return run(sid, command, CALL_TIMEOUT_S).require_success(" ".join(command), sid)
 
 
 def _find_disk(device: str) -> Path:

@@ -24,7 +24,7 @@ from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import is_locked
 from hacore.linux.netlink import list_server_ports
 from hacore.linux.tasks import share_calls
-from hacore.services import registry, systemctl
+from hacore.services import known_secrets, registry, systemctl
 from hacore.services.execution import pause
 from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
@@ -75,7 +75,7 @@ class StartedConfigs(StartRecords):
             write_service_file(path, msgspec.json.encode(_Record(boot_id(), dict(config))))
         except OSError as problem:
             self._unsaved[sid] = config
-            raise ServiceError(f"{sid}: cannot write {path}: {problem}") from problem
+            raise ServiceError(f"cannot write {path}: {problem}", sid) from problem
         self._unsaved.pop(sid, None)
 
     def remove(self, sid: str) -> None:
@@ -203,6 +203,7 @@ class LocalHost(ServiceHost):
     list_exclusive_uses = staticmethod(registry.list_exclusive_uses)
     read_clock_s = staticmethod(now_s)
     pause = staticmethod(pause)
+    make_public = staticmethod(known_secrets.make_public)
 
     def get_driver(self, sid: str) -> ServiceDriver:
         return registry.find_driver(sid)(self.home, self.node, self.emit)

@@ -32,7 +32,6 @@ from hacore.core.evidence.observations import (
     PendingStart,
     Report,
     Software,
-    Unknown,
 )
 from hacore.core.evidence.verdicts import NO, judge_end
 from hacore.core.operations.driver import (
@@ -50,6 +49,7 @@ from hacore.core.operations.driver import (
     Uses,
     as_service_error,
     find_stop_timeout_s,
+    observe_error,
 )
 from hacore.linux import process_search
 from hacore.linux.process_search import command_line
@@ -214,6 +214,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
     stop_timeout_s = 60.0
     can_continue_elsewhere = False  # no agent that may pass its start on to a daemon counts as contained
     runs_commands = True
+    logs_own_output = False  # its log lists the agent's actions, and each error has the output of its own
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -242,7 +243,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check that the agent is installed. ``validate-all`` is not run, because it may need the service's disk."""
         if not (agent := locate_agent(sid, config)).exists():
-            raise NotProvisionedError(f"{sid}: {agent} does not exist; install the agent")
+            raise NotProvisionedError(f"{agent} does not exist", sid, advice="install the agent")
 
     def read_details(self, sid: str, config: Config) -> Details:
         return ServiceProcesses(self.home, sid).details
@@ -280,7 +281,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         try:
             return [report, *resource.observe_remains(LEFTOVER_S if report.state == "stopped" else 0.0)]
         except (ServiceError, OSError) as problem:  # a failure that the agent has reported still counts
-            return [report, Unknown(str(problem).removeprefix(f"{sid}: "))]
+            return [report, observe_error(sid, problem)]
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return the answer of ``monitor``, without the searches for remains, which scan all processes."""
@@ -294,7 +295,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         if resource.is_being_started():
             return
         for report in resource.observe_link():
-            raise ServiceError(f"{sid}: {report.text}")
+            raise ServiceError(report.text, sid, advice=report.advice)
         timeout_s = OcfSettings.get_timeout_s(config, "start_timeout_s")
         if OcfSettings.get(sid, config, "validate"):
             result = resource.run_action("validate-all", timeout_s)
@@ -325,7 +326,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         if failure:
             # The error of the agent Filesystem names no process.
             cause = isinstance(check, MountCheck) and explain_failed_unmount(resource.read_parameters())
-            raise ServiceError(f"{sid}: {cause}") if cause else failure
+            raise ServiceError(cause, sid) if cause else failure
         # A mount needs no such help: its agent has killed and unmounted what can be, and the rest belongs to others.
         if isinstance(check, AddressCheck):
             check.release(sid, resource.read_parameters())
@@ -406,15 +407,15 @@ class _Resource:
         except HelperTimeoutError as problem:
             if self.agent in ENGINE_AGENTS:
                 raise
-            return Report("silent", str(problem).removeprefix(f"{self.sid}: "))
+            return Report("silent", problem.reason.text)
         if result.code in RUNNING_CODES:
             return Report("running", f"{self.name} reports that it runs")
         if result.code == NOT_RUNNING:
             return Report("stopped", f"{self.name} reports that it is not running")
         if result.code in BROKEN_CODES:
-            return Report("failed", f"the service has failed: {result.reason}")
+            return Report("failed", f"the service has failed: {result.reason}", output=result.last_lines)
         text = f"{self.name} cannot determine whether it runs: {_failure_reason(result)}"
-        return Report("missing" if result.code == NOT_INSTALLED else "error", text)
+        return Report("missing" if result.code == NOT_INSTALLED else "error", text, output=result.last_lines)
 
     def observe_remains(self, within_s: float) -> Observations:
         """Return what the kernel has of the service. Its processes get up to ``within_s`` to end."""
@@ -439,7 +440,7 @@ class _Resource:
         """Return a failure if the service needs a network link that is down. IPaddr2 does not notice."""
         interface = self.config.get("require_link")
         if interface and not has_link(self.sid, self.read_parameters(), interface):
-            return [Report("failed", f"{interface} has no link; see `ip link show {interface}`")]
+            return [Report("failed", f"{interface} has no link", f"see `ip link show {interface}`")]
         return []
 
     # -------------------------------------------------------------------------------------------------------- actions
@@ -456,12 +457,12 @@ class _Resource:
     def make_error(self, text: str, result: ProcessResult, kind: type[ServiceError]) -> ServiceError:
         """Return an error of this kind, unless the agent has reported that it lacks something."""
         error = NotInstalledError if result.code == NOT_INSTALLED else kind
-        return error(f"{self.sid}: {text}: {_failure_reason(result)}")
+        return error(f"{text}: {_failure_reason(result)}", self.sid, output=result.last_lines)
 
     def run_action(self, action: str, timeout_s: float) -> ProcessResult:
         sid, processes, is_start = self.sid, self.processes, action == "start"
         if lack := self.explain_missing_agent():
-            raise NotInstalledError(f"{sid}: {lack}")
+            raise NotInstalledError(lack, sid)
         variables = make_agent_environment(sid, self.program, self.read_parameters(), self._node)
         variables |= processes.read_mark()
         variables["OCF_RESKEY_CRM_meta_timeout"] = f"{timeout_s * 1000:.0f}"

@@ -74,7 +74,7 @@ def observe_storage(
         drain_s, timeout_s = (0.0, 0.0) if is_urgent else (DRAIN_S, until_s - now_s())
         unsent_to = _end_connections(server_ports, drain_s, timeout_s)
     except (OSError, ServiceError) as problem:
-        return [Unknown(f"its pending writes cannot be examined: {problem}; stop it again")]
+        return [Unknown(f"its pending writes cannot be examined: {problem}", "stop it again")]
     names = [disk.describe() for disk in disks]
     return [*find_pending_writes(Barriers(names, not have_rings_ended, can_see_rings, silent, writing, unsent_to))]
 

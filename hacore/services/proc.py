@@ -47,6 +47,7 @@ from hacore.linux.tasks import share_calls
 from hacore.services import footprint
 from hacore.services.execution import raise_if_cancelled, wait_until
 from hacore.services.execution.helper_process import SHELL_CANNOT_RUN_CODES, clean_environment
+from hacore.services.last_output import read_log_end
 from hacore.services.service_processes import KILL_WAIT_S, ServiceProcesses, service_file
 from hacore.services.settings import AbsolutePath, Environment, TypeSettings, read_text
 
@@ -56,7 +57,6 @@ EXEC_WAIT_S = 10.0
 """How long a start waits for the exec of the command, which may be on a disk that hangs."""
 MIN_UPTIME_S = 0.3
 """A service that exits sooner than this after its start counts as failed to start."""
-LOG_EXCERPT_BYTES = 500
 
 # The shell keeps its input until the exec, to restore it after the braces. So its end shows that the command runs.
 _LAUNCHER = ["/bin/sh", "-c", 'read -r _ && cd -P "$1" || exit 126; shift; { exec "$@"; } < /dev/null', "sh"]
@@ -170,12 +170,12 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             footprint.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
             if processes.is_main_alive():
                 return
-            advice = f"see {log}"
+            advice = f"see `hacore logs {sid}`"
             if self._open_processes(sid).find_remaining() is not None:
                 advice = "its command must stay in the foreground"
             elif _exit_codes.get(log) in SHELL_CANNOT_RUN_CODES:
                 advice = "fix that on each node, or correct the service with `hacore edit`"
-            raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; {advice}")
+            raise ServiceError("exited right after its start", sid, output=read_log_end(log, log_start), advice=advice)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Send SIGTERM to all processes of the service, and SIGKILL after the timeout."""
@@ -204,7 +204,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         make_private_directory(path.parent)
         with os.fdopen(lock_fd := open_lock_file(path)):
             if not wait_until(lambda: file_locks.try_lock(lock_fd), wait_s, 0.01):
-                raise ServiceError(f"{sid}: another start or stop is still in progress after {wait_s:g} s")
+                raise ServiceError(f"another start or stop is still in progress after {wait_s:g} s", sid)
             try:
                 yield
             finally:
@@ -227,7 +227,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
                     gate.recv(1)
             except TimeoutError:
                 processes.kill()
-                raise ServiceError(f"{processes.sid}: its command was not executed within {EXEC_WAIT_S:g} s") from None
+                raise ServiceError(f"its command was not executed within {EXEC_WAIT_S:g} s", processes.sid) from None
 
     def _spawn(self, processes: ServiceProcesses, settings: ProcSettings, launcher_input: socket.socket) -> int:
         """Start the launcher, and return its pid."""
@@ -258,20 +258,13 @@ def _prepare_user(sid: str, name: str) -> tuple[list[str], dict[str, str]]:
     try:
         user = pwd.getpwnam(name)
     except KeyError:
-        raise ServiceError(f"{sid}: this node has no user {name}; run `useradd --system {name}` on each node") from None
+        raise ServiceError(
+            f"this node has no user {name}", sid, advice=f"run `useradd --system {name}` on each node"
+        ) from None
     if not (setpriv := shutil.which("setpriv")):
-        raise ServiceError(f"{sid}: the setting user needs the program setpriv; install util-linux")
+        raise ServiceError("the setting user needs the program setpriv", sid, advice="install util-linux")
     prefix = [setpriv, f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--init-groups", "--"]
     return prefix, {"HOME": user.pw_dir, "USER": name, "LOGNAME": name}
-
-
-def _last_log_line(log: Path, offset: int) -> str:
-    """Return the last line that a service has logged since ``offset``, as it usually says why the service exited."""
-    with log.open("rb") as file:
-        size = file.seek(0, os.SEEK_END)
-        file.seek(max(offset if offset <= size else 0, size - LOG_EXCERPT_BYTES))  # a start rotates long logs
-        last_line = file.read().decode(errors="replace").strip().rpartition("\n")[2].strip()
-    return f": {last_line!r}" if last_line else ""
 
 
 @share_calls

@@ -45,7 +45,7 @@ def find_driver(sid: str) -> type[ServiceDriver]:
     try:
         return SERVICE_TYPES.load(_require_valid_id(sid).partition(":")[0])
     except PluginError as problem:
-        raise DriverUnavailableError(f"{sid}: {problem}") from None
+        raise DriverUnavailableError(str(problem), sid) from None
 
 
 def _require_valid_id(sid: str) -> str:
@@ -65,7 +65,7 @@ def list_parts(sid: str, config: Config) -> list[Part]:
         # Each registration moves by itself, so the members could end up on different nodes.
         if is_registered(find_driver(part.sid)) and is_group(sid):
             raise ServiceError(
-                f"{sid}: {part.sid} cannot be part of a group; add it alone, and see `hacore cluster rule`"
+                f"{part.sid} cannot be part of a group", sid, advice="add it alone, and see `hacore cluster rule`"
             )
     return parts
 

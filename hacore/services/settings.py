@@ -18,7 +18,8 @@ from msgspec import Meta, Struct
 from msgspec.structs import FieldInfo
 
 from hacore.core.operations.driver import Config, ServiceError, get_duration_s
-from hacore.linux.file_access import SecretFileError, read_secret
+from hacore.linux.file_access import SecretFileError
+from hacore.services import known_secrets
 
 Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=sys.float_info.max, description="a number of seconds, 0 or more")]
 Flag: TypeAlias = Annotated[bool, Meta(description="true or false")]
@@ -47,12 +48,12 @@ class TypeSettings(Struct, frozen=True, kw_only=True):
         for key in config:
             if key not in fields:
                 known = ", ".join(name.removesuffix("_s") for name in fields)
-                raise ServiceError(f"{sid}: unknown key {key!r} (known: {known})")
+                raise ServiceError(f"unknown key {key!r} (known: {known})", sid)
         values = {key: cls.get(sid, config, key) for key in fields}
         try:
             return cls(**values)
         except ValueError as problem:
-            raise ServiceError(f"{sid}: {problem}") from None
+            raise ServiceError(str(problem), sid) from None
 
     @classmethod
     def get(cls, sid: str, config: Config, key: str) -> Any:
@@ -63,12 +64,12 @@ class TypeSettings(Struct, frozen=True, kw_only=True):
         field = _list_fields(cls)[key]
         if key in config:
             if _has_zero_byte(config[key]):  # no argument, variable or path can contain one
-                raise ServiceError(f"{sid}: {key!r} contains a zero byte")
-            return convert_setting(f"{sid}: {key.removesuffix('_s')!r}", config[key], field.type)
+                raise ServiceError(f"{key!r} contains a zero byte", sid)
+            return convert_setting(repr(key.removesuffix("_s")), config[key], field.type, sid)
         if field.required:
             description = _find_description(field.type)
             advice = f"it must be {description}" if description else f"add --set {key}=VALUE"
-            raise ServiceError(f"{sid}: {key!r} is missing; {advice}")
+            raise ServiceError(f"{key!r} is missing", sid, advice=advice)
         return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
 
     @classmethod
@@ -95,7 +96,7 @@ def _has_zero_byte(value: object) -> bool:
     return isinstance(value, str) and "\0" in value
 
 
-def convert_setting(subject: str, value: object, kind: Any) -> Any:
+def convert_setting(subject: str, value: object, kind: Any, sid: str = "") -> Any:
     """Return the value as ``kind``. Raises :class:`ServiceError` about the subject, or about its wrong entry."""
     try:
         return msgspec.convert(value, kind)
@@ -106,9 +107,9 @@ def convert_setting(subject: str, value: object, kind: Any) -> Any:
     if get_origin(plain) is dict and isinstance(value, Mapping):
         name_kind, entry_kind = get_args(plain)
         for name, entry in value.items():
-            convert_setting(f"{subject}: the name {name!r}", name, name_kind)
-            convert_setting(f"{subject}: {name}", entry, entry_kind)
-    raise ServiceError(text)
+            convert_setting(f"{subject}: the name {name!r}", name, name_kind, sid)
+            convert_setting(f"{subject}: {name}", entry, entry_kind, sid)
+    raise ServiceError(text, sid)
 
 
 def _find_description(kind: Any) -> str:
@@ -124,6 +125,6 @@ def _find_description(kind: Any) -> str:
 def read_text(sid: str, value: str | SecretFile) -> str:
     """Return a configured text. Raises :class:`ServiceError` if it is in a file that cannot be read."""
     try:
-        return value if isinstance(value, str) else read_secret(value["file"])
+        return value if isinstance(value, str) else known_secrets.read(value["file"])
     except SecretFileError as problem:
-        raise ServiceError(f"{sid}: cannot read the secret in {problem}; fix that file on each node") from None
+        raise ServiceError(f"cannot read the secret in {problem}", sid, advice="fix that file on each node") from None

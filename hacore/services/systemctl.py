@@ -22,7 +22,7 @@ def call(sid: str, *arguments: str) -> str:
     """Return the output of systemctl. Raises :class:`ServiceError`."""
     environment = {"LC_ALL": "C.UTF-8", "TZ": "UTC"}
     result = run(sid, ("systemctl", "--no-ask-password", *arguments), CALL_TIMEOUT_S, environment)
-    return result.require_success(f"{sid}: systemctl {arguments[0]}")
+    return result.require_success(f"systemctl {arguments[0]}", sid)
 
 
 def queue_stops(sid: str, units: Collection[str], *options: str) -> None:

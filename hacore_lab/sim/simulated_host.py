@@ -336,7 +336,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         """Count a start or a stop, and raise ServiceError if it has a fault."""
         self._services.driver_calls[operation, self.node, service, part] += 1
         if self._services.faults.find_symptom(self.node, service, part, operation):
-            raise ServiceError(f"{part}: its {operation} has failed")
+            raise ServiceError(f"its {operation} has failed", part)
 
     def _crash_later(self, service: str, part: str) -> Task:
         """Let a part that is in a crash loop crash, unless it has been started again by then."""
@@ -395,7 +395,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         resources = self._sim.store[RESOURCES].value
         if busy := self._services.find_lock(service):
             if busy.is_in_progress != is_abort or not (is_abort or busy.operation in STALE_LOCKS):
-                raise ServiceError(f"{sid}: its lock is not known to be stale")
+                raise ServiceError("its lock is not known to be stale", sid)
             self._sim.write(RESOURCES, {**resources, service: {**resources[service], "lock": ""}})
 
     def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
@@ -424,7 +424,7 @@ class GuestDriver(SimulatedDriver, Claiming):
 
     def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         if holder := self.read_registration(sid, config, released_by).holder:
-            raise ServiceError(f"{sid}: it may run on {holder}")
+            raise ServiceError(f"it may run on {holder}", sid)
         self._services.owners[sid] = self.node
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:

@@ -66,7 +66,7 @@ class ServiceCalls:
         if (failed := supervisor.find_failed()) and failed.problem:
             with suppress(ServiceError):
                 self._wait(supervisor.stop(None))
-            raise ServiceError(str(failed.problem))
+            raise ServiceError(failed.problem.reason)
 
     def _supervise(self, service: Service) -> Supervisor:
         """Return a supervisor that runs the tasks of the parts at once, in this thread."""
@@ -81,7 +81,7 @@ class ServiceCalls:
         service = self._open(sid, config)
         appeared = service.update_side_effects(service.observe())
         if appeared is None:
-            raise ServiceError(f"{sid}: its side effects cannot be examined")
+            raise ServiceError("its side effects cannot be examined", sid)
         return list_unexplained(appeared, service.footprints.holds, ())
 
     def adopt(self, sid: str, config: Config) -> None:

@@ -45,27 +45,28 @@ def check_parameters(sid: str, config: Config) -> None:
     if not sid.startswith("ocf:"):
         return
     agent_name, agent = agent_id(sid, config), locate_agent(sid, config)
-    subject = f"{sid}: {config['agent']}"
+    written = config["agent"]
     if needs_pacemaker(agent_name):
-        raise ServiceError(f"{subject} needs Pacemaker's tools; {PACEMAKER_ADVICE}")
+        raise ServiceError(f"{written} needs Pacemaker's tools", sid, advice=PACEMAKER_ADVICE)
     if not agent.exists():
         return
     result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, make_agent_environment(sid, agent, {}, ""))
     try:
         meta_data = ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
     except ElementTree.ParseError as error:
-        raise ServiceError(f"{sid}: cannot parse the meta-data of {config['agent']}: {error}") from error
+        raise ServiceError(f"cannot parse the meta-data of {config['agent']}: {error}", sid) from error
     roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]
     if (roles and "Started" not in roles) or agent_name in PROMOTABLE_AGENTS:
         raise ServiceError(
-            f"{subject} works only as a promotable clone, but hacore runs one instance and never promotes it; use an "
-            "agent for a single instance, on shared storage or after a member drbd:RESOURCE"
+            f"{written} works only as a promotable clone, but hacore runs one instance and never promotes it",
+            sid,
+            advice="use an agent for a single instance, on shared storage or after a member drbd:RESOURCE",
         )
     described, given = meta_data.iterfind("parameters/parameter"), OcfSettings.get(sid, config, "parameters")
     known = {element.get("name", ""): element.get("required") == "1" for element in described}
     for name in given:
         if name not in known:
-            raise ServiceError(f"{subject} has no parameter {name!r} (known: {', '.join(sorted(known))})")
+            raise ServiceError(f"{written} has no parameter {name!r} (known: {', '.join(sorted(known))})", sid)
     for name, is_required in known.items():
         if is_required and name not in given:
-            raise ServiceError(f"{subject} requires the parameter {name!r}")
+            raise ServiceError(f"{written} requires the parameter {name!r}", sid)

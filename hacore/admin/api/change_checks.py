@@ -292,7 +292,7 @@ def check_new_service(
     try:
         service = open_service(sid, resource.config, home, node, resource.holds)
         if refusal := service.check_starters().explain(sid, nodes):
-            raise RefusedError(refusal)
+            raise RefusedError(str(refusal))
         risk = check_recovery(service)
     except (NoSuchServiceError, StartRefusedError) as problem:
         raise RefusedError(str(problem)) from None

@@ -189,7 +189,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield WarningCode.LOCAL_DATA(sid, risk, fix)
         if search.found:
             yield WarningCode.SERVICE_OTHER_STARTER(
-                sid, search.explain(sid, node_names_of(snapshot)), "do that on every node"
+                sid, str(search.explain(sid, node_names_of(snapshot))), "do that on every node"
             )
     for conflict in change_checks.find_disk_conflicts(resources, resources):
         yield WarningCode.SERVICE_DISK_CONFLICT("", conflict, change_checks.DISK_ADVICE)

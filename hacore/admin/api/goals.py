@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from hacore.admin.explain.cluster_view import ClusterView, describe_failure, shorten_reason
+from hacore.admin.explain.cluster_view import ClusterView, describe_failure
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
@@ -28,6 +28,7 @@ from hacore.core.errors import OperationFailedError
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.linux.clock import time_of_day_s
 
 STILL_REQUESTED = "The request remains in effect."
@@ -209,7 +210,7 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
     was_serving = sid in before.services and is_serving(before, sid)
     was_unhealthy = sid in before.services and before.services[sid].health == UNHEALTHY
     failures = [
-        f"{sid} has failed on {node}: {problem.reason.removeprefix(f'{sid}: ')}"
+        describe_failure(sid, f"{sid} has failed on {node}", problem.explain())
         for node, lrm in view.lrms.items()
         if (problem := lrm.problems.get(sid)) and problem != before.lrms.get(node, _NO_REPORT).problems.get(sid)
     ]
@@ -217,16 +218,17 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
         failures = []
     if service.restart != "requested":  # until then, the reports are about the former run
         if service.health == UNHEALTHY and not was_unhealthy:
-            failures.append(f"{sid} fails its health check on {service.node}: {service.health_reason}")
+            reason = Reason(Cause.UNHEALTHY, sid, service.health_reason or "")
+            failures.append(describe_failure(sid, f"{sid} fails its health check on {service.node}", reason))
         exits = view.lrms[service.node].exits.get(sid, 0), before.lrms.get(service.node, _NO_REPORT).exits.get(sid, 0)
         if exits[0] > exits[1]:
             when = "" if was_serving else " just after its start"
-            cause = f": {shorten_reason(sid, loop.first_cause)}" if loop else ""
-            failures.append(f"{sid} has failed on {service.node}{when}{cause}")
+            cause = loop.explain() if loop else None
+            failures.append(describe_failure(sid, f"{sid} has failed on {service.node}{when}", cause))
     if failures:
-        failure = describe_failure(sid, "", failures[0])
+        failure = failures[0]
         raise OperationFailedError(
-            f"{failure.cause}. The request remains in effect, so hacore tries again; {failure.remedy}."
+            f"{failure.reason}. The request remains in effect, so hacore tries again; {failure.remedy}."
         )
     if view.manager.shutdown:
         raise _make_failure(view, sid)
@@ -360,10 +362,10 @@ def describe_move(sid: str, view: ClusterView) -> str:
 
 def _explain_failed_move(view: ClusterView, sid: str, record: ServiceRecord, target: str) -> str:
     if record.failed_target == target and record.move_problem:
-        return f"failed on {record.node}: {shorten_reason(sid, record.move_problem)}"
+        return f"failed on {record.node}: {record.move_problem}"
     for node in (record.node, target):
         if reason := find_last_reason(view.snapshot, sid, node):
-            return f"failed on {node}: {shorten_reason(sid, reason)}"
+            return f"failed on {node}: {reason}"
     return f"failed, was undone, or gave way to a recovery; see `hacore why {sid}`"
 
 

@@ -61,7 +61,7 @@ def _find_own_obstacle(directory: Path, draft: Draft, sid: str, node: str) -> st
         return str(problem)
     except ServiceError:  # the search may work for the node, which runs as root
         return ""
-    return starters.explain(sid) if starters.outlasts_stop else ""
+    return str(starters.explain(sid) or "") if starters.outlasts_stop else ""
 
 
 def _check_dependencies(draft: Draft) -> Iterator[str]:

@@ -15,11 +15,12 @@ def validate(sid: str, config: Config) -> None:
     parts = list_parts(sid, config)
     names = [name_member(part.sid) for part in parts]
     if len(set(names)) < len(names):
-        raise ServiceError(f"{sid}: its members need different names after the colon")
+        raise ServiceError("its members need different names after the colon", sid)
     if unknown := sorted(config.keys() - {"members", *names}):
         raise ServiceError(
-            f"{sid}: {unknown[0]!r} is not a member ({', '.join(names)}); write --set MEMBER.KEY=VALUE, or "
-            f"remove the settings of a former member with --set {unknown[0]}="
+            f"{unknown[0]!r} is not a member ({', '.join(names)})",
+            sid,
+            advice=f"write --set MEMBER.KEY=VALUE, or remove the settings of a former member with --set {unknown[0]}=",
         )
     for part in parts:
         try:

@@ -5,7 +5,6 @@ Nothing here reads a clock, a file or the network. The fields of the structs are
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
@@ -13,6 +12,7 @@ from typing import Literal
 from urllib.parse import urlsplit
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from hacore.admin.explain.codes import Condition, WarningCode, join_texts
 from hacore.admin.explain.document_repair import advise_repair
@@ -24,8 +24,8 @@ from hacore.core.documents.node_reports import (
     ReplicaReport,
     ServiceProblem,
     describe_defects,
-    describe_failed_check,
     describe_hang,
+    find_failed_check,
     find_problem,
     read_current,
     reports_on_new_service,
@@ -74,6 +74,7 @@ from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.start_order import describe_waits
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import ENDED_THREAD, STATE_DISK, WHOLE, Busy, Health, Snapshot, Votes
 
 
@@ -271,7 +272,9 @@ class RunEvidence(Struct, frozen=True):
 
     state: Literal["running", "down", "unknown"]
     reason: str = ""
-    """Why the state is not ``running``; "" if another condition explains that."""
+    """Why the state is ``unknown``; "" if another condition explains that."""
+    failure: Reason | None = None
+    """Why the state is ``down``; None if another condition explains that."""
 
 
 class ClusterView(Struct, frozen=True, dict=True):
@@ -573,10 +576,10 @@ class ClusterView(Struct, frozen=True, dict=True):
         if lrm.is_paused(sid) or result in {"down", "failed"}:
             return RunEvidence("down")
         absent = _select_absent(lrm.health.get(record.request_id, {}))
-        if down := [_describe_part(part, health) for part, health in absent.items() if health.state != UNOBSERVED]:
-            return RunEvidence("down", down[0])
+        if down := [_explain_part(part, health) for part, health in absent.items() if health.state != UNOBSERVED]:
+            return RunEvidence("down", failure=down[0])
         if outdated or absent:
-            return RunEvidence("unknown", _describe_part(*min(absent.items())) if absent else outdated)
+            return RunEvidence("unknown", str(_explain_part(*min(absent.items()))) if absent else outdated)
         # Only a master finds out that a node has failed. Its absence has a warning of its own.
         return RunEvidence("running" if result == "success" and self.has_master else "unknown")
 
@@ -586,7 +589,8 @@ class ClusterView(Struct, frozen=True, dict=True):
         if record.state != "started" or sid in self.problems or not self.has_current_report(record.node):
             return ""
         parts = self.lrms[record.node].health.get(record.request_id, {})
-        return next((_describe_part(part, health) for part, health in parts.items() if health.state == UNOBSERVED), "")
+        reasons = (_explain_part(part, health) for part, health in parts.items() if health.state == UNOBSERVED)
+        return str(next(reasons, ""))
 
     def has_current_report(self, node: str) -> bool:
         """Whether the status of the node's LRM counts."""
@@ -648,10 +652,12 @@ class ClusterView(Struct, frozen=True, dict=True):
         lrms, problems = {node: self.lrms[node] for node in self.manager.nodes}, {}
         for sid, record in self.manager.services.items():
             if record.state == "new":
-                if failed_check := describe_failed_check(self.snapshot, self.manager, sid, record):
+                if failed_check := find_failed_check(self.snapshot, self.manager, sid, record):
+                    node, reason = failed_check
                     text = f"{sid} is not started, because it is unknown whether it runs already"
                     remedy = "if the service is configured wrongly, run `hacore edit`"  # it has no output yet
-                    problems[sid] = describe_failure(sid, text, failed_check, "the check is repeated", remedy)
+                    failure = describe_failure(sid, text, reason, "the check is repeated", remedy)
+                    problems[sid] = replace(failure, cause=f"the check of {sid} fails on {node}: {failure.cause}")
             elif stop := self.describe_failing_stop(sid, record):
                 problems[sid] = stop
             elif problem := find_problem(lrms, record, sid, self.timing):
@@ -683,9 +689,14 @@ class ClusterView(Struct, frozen=True, dict=True):
         problem = lrm.problems.get(sid)
         if not (problem and problem.is_for_shutdown and self.has_current_report(record.node)) or lrm.mode == "active":
             return None
-        return self.describe_stuck(sid, f"{sid} cannot be stopped for the shutdown of {record.node}", problem.reason)
+        return self.describe_stuck(sid, f"{sid} cannot be stopped for the shutdown of {record.node}", problem.explain())
 
-    def describe_stuck(self, sid: str, text: str, cause: str) -> Condition:
+    def find_last_failure(self, sid: str) -> Reason | None:
+        """Return why the last operation on the service has failed on its node; None if it has not."""
+        problem = self.lrms[self.services[sid].node].problems.get(sid)
+        return problem.explain() if problem else None
+
+    def describe_stuck(self, sid: str, text: str, cause: Reason | None) -> Condition:
         """Return the condition of a service whose stop has failed, and is repeated."""
         remedy = self.advise_fencing(self.manager.services[sid].node, "to recover it elsewhere")
         return describe_failure(sid, f"{text}, and may still run", cause, "the stop is retried", remedy)
@@ -732,11 +743,13 @@ def _select_absent(parts: Mapping[str, Health]) -> dict[str, Health]:
     return {part: health for part, health in parts.items() if health.state in _DOWN_STATES}
 
 
-def _describe_part(part: str, health: Health) -> str:
-    if health.state == UNOBSERVED and health.reason:
-        return join_texts(": ", part, health.reason)
+def _explain_part(part: str, health: Health) -> Reason:
+    """Return why a part, or WHOLE, is not known to run."""
+    reason = health.explain()
+    if health.state == UNOBSERVED and reason.text:
+        return replace(reason, subject=part)
     subject = part or "it"
-    return join_texts(": ", f"{subject} is {health.state}", health.reason)
+    return replace(reason, subject="", text=join_texts(": ", f"{subject} is {health.state}", reason.text))
 
 
 def _build_part(
@@ -783,34 +796,31 @@ def _find_pending_restart(
     return "needed" if started_version < resource.version else None
 
 
-_ADVICE = re.compile(r"(.*?); ((?:run|see|install|use|fix|remove|name|give|on every node,) [^']*)")
-"""Drivers write an error as "problem; what to do". What a program has printed is in quotes, and so is no advice."""
+def _advise_on_failure(sid: str, reason: Reason | None) -> str:
+    """Return what to do about a service that does not work. Without any other advice, that is to read its log."""
+    if reason and reason.advice:
+        return reason.advice
+    advice = f"see `hacore logs {sid}`"
+    if reason and reason.code is Cause.UNHEALTHY:  # the log has nothing about a check of the wrong address
+        return f"if the health check is wrong, correct it with `hacore edit`; otherwise {advice}"
+    return advice
 
 
-def shorten_reason(sid: str, reason: str) -> str:
-    """Return a node's reason without the service's name, and without the path of a log that `hacore logs` shows."""
-    return reason.removeprefix(f"{sid}: ").partition("; see /")[0]
-
-
-def split_advice(sid: str, reason: str) -> tuple[str, str]:
-    """Return the cause and the advice in a node's reason."""
-    reason = shorten_reason(sid, reason)
-    found = _ADVICE.fullmatch(reason)
-    return (found[1], found[2]) if found else (reason, "")
-
-
-def describe_failure(sid: str, text: str, reason: str = "", outlook: str = "", remedy: str = "") -> Condition:
-    """Return the condition of a service that does not work. Without any other advice, that is to read its log."""
-    cause, advice = split_advice(sid, reason)
-    default = f"see `hacore logs {sid}`"
-    if "health check" in text + cause:  # the log has nothing about a check of the wrong address
-        default = f"if the health check is wrong, correct it with `hacore edit`; otherwise {default}"
-    return WarningCode.SERVICE_PROBLEM(sid, text, join_texts("; ", advice, remedy) or default, cause, outlook)
+def describe_failure(
+    sid: str, text: str, reason: Reason | None = None, outlook: str = "", remedy: str = ""
+) -> Condition:
+    """Return the condition of a service that does not work. ``remedy`` follows the advice of the reason."""
+    cause = ""
+    if reason:
+        cause = reason.describe(sid)
+        remedy = join_texts("; ", reason.advice, remedy)
+    return WarningCode.SERVICE_PROBLEM(sid, text, remedy or _advise_on_failure(sid, reason), cause, outlook)
 
 
 def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> Condition:
     """Return what is wrong with the service, and what hacore does about it."""
-    node, reason = problem.node, shorten_reason(sid, problem.reason)
+    node = problem.node
+    reason = problem.reason
     if problem.is_cleanup:
         return view.describe_stuck(sid, f"{sid} has failed on {node}, cannot be stopped", reason)
     if problem.next_attempt_at_s is None:
@@ -824,5 +834,5 @@ def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, reco
     outlook = f"another attempt in {wait_s:.0f} s" if wait_s >= 1 else "another attempt now"
     if wait_s < 1 and view.is_crashing(sid):
         outlook = ""  # a pause may come first, which the warning of the crash loop states
-    cause = reason if {*nodes} == {node} else f"on {node}, {reason}"
-    return describe_failure(sid, view.describe_attempts(sid, nodes), cause, outlook)
+    failure = describe_failure(sid, view.describe_attempts(sid, nodes), reason, outlook)
+    return failure if {*nodes} == {node} else replace(failure, cause=f"on {node}, {failure.cause}")

@@ -11,7 +11,6 @@ from math import inf
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.admin.explain.cluster_view import split_advice
 from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.wording import (
     describe_entry,
@@ -279,7 +278,7 @@ def _explain_restart(course: Sequence[Entry]) -> str:
     problem = next((it.about.get("problem", "") for it in course if it.event == "operation_failed"), "")
     for entry in course:
         if entry.event in EXIT_EVENTS:
-            return join_texts(": ", "because it had failed", split_advice(entry.services[0], problem)[0])
+            return join_texts(": ", "because it had failed", problem)
         if entry.event == "member_failed":
             return f"because its member {entry.about.get('member')} had failed"
         if entry.event == "changed" and "restart_version" in entry.about:

@@ -27,6 +27,7 @@ from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_restart_pause_s, find_stable_run_s
 from hacore.core.manager.start_order import STOPPING_STATES, describe_requirement, find_awaited_stops
+from hacore.core.protocol.reasons import Cause, Reason
 
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
@@ -52,7 +53,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
         outlook = f"it counts as stable after a run of {find_stable_run_s(loop, view.timing):g} s"
         if loop.is_down:
             outlook = f"it is started again after a pause of {find_restart_pause_s(loop, view.timing):g} s"
-        failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.first_cause, outlook)
+        failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.explain(), outlook)
         yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)
     yield from _check_departure(view, sid, service)
@@ -84,7 +85,7 @@ def _check_sparing(view: ClusterView, sid: str) -> Conditions:
     is_stuck = record.state == "error" or record.failed_stops or record.is_move_held or (problem and problem.is_cleanup)
     if is_stuck and (reason := explain_sparing_for_stop(view.snapshot, view.manager, view.votes, node)):
         text = f"{sid} has --fence-if-stuck, but {node} is not fenced"
-        yield describe_failure(sid, text, reason, remedy=view.advise_fencing(node, "to recover it now"))
+        yield WarningCode.SERVICE_PROBLEM(sid, text, view.advise_fencing(node, "to recover it now"), reason)
 
 
 def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
@@ -108,22 +109,22 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Co
             cause=f"{node} has stopped responding",
             outlook=f"unless {node} returns, it is fenced",
         )
-    elif reason and service.observed == "down":
-        yield describe_failure(sid, f"{sid} is down on {node}", reason, view.describe_restart(sid))
-    elif cause := _find_early_crash(view, sid):
-        yield describe_failure(sid, f"{sid} is not ready on {node}, and has crashed during its start", cause)
+    elif service.observed and (failure := view.evidence[sid].failure):
+        yield describe_failure(sid, f"{sid} is down on {node}", failure, view.describe_restart(sid))
+    elif crash := _find_early_crash(view, sid):
+        yield describe_failure(sid, f"{sid} is not ready on {node}, and has crashed during its start", crash)
     elif cause := reason or view.explain_unobserved_start(sid):
         yield _describe_doubt(view, sid, service, cause)
 
 
-def _find_early_crash(view: ClusterView, sid: str) -> str:
-    """Return why a group was repaired before all its members were ready, while they are still not; else ""."""
+def _find_early_crash(view: ClusterView, sid: str) -> Reason | None:
+    """Return why a group was repaired before all its members were ready, while they are still not; else None."""
     record = view.manager.services[sid]
     lrm, id_ = view.lrms[record.node], record.request_id
     if record.state != "started" or record.running or lrm.results.get(id_) != "success":
-        return ""
+        return None
     loop = lrm.crash_loops.get(id_)
-    return "" if not loop or loop.is_looping or is_ready(lrm.health.get(id_, {})) else loop.first_cause
+    return None if not loop or loop.is_looping or is_ready(lrm.health.get(id_, {})) else loop.explain()
 
 
 def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: str) -> Condition:
@@ -247,7 +248,8 @@ def _advise_thaw(view: ClusterView, node: str) -> str:
 def _describe_error(view: ClusterView, sid: str) -> Condition:
     service = view.services[sid]
     places = join_texts(" or ", service.node, service.target)
-    cause = (service.last_failure or "").removeprefix(f"{sid}: ")
+    failure = view.find_last_failure(sid)
+    cause = failure.describe_with_advice(sid) if failure else ""
     if service.target:
         cause = join_texts("; ", "its node was changed during a live move", cause)
     remedy = f"fix the cause, then run `hacore stop {sid}`; start it again afterwards"
@@ -290,7 +292,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
         remedy = f"if dpkg asks a question there, answer it; {reset}" if busy.is_upgrade else ""
         yield WarningCode.WAITS_FOR_OPERATION(sid, f"{left_alone} until its {busy.operation} has ended", remedy)
     elif record and record.failed_stops:
-        yield view.describe_stuck(sid, f"{sid} cannot be stopped on {service.node}", service.last_failure or "")
+        yield view.describe_stuck(sid, f"{sid} cannot be stopped on {service.node}", view.find_last_failure(sid))
     elif failure:
         yield failure
     elif service.start_order:
@@ -378,7 +380,8 @@ def _check_health(sid: str, service: ServiceStatus) -> Conditions:
     """Yield the result of the health check, the members that cannot be stopped or monitored, and absent members."""
     node, cause = service.node, service.health_reason or ""
     if service.health == UNHEALTHY:
-        failure = describe_failure(sid, f"{sid} fails its health check on {node}", cause, "it is restarted")
+        reason = Reason(Cause.UNHEALTHY, sid, cause)
+        failure = describe_failure(sid, f"{sid} fails its health check on {node}", reason, "it is restarted")
         yield replace(failure, code=WarningCode.SERVICE_UNHEALTHY)
     elif service.health == UNKNOWN:
         yield WarningCode.HEALTH_UNKNOWN(

@@ -229,7 +229,7 @@ def _describe_event(entry: Entry) -> str:
             "in_place": f" in place of {about['previous']}" if about.get("previous") else "",
             "peers": join_names([it for it in about.get("peers", "").split(", ") if it != entry.node]),
             "command": format_command(about.get("command", "")),
-            "problem": about.get("problem", "").removeprefix(f"{subject}: "),
+            "problem": join_texts("; ", about.get("problem"), about.get("advice")),
         }
         sentence += " ({times} times)" if "times" in about else ""
         sentence += ": {problem}" if entry.event in FAILURE_EVENTS and "problem" in about else ""

@@ -220,7 +220,7 @@ def _validate(primitive: Primitive, checked: set[tuple[str, ...]]) -> None:
             check_parameters(sid, config)
             checked.add(key)
     except ServiceError as problem:
-        reason = str(problem).removeprefix(f"{sid}: ")
+        reason = problem.reason.describe_with_advice(sid)
         raise UntranslatableError("invalid", reason, "correct a copy of the CIB, and import that") from None
     for found in list_unstable_names(sid, config):
         advice = f"correct it in Pacemaker or in a copy of the CIB, and import again; {advise_by_this_machine(found)}"

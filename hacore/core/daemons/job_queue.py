@@ -14,6 +14,7 @@ from hacore.core.documents.checks import is_ready
 from hacore.core.documents.schema import CrashLoop, ServiceRecord, member_key
 from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing, start_pause_s
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
 
 MIN_BATCH_SIZE = 5
@@ -171,7 +172,7 @@ class CrashCounter(Struct):
             self.since_s[sid] = now_s
         if has_crashed:
             part = outcome.failed_member or sid
-            cause = outcome.problem.reason if outcome.problem else f"{part} has exited"
+            cause = outcome.problem.explain() if outcome.problem else Reason(Cause.FAILED, part, "it has exited")
             loop = remedies.add_crash(loop, cause, run_s, self._get_limit(sid, duties))
             loop = replace(loop, is_down=not runs)
         elif outcome.started or (runs and loop.is_down):

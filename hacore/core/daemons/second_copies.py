@@ -11,11 +11,13 @@ from math import inf
 from typing import ClassVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.job_queue import RunningJobs
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
-from hacore.core.documents.schema import CopyReport, reason_entry
+from hacore.core.documents.schema import CopyReport, advice_entry, reason_entry
+from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import (
     Clock,
     EmitEvent,
@@ -46,7 +48,7 @@ class PresenceChecks(Struct):
     answers: dict[str, str] = {}
     """By request id: ``running``, ``absent`` or ``unknown``."""
     _answered_s: dict[str, float] = {}
-    _reasons: dict[str, str] = {}
+    _reasons: dict[str, Reason] = {}
 
     def select(self, jobs: Sequence[Job], busy: Collection[str], duties: NodeDuties, now_s: float) -> tuple[Job, ...]:
         """Return the checks that are due, and forget answers that are no longer needed.
@@ -71,13 +73,21 @@ class PresenceChecks(Struct):
             self.answers[outcome.request_id] = outcome.code
             self._answered_s[outcome.request_id] = now_s
             if outcome.problem:  # the first one is kept, because a text with a time in it would cause a write per check
-                self._reasons.setdefault(outcome.request_id, outcome.problem.reason)
+                reason = outcome.problem.explain()
+                if reason.subject == outcome.sid:  # the request id names it
+                    reason = replace(reason, subject="")
+                self._reasons.setdefault(outcome.request_id, reason)
             else:
                 self._reasons.pop(outcome.request_id, None)
 
     def make_report(self) -> dict[str, str]:
         """Return the node's presence document."""
-        return self.answers | {reason_entry(request_id): reason for request_id, reason in self._reasons.items()}
+        report = dict(self.answers)
+        for request_id, reason in self._reasons.items():
+            report[reason_entry(request_id)] = reason.describe()
+            if reason.advice:
+                report[advice_entry(request_id)] = reason.advice
+        return report
 
 
 _STATE_BY_OUTCOME = {"": "found", "success": "stopped", "stuck": "stuck"}
@@ -240,7 +250,7 @@ class SecondCopies(Struct):
         last = self.reports.get(outcome.sid, CopyReport("gone", 0.0, 0))
         is_new = state == "found"
         if state != last.state and is_new != last.may_run:
-            reason = outcome.problem.reason if outcome.problem else ""
+            reason = outcome.problem.explain().describe_with_advice(outcome.sid) if outcome.problem else ""
             at_s = yield from ask(WallClock())
             count = last.count + 1 if is_new else last.count
             members = [*found] if is_new else last.members

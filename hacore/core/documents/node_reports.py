@@ -34,6 +34,7 @@ from hacore.core.documents.schema import (
     StaticStats,
     Status,
     Usage,
+    advice_entry,
     convert,
     dump,
     dynamic_stats_of,
@@ -47,6 +48,7 @@ from hacore.core.documents.schema import (
     static_stats_of,
 )
 from hacore.core.protocol.durations import Timing, start_pause_s
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import ENDED_THREAD, JSON, STATE_DISK, Health, Snapshot
 
 T = TypeVar("T")
@@ -233,13 +235,15 @@ def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: s
     return {node: PRESENCE_REPORT.read(snapshot, node).get(request_id, "") for node in sorted(others)}
 
 
-def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: ServiceRecord) -> str:
-    """Return why a node cannot check whether the new service runs there; "" if no node reports a reason."""
-    reasons = collect_reports(snapshot, status, reason_entry(record.request_id), record.node)
+def find_failed_check(snapshot: Snapshot, status: Status, sid: str, record: ServiceRecord) -> tuple[str, Reason] | None:
+    """Return a node that cannot check whether the new service runs there, and why; None if none reports a reason."""
     if record.node in status.nodes and (problem := lrm_of(snapshot, record.node).problems.get(sid)):
-        reasons = {record.node: problem.reason} | reasons
-    failures = ((node, reason.removeprefix(f"{sid}: ")) for node, reason in reasons.items() if reason)
-    return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in failures), "")
+        return record.node, problem.explain()
+    for node, text in collect_reports(snapshot, status, reason_entry(record.request_id), record.node).items():
+        if text:
+            advice = PRESENCE_REPORT.read(snapshot, node).get(advice_entry(record.request_id), "")
+            return node, Reason(Cause.OTHER, sid, text, advice=advice)
+    return None
 
 
 def load_reports_of(snapshot: Snapshot) -> dict[str, LoadReport]:
@@ -339,7 +343,7 @@ class ServiceProblem(Struct, frozen=True):
     """The last failed operation on a service that should run."""
 
     node: str
-    reason: str
+    reason: Reason
     next_attempt_at_s: float | None
     """The time of day of the next start; None if the service was running and cannot be monitored."""
     is_cleanup: bool = False
@@ -357,13 +361,15 @@ def find_problem(
     problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
     own = problems.get(record.node)
     if own and lrms[record.node].results.get(record.request_id) == "unknown":
-        return ServiceProblem(record.node, own.reason, None, own.is_cleanup)
+        return ServiceProblem(record.node, own.explain(), None, own.is_cleanup)
     if record.running or not (own or (problems and record.has_failed_starts)):
         return None
     node, last = max(problems.items(), key=lambda item: item[1].at_s)
     tries = last.tries if node == record.node else 0
     next_attempt_at_s = last.at_s + start_pause_s(timing, record.failed_cycles + tries)
-    return ServiceProblem(node, last.reason, next_attempt_at_s, has_start_failed=tries > 0 or record.has_failed_starts)
+    return ServiceProblem(
+        node, last.explain(), next_attempt_at_s, has_start_failed=tries > 0 or record.has_failed_starts
+    )
 
 
 def describe_defects(snapshot: Snapshot, node: str) -> str:
@@ -394,7 +400,7 @@ def describe_hang(subject: str) -> str:
 def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
     """Return why the last operation on the service failed on this node; "" if none did. Raises DocumentError."""
     problem = lrm_of(snapshot, node).problems.get(sid)
-    return problem.reason if problem else ""
+    return problem.explain().describe_with_advice(sid) if problem else ""
 
 
 def summarize_health(parts: Mapping[str, Health]) -> Health | None:
@@ -404,15 +410,6 @@ def summarize_health(parts: Mapping[str, Health]) -> Health | None:
             if health.state == state:
                 return Health(state, f"{part}: {health.reason}" if part and health.reason else health.reason)
     return None
-
-
-MAX_REASON_LENGTH = 300
-"""How many characters of a problem are published."""
-
-
-def shorten_reason(text: str) -> str:
-    """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
-    return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])
 
 
 def describe_doubtful_start(node: str, lack: Lack | str) -> str:

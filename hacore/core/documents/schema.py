@@ -41,6 +41,7 @@ from hacore.core.documents.time_units import format_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, Busy, Document, Health, Problem, Snapshot
 
 # --------------------------------------------------------------------------------------- names of services and nodes
@@ -417,6 +418,12 @@ class CrashLoop(Struct, frozen=True, omit_defaults=True):
     """False after a single crash, unless that has reached ``crash_limit``."""
     is_down: bool = False
     """Whether no start has followed the last crash yet."""
+    detail: Reason | None = None
+    """The parts of ``first_cause``. Release 0.3.0 reads and writes only that text."""
+
+    def explain(self) -> Reason:
+        """Return the reason for the first crash, also for a report that has only its text."""
+        return self.detail or Reason(Cause.OTHER, "", self.first_cause)
 
 
 class Status(Struct, omit_defaults=True):
@@ -901,3 +908,8 @@ def agent_lock_of(snapshot: Snapshot, node: str) -> Lock:
 def reason_entry(request_id: str) -> str:
     """The entry of a presence document that has the reason for a failed check."""
     return f"{request_id} reason"
+
+
+def advice_entry(request_id: str) -> str:
+    """The entry of a presence document that has the advice of that reason."""
+    return f"{request_id} advice"

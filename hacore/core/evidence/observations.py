@@ -29,6 +29,9 @@ class Report(Struct, frozen=True):
 
     state: Literal["running", "stopped", "failed", "error", "silent", "missing"]
     text: str = ""
+    advice: str = ""
+    output: str = ""
+    """The last lines that the program has printed."""
 
 
 class PendingStart(Struct, frozen=True):
@@ -81,6 +84,7 @@ class Unknown(Struct, frozen=True):
     """Stands for any observation that could not be made."""
 
     text: str
+    advice: str = ""
 
 
 # --------------------------------------------------------------------------------------------------- systemd units

@@ -40,6 +40,7 @@ from hacore.core.evidence.observations import (
     Unmonitored,
     abbreviate,
 )
+from hacore.core.protocol.reasons import Cause, Reason
 
 STOPPED_STATES = frozenset({"inactive", "failed"})
 MACHINE_TARGET = re.compile(
@@ -343,8 +344,8 @@ def _explain_overdue(starting: Iterable[Unit], timeout_s: float) -> list[str]:
     return [f"{unit.name} is still starting after start_timeout, {timeout_s:g} s" for unit in overdue]
 
 
-def explain_failed_start(units: Sequence[Unit]) -> str:
-    """Return why the units do not work right after their start; "" if they do, or are still starting."""
+def explain_failed_start(sid: str, units: Sequence[Unit]) -> Reason | None:
+    """Return why the units do not work right after their start; None if they do, or are still starting."""
     for unit in list_needed(units):
         if not (failure := _explain_failure(unit)):
             continue
@@ -352,8 +353,8 @@ def explain_failed_start(units: Sequence[Unit]) -> str:
             failure = f"{unit.name} exited right after its start ({unit.result})"
         elif unit.state == "inactive":  # systemd unloads such a unit, and with it the reason
             failure = f"{unit.name} has exited without an error, or a condition or a dependency has prevented its start"
-        return f"{failure}; see `journalctl -u {unit.name}`"
-    return ""
+        return Reason(Cause.FAILED, sid, failure, advice=f"see `journalctl -u {unit.name}`")
+    return None
 
 
 def list_needed(units: Sequence[Unit]) -> list[Unit]:

@@ -19,6 +19,7 @@ from enum import Enum
 from typing import Literal, TypeAlias, assert_never
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.evidence.observations import (
     Evidence,
@@ -37,6 +38,7 @@ from hacore.core.evidence.observations import (
     Unmonitored,
 )
 from hacore.core.evidence.units import interpret, list_halted
+from hacore.core.protocol.reasons import Cause, Reason
 
 
 def find_holder(node: str, owner: str, released_by: Collection[str], read_status: Callable[[str], str | None]) -> str:
@@ -122,11 +124,18 @@ class Judgement(Struct, frozen=True):
         """Return the processes whose exit makes the next monitor due at once."""
         return [it.pid for it in self.observations if isinstance(it, MainProcess) and it.is_alive and it.pid]
 
-    def explain(self) -> str:
-        """Return a line for operators about a service that does not work."""
+    def explain(self) -> Reason:
+        """Return why the service does not work, or has not ended."""
         reasons = dict.fromkeys(filter(None, (self.works.reason, self.ended.reason)))
         text = ", but ".join(reasons) or "it is not running"
-        return f"{self.sid}: {text}"
+        reports = [seen for seen in self.observations if isinstance(seen, Report | Unknown)]
+        advice = next((report.advice for report in reports if report.advice), "")
+        output = next((report.output for report in reports if isinstance(report, Report)), "")
+        return Reason(Cause.OTHER, self.sid, text, output, advice)
+
+    def explain_failure(self) -> Reason:
+        """Return why a service that should run has failed."""
+        return replace(self.explain(), code=Cause.FAILED)
 
 
 _STATES: dict[tuple[Truth, Truth], State] = {(YES, NO): "running", (NO, YES): "stopped", (NO, NO): "broken"}

@@ -30,6 +30,7 @@ from hacore.core.documents.schema import (
     timing_or_default,
 )
 from hacore.core.protocol.durations import Timing, start_pause_s
+from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import Snapshot, Votes
 
 # ------------------------------------------------------------------------------------- fencing of a node that is alive
@@ -166,11 +167,12 @@ STABLE_FACTOR = 4
 """A crash loop ends with a run that is this many times as long as its longest one, and lasts MIN_STABLE_S."""
 
 
-def add_crash(loop: CrashLoop, cause: str, run_s: float, limit: int) -> CrashLoop:
+def add_crash(loop: CrashLoop, cause: Reason, run_s: float, limit: int) -> CrashLoop:
     """Return the crashes in a row after one more, which has ended a run of ``run_s``. ``limit`` is ``crash_limit``."""
     if not loop.crashes:
-        return CrashLoop(1, cause, is_looping=limit == 1)
-    return CrashLoop(loop.crashes + 1, loop.first_cause, max(loop.longest_run_s, round(run_s)), is_looping=True)
+        return CrashLoop(1, str(cause), is_looping=limit == 1, detail=cause)
+    longest_run_s = max(loop.longest_run_s, round(run_s))
+    return CrashLoop(loop.crashes + 1, loop.first_cause, longest_run_s, is_looping=True, detail=loop.detail)
 
 
 def find_restart_pause_s(loop: CrashLoop, timing: Timing) -> float:

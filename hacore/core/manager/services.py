@@ -306,7 +306,8 @@ def _has_move_interrupted(case: ServiceStep) -> bool:
 
 
 def _record_failed_move(case: ServiceStep) -> None:
-    case.new.failed_target, case.new.move_problem = case.old.target, case.problem.reason if case.problem else ""
+    case.new.failed_target = case.old.target
+    case.new.move_problem = case.problem.explain().describe_with_advice(case.sid) if case.problem else ""
     if case.old.cancellation:
         case.new.cancellation = case.old.cancellation
         case.new.move_problem = f"it was cancelled, because {case.old.cancellation}"

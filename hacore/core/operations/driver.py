@@ -23,7 +23,8 @@ from msgspec import Struct
 
 from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import HacoreError
-from hacore.core.evidence.observations import Observations, Software
+from hacore.core.evidence.observations import Observations, Software, Unknown
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, Busy, EmitEvent
 
 Config = Mapping[str, JSON]
@@ -76,8 +77,16 @@ def possible_configs(config: Config, started: Config | None) -> list[Config]:
 
 
 class ServiceError(HacoreError):
-    """An operation on a service failed, or its state could not be determined. The message is one line, for
-    operators."""
+    """An operation on a service failed, or its state could not be determined.
+
+    It takes a finished :class:`Reason`, or the fields of a new one. Its message is that reason in one line.
+    """
+
+    def __init__(
+        self, text: str | Reason, subject: str = "", *, advice: str = "", output: str = "", code: Cause = Cause.OTHER
+    ) -> None:
+        self.reason = text if isinstance(text, Reason) else Reason(code, subject, text, output, advice)
+        super().__init__(self.reason)
 
 
 class NotInstalledError(ServiceError):
@@ -114,7 +123,14 @@ def as_service_error(sid: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise ServiceError(f"{sid}: {error}") from error
+        raise ServiceError(str(error), sid) from error
+
+
+def observe_error(sid: str, error: ServiceError | OSError) -> Unknown:
+    """Return what stands for the observations of ``sid`` that the error has prevented."""
+    if isinstance(error, ServiceError):
+        return Unknown(error.reason.describe(sid), error.reason.advice)
+    return Unknown(str(error))
 
 
 class Containment(Struct, frozen=True):
@@ -150,13 +166,13 @@ class Starters(Struct, frozen=True):
         managed = tuple(name for result in results for name in result.managed)
         return cls(tuple(found), tuple(stops), tuple(commands), managed, any(it.outlasts_stop for it in results))
 
-    def explain(self, sid: str, nodes: Collection[str] = ()) -> str:
-        """Return why the service is refused; "" if no starter was found. ``nodes``: all nodes, if they are known."""
+    def explain(self, sid: str, nodes: Collection[str] = ()) -> Reason | None:
+        """Return why the service is refused; None if no starter was found. ``nodes``: all nodes, if they are known."""
         if not self.found:
-            return ""
+            return None
         place = ", ".join(sorted(nodes)) or "every node"
-        advice = [f"on {place}, run `{' && '.join(self.commands)}`"] if self.commands else []
-        return f"{sid}: only hacore may start it, but {'; '.join((*self.found, *advice))}"
+        advice = f"on {place}, run `{' && '.join(self.commands)}`" if self.commands else ""
+        return Reason(Cause.OTHER, sid, f"only hacore may start it, but {'; '.join(self.found)}", advice=advice)
 
 
 class Uses(Struct, frozen=True):
@@ -289,7 +305,7 @@ class Lockable(ServiceDriver):
         caller chooses, because an operation may have begun or ended since :meth:`find_lock`.
         """
         if busy := self.find_lock(sid, config, ()):
-            raise ServiceError(f"{sid}: hacore cannot remove its lock '{busy.operation}'")
+            raise ServiceError(f"hacore cannot remove its lock '{busy.operation}'", sid)
 
 
 class Migratable(ServiceDriver):
@@ -386,6 +402,8 @@ class Inspectable(ServiceDriver):
 
     brings_health_check: ClassVar[bool] = False
     """Whether :attr:`Details.health_check` may be set. Each probe then calls :meth:`read_details`."""
+    logs_own_output: ClassVar[bool] = True
+    """Whether :attr:`Details.output` has the output of the service itself, so that its end may explain a failure."""
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Raise :class:`ServiceError` if this node lacks something for a start, such as an image."""

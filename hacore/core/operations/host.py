@@ -11,6 +11,7 @@ from hacore.core.documents.disk_names import UnstableName
 from hacore.core.evidence.observations import Observations, PackageActivity
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError
 from hacore.core.operations.footprints import SideEffectHost
+from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import EmitEvent
 
 ServerPorts: TypeAlias = Collection[tuple[bytes, int]]
@@ -129,6 +130,10 @@ class ServiceHost(ABC):
     @abstractmethod
     def report_problem(self, sid: str, problem: Exception) -> None:
         """Show operators an error that is part of an answer."""
+
+    def make_public(self, reason: Reason) -> Reason:
+        """Return the reason as others may see it: short, and without secrets. Does no input or output."""
+        return reason.shorten()
 
     def is_disk_in_use(self, _found: UnstableName, _name: str, /) -> bool:
         """Whether the name is known to mean the disk that a service which runs here uses by that unstable name."""

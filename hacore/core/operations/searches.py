@@ -119,7 +119,7 @@ class CopySearch:
             service.stop_alone(part, None)
             self._found[job.sid].discard(part.sid)
             if self._is_copy(job, part, own):
-                raise ServiceError(f"{part.sid}: it still runs after its stop")
+                raise ServiceError("it still runs after its stop", part.sid)
         pass_full_barrier(self.host, job, ports)
 
     def _is_copy(self, job: Job, part: Part, own: Sequence[Job]) -> bool:

@@ -43,11 +43,13 @@ from hacore.core.operations.driver import (
     StartRefusedError,
     as_service_error,
     find_stop_timeout_s,
+    observe_error,
     possible_configs,
     split_config,
 )
 from hacore.core.operations.footprints import Footprints
 from hacore.core.operations.host import ServiceHost
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import EmitEvent, Job, Migrate, Start
 
 D = TypeVar("D", bound=ServiceDriver)
@@ -61,8 +63,8 @@ def collect(part: Part, observe: Callable[[str, Config], Observations]) -> Obser
     try:
         return observe(part.sid, part.config)
     except (ServiceError, OSError) as problem:
-        text = str(problem).removeprefix(f"{part.sid}: ")
-        return [Report("missing", text) if isinstance(problem, NotInstalledError) else Unknown(text)]
+        unknown = observe_error(part.sid, problem)
+        return [Report("missing", unknown.text, unknown.advice) if isinstance(problem, NotInstalledError) else unknown]
 
 
 def list_probed_names(driver: ServiceDriver, part: Part) -> Sequence[str]:
@@ -184,7 +186,7 @@ class Service:
                 started.remove_part(part)
             else:
                 started.remove(self.sid)
-            raise StartRefusedError(str(problem)) from problem
+            raise StartRefusedError(problem.reason) from problem
         self._emit("member_started", part)
 
     def start_alone(self, part: Part) -> None:
@@ -195,7 +197,7 @@ class Service:
             if not (refusal := starters.explain(part.sid)):
                 self.footprints.record_start(part, starters.managed, is_watched=driver.runs_commands)
         except ServiceError as problem:
-            refusal = str(problem)
+            refusal = problem.reason
         if refusal:
             raise StartRefusedError(refusal)
         with as_service_error(part.sid):
@@ -207,7 +209,7 @@ class Service:
             try:
                 self.stop_alone(part, None)
             except ServiceError as problem:
-                refusal += f"; {problem}"
+                refusal = replace(refusal, text=f"{refusal.text}; {problem}")
             raise ServiceError(refusal)
 
     def check_starters_of(self, part: Part) -> Starters:
@@ -253,7 +255,7 @@ class Service:
                 require_end(part.sid, remains)
             except NotInstalledError as problem:
                 if self.is_group:  # callers would take it for "no part can run here"
-                    raise ServiceError(str(problem)) from problem
+                    raise ServiceError(problem.reason) from problem
                 raise
             self.footprints.record_end(part)
             if self.is_group:
@@ -295,7 +297,7 @@ class Service:
         # service on its node, so only a sign of the part itself, or the kernel's evidence, outweighs the stop's result.
         found = judge(part.sid, collect(part, self._drivers[part.sid].observe))
         if found.state == "running":
-            raise ServiceError(f"{part.sid}: it still runs after its stop")
+            raise ServiceError("it still runs after its stop", part.sid)
         if found.is_present or judge_end([it for it in found.observations if not isinstance(it, Report)]).answer is NO:
             raise ServiceError(found.explain())
 
@@ -400,7 +402,7 @@ def find_survivor(host: ServiceHost, job: Job) -> str | Unknown:
     except Exception as problem:
         if recorded is not None or not isinstance(problem, NotInstalledError):  # otherwise it cannot run here
             text = str(problem) if isinstance(problem, ServiceError | OSError) else repr(problem)
-            return Unknown(f"its check failed: {text}")
+            return Unknown(host.make_public(Reason(Cause.OTHER, job.sid, f"its check failed: {text}")).text)
     return ""
 
 
@@ -413,7 +415,7 @@ def kill_service(host: ServiceHost, sid: str, config: Config, interrupted: Start
     kill_instances(host, sid, config)
     if interrupted and _can_continue_elsewhere(host, sid, interrupted.config):
         operation = "migration" if isinstance(interrupted, Migrate) else "start"
-        raise ServiceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
+        raise ServiceError(f"cannot verify that its interrupted {operation} has ended", sid)
     host.started.remove(sid)
 
 

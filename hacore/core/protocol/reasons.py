@@ -8,7 +8,13 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from msgspec.structs import replace
+
 from hacore.core.protocol.immutable import Immutable
+
+MAX_REASON_LENGTH = 300
+"""How many characters of each text of a reason are published."""
+OUTPUT_LINES = 3
 
 
 class Cause(StrEnum):
@@ -16,6 +22,10 @@ class Cause(StrEnum):
 
     OTHER = "other"
     """No other code applies, or the report comes from a release with different codes."""
+    FAILED = "failed"
+    """The subject has ended, or was found not to work. Its own output may show why."""
+    UNHEALTHY = "unhealthy"
+    """The subject has failed its health check."""
 
     @classmethod
     def _missing_(cls, _value: object) -> Cause:
@@ -35,3 +45,34 @@ class Reason(Immutable, omit_defaults=True):
     """The last lines that the program has printed."""
     advice: str = ""
     """What the operator can do, as an imperative."""
+
+    def __str__(self) -> str:
+        return self.describe_with_advice()
+
+    def describe(self, named: str = "") -> str:
+        """Return the cause and the output in one line. The subject is left out if the sentence has ``named`` it."""
+        line = self.text if self.subject in {"", named} else f"{self.subject}: {self.text}"
+        output = " | ".join(self.output.splitlines())
+        return f"{line}: '{output}'" if output else line
+
+    def describe_with_advice(self, named: str = "") -> str:
+        """Return the line of :meth:`describe`, followed by the advice."""
+        line = self.describe(named)
+        return f"{line}; {self.advice}" if self.advice else line
+
+    def shorten(self) -> Reason:
+        """Return the reason in a size, and with characters, that every store accepts. The end of the output is kept."""
+        lines = self.output[-MAX_REASON_LENGTH:].splitlines()
+        output = "\n".join(map(shorten_reason, lines))
+        return replace(self, text=shorten_reason(self.text), output=output, advice=shorten_reason(self.advice))
+
+
+def shorten_reason(text: str) -> str:
+    """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
+    return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])
+
+
+def select_last_lines(output: str) -> str:
+    """Return the last lines of a program's output that are not empty, for :attr:`Reason.output`."""
+    lines = [line.strip() for line in output.split("\n") if line.strip()]
+    return "\n".join(lines[-OUTPUT_LINES:])

@@ -17,6 +17,7 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 from msgspec import field
 
 from hacore.core.protocol.immutable import Immutable
+from hacore.core.protocol.reasons import Cause, Reason
 
 HIDDEN = "~"
 """Begins the keys of hidden documents. They are read only on request, so they are in no daemon's snapshot or trace."""
@@ -357,6 +358,12 @@ class Problem(Immutable):
     """Whether the operation was a stop for the shutdown of the node."""
     has_interrupted: bool = False
     """Whether the operation was a live move during which the service may have stood still."""
+    detail: Reason | None = None
+    """The parts of ``reason``. Release 0.3.0 reads and writes only that text."""
+
+    def explain(self) -> Reason:
+        """Return the reason, also for a report that has only its text."""
+        return self.detail or Reason(Cause.OTHER, "", self.reason)
 
 
 WHOLE = ""
@@ -369,6 +376,12 @@ class Health(Immutable):
     state: str
     """One of the states in :mod:`hacore.core.documents.checks`."""
     reason: str = ""
+    detail: Reason | None = None
+    """The parts of ``reason``, unless that is the result of a check, or a report of release 0.3.0."""
+
+    def explain(self) -> Reason:
+        """Return the reason, also for a report that has only its text."""
+        return self.detail or Reason(Cause.OTHER, "", self.reason)
 
 
 PACKAGE_UPGRADE = "package upgrade"

@@ -127,7 +127,7 @@ class JobOperations:
         """Add what keeps the service or its data on this node."""
         registrations = self._read_registrations()
         if obstacle := next((it.obstacle for it in registrations if it.obstacle), ""):
-            self._host.report_problem(self._sid, MoveFailedError(obstacle))
+            self._host.report_problem(self._sid, MoveFailedError(obstacle, self._sid))
             return replace(found, has_local_data=True, is_pinned=True)
         # The master may have decided the move before the side effect was published.
         is_pinned = bool(list_unexplained(found.side_effects or (), self._job.holds, self._job.unrelated))
@@ -265,11 +265,11 @@ class JobOperations:
         try:
             # Its former address or unit may belong to another service.
             if select_settings(part) not in self._list_settings():
-                raise ServiceError(f"{part.sid}: its change waits for `hacore restart {self._sid}`")
+                raise ServiceError(f"its change waits for `hacore restart {self._sid}`", part.sid)
             if server_ports is not None:
                 require_end(part.sid, self._host.observe_storage(self._sid, server_ports, skips_flush=True))
         except ServiceError as problem:
-            raise StartRefusedError(str(problem)) from problem
+            raise StartRefusedError(problem.reason) from problem
         service.start_part(part, self._job.released_by)
 
     def stop(self, request: Stop) -> Waiting[bool]:
@@ -364,10 +364,10 @@ class JobOperations:
         except ServiceError as problem:
             if self._is_current(used):
                 raise
-            raise ServiceError(
-                f"{problem}; this is the configuration it was started with. If it does not run any more, "
-                f"delete {self._host.started.locate(self._sid)}"
-            ) from problem
+            text = f"{problem.reason.text}; this is the configuration it was started with"
+            way_out = f"if it does not run any more, delete {self._host.started.locate(self._sid)}"
+            advice = "; ".join(filter(None, (problem.reason.advice, way_out)))
+            raise ServiceError(replace(problem.reason, text=text, advice=advice)) from problem
 
     def _try(self, operation: Callable[..., None], *arguments: object) -> bool:
         """Run an operation, report its failure, and return whether it succeeded."""

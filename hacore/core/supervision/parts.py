@@ -20,12 +20,12 @@ from msgspec import Struct
 from hacore.core.daemons.assignments import NodeDuties, is_check
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents import checks
-from hacore.core.documents.node_reports import shorten_reason
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Observations, PendingStart, Unknown, Unmonitored
 from hacore.core.evidence.verdicts import Context, Judgement, judge
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, split_config
 from hacore.core.operations.service import Service, require_end
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, WHOLE, Health, Job
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import part_table as protocol
@@ -69,7 +69,7 @@ class PartTask(Struct, eq=False):
         try:
             self.result = self.work()
         except Exception as problem:  # whatever it is, the state of the part is unknown
-            self.problem = problem if isinstance(problem, ServiceError) else ServiceError(f"{self.part}: {problem!r}")
+            self.problem = problem if isinstance(problem, ServiceError) else ServiceError(repr(problem), self.part)
         self.is_done = True
 
 
@@ -164,7 +164,7 @@ class PartMachine(StateMachine):
     def _report_failure(self) -> None:
         supervisor = self.supervisor
         if self.event not in {"failed", "refused"}:
-            self.problem = supervisor.explain_unhealthy(self.name) or ServiceError(self.last_seen.explain())
+            self.problem = supervisor.explain_unhealthy(self.name) or ServiceError(self.last_seen.explain_failure())
         self.is_answered = True
         self.was_tried = self.state == "stuck" or not supervisor.is_ending  # a stop includes parts that fail meanwhile
         # A stop of the whole service raises the problem, and the end of a part after an upgrade is none.
@@ -231,14 +231,20 @@ class PartMachine(StateMachine):
 
     def describe(self) -> Health | None:
         """Return its state for the LRM's status; None while it runs."""
-        state, reason = _PUBLISHED_STATES.get(self.state), ""
+        sid = self.part.sid
+        state = checks.UNOBSERVED
         if self.state == "unknown" and (self.unclear or self._is_overdue()):  # otherwise a new LRM has just begun
-            state, reason = checks.UNOBSERVED, self.last_seen.explain() if self.unclear else "its monitor is overdue"
+            reason = self.last_seen.explain() if self.unclear else Reason(Cause.OTHER, sid, "its monitor is overdue")
         elif self.state == "running" and self.may_have_exited:
-            state, reason = checks.UNOBSERVED, "a main process has exited"
-        elif self.problem:
-            state, reason = checks.STUCK if self.state == "stuck" else checks.FAILED, str(self.problem)
-        return Health(state, shorten_reason(reason.removeprefix(f"{self.part.sid}: "))) if state else None
+            reason = Reason(Cause.OTHER, sid, "a main process has exited")
+        elif problem := self.problem:
+            state = checks.STUCK if self.state == "stuck" else checks.FAILED
+            reason = problem.reason
+        else:
+            published = _PUBLISHED_STATES.get(self.state)
+            return Health(published) if published else None
+        reason = self.supervisor.service.host.make_public(reason)
+        return Health(state, reason.describe_with_advice(sid), reason)
 
 
 _PUBLISHED_STATES = dict.fromkeys(("stopped", "launching", "starting"), checks.WAITING) | {"stopping": checks.STOPPING}
@@ -384,9 +390,10 @@ class Supervisor:
         return self.supervision.health.report(self.job.sid).get(name, Health(""))
 
     def explain_unhealthy(self, name: str) -> ServiceError | None:
-        result, subject = self.get_check(name), name or self.job.sid
-        problem = f"{subject}: health check failed: {result.reason}"
-        return ServiceError(problem) if result.state == checks.UNHEALTHY else None
+        result = self.get_check(name)
+        if result.state != checks.UNHEALTHY:
+            return None
+        return ServiceError(f"health check failed: {result.reason}", name or self.job.sid, code=Cause.UNHEALTHY)
 
     def _follow_checks(self) -> None:
         """Run the checks of the parts that are up. What is unhealthy stays so until a stop has succeeded."""

@@ -140,7 +140,7 @@ class EventType(Enum):
         NOTICE,
     )
     wrong_node = "A start was requested on a node that does not have the service.", "sid", WARNING
-    operation_failed = "A start, stop, move or check of the service failed.", "sid problem", WARNING
+    operation_failed = "A start, stop, move or check of the service failed.", "sid problem advice", WARNING
 
 
 EVENTS = EventType.__members__

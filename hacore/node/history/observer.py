@@ -156,7 +156,7 @@ def _explain_move(change: SubjectChange, record: JSON, snapshot: Snapshot) -> st
     if "MIGRATE_REQUESTED" in facts or "RELOCATE_REQUESTED" in facts:
         return _explain_command(sid, target, snapshot)
     if "START_FAILED" in facts:
-        reason = find_last_reason(snapshot, sid, source).removeprefix(f"{sid}: ")
+        reason = find_last_reason(snapshot, sid, source)
         return f"its start failed on {source}: {reason}" if reason else f"its start failed on {source}"
     if "IN_MAINTENANCE" in facts:
         return f"{source} was drained"

@@ -33,7 +33,6 @@ from hacore.core.documents.node_reports import (
     LoadReport,
     NodeReport,
     is_active,
-    shorten_reason,
 )
 from hacore.core.documents.schema import Capacity, Usage, dump
 from hacore.core.operations.driver import (
@@ -45,6 +44,7 @@ from hacore.core.operations.driver import (
     ServiceError,
 )
 from hacore.core.operations.service import Service, is_upgrading
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Committed, Job, Problem
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
@@ -58,6 +58,7 @@ from hacore.node.reports.device_problems import name_device, read_problems
 from hacore.node.reports.softdog_fallback import has_fallen_back
 from hacore.node.reports.usage import Reading, read_cgroup, read_machine, read_size
 from hacore.node.stores import Store, StoreError
+from hacore.services import known_secrets
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost, open_service
 from hacore.services.pending_writes import find_hanging_mounts
@@ -165,8 +166,9 @@ class ReportPublisher(Generic[T]):
 
 def make_problem(error: BaseException) -> Problem:
     """Return an error that has just occurred, as it is published."""
-    reason = shorten_reason(str(error) if isinstance(error, ServiceError) else repr(error))
-    return Problem(reason, time_of_day_s(), has_interrupted=isinstance(error, DisruptiveMoveError))
+    reason = error.reason if isinstance(error, ServiceError) else Reason(Cause.OTHER, "", repr(error))
+    reason = known_secrets.make_public(reason)
+    return Problem(str(reason), time_of_day_s(), has_interrupted=isinstance(error, DisruptiveMoveError), detail=reason)
 
 
 MIN_FREE_MIB = 200

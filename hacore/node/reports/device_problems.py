@@ -11,9 +11,9 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
-from hacore.core.documents.node_reports import shorten_reason
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.evidence.reset import DeviceSettings
+from hacore.core.protocol.reasons import shorten_reason
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_file
 

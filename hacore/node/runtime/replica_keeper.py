@@ -49,7 +49,7 @@ class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
                 try:
                     run_on_store(replica_runs.require_current(self._node, part.sid), self._store, handlers)
                 except RefusedError as refusal:
-                    raise StartRefusedError(f"{part.sid}: {refusal}") from None
+                    raise StartRefusedError(str(refusal), part.sid) from None
 
     def is_needed(self, duties: NodeDuties, _published: object) -> bool:
         return bool(duties.status.replicas)

@@ -86,7 +86,7 @@ class TimerKeeper:
             except StoreError as problem:
                 if timer in self._held:  # a restart on the same node must work during an outage, too
                     continue
-                raise StartRefusedError(f"{timer.part_id}: its last run is unknown, because {problem}") from None
+                raise StartRefusedError(f"its last run is unknown, because {problem}", timer.part_id) from None
             assert record is not None
             with as_service_error(timer.part_id):
                 # With only its own stamp, a node repeated a daily job that another node had run just before the move.
@@ -99,7 +99,7 @@ class TimerKeeper:
         lag_s = stamp_s - time_of_day_s()
         if lag_s > MAX_CLOCK_WAIT_S:
             problem = f"its last run is {lag_s:.0f} s ahead of the clock of {self._node}, and would be repeated"
-            raise StartRefusedError(f"{timer.part_id}: {problem}; run `timedatectl` on all nodes")
+            raise StartRefusedError(str(problem), timer.part_id, advice="run `timedatectl` on all nodes")
         pause(max(0.0, lag_s))
 
     def _change_record(self, timer: _Timer, rule: _Rule) -> TimerRecord | None:

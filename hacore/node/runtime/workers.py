@@ -15,7 +15,8 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
 from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.evidence.health import HealthTracker
-from hacore.core.operations.driver import Part, ServiceError, is_duration, split_config
+from hacore.core.operations.driver import Part, ServiceError, is_duration, split_config, with_timeouts_of
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import (
     EXIT_NOTICE,
     PROGRESS_NOTICE,
@@ -43,16 +44,20 @@ from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import PartTask, Supervision, Waiting
 from hacore.linux.clock import now_s
 from hacore.linux.error_log import ErrorLog
-from hacore.linux.tasks import drain
+from hacore.linux.tasks import Task, drain
 from hacore.node.reports.collectors import make_problem
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
 from hacore.node.trace.recorder import Trace
+from hacore.services import known_secrets
 from hacore.services.execution import CancelledError, OperationThread, await_turn, raise_if_cancelled
+from hacore.services.last_output import read_last_output
 from hacore.services.local_host import LocalHost
 from hacore.services.registry import describe_service, find_driver, list_parts
 
 TURN_WAIT_S = 0.25
 """How long the next routine monitor waits for its turn. Otherwise monitors that hang would delay all others."""
+OUTPUT_WAIT_S = 0.5
+"""For how long after a failure its outcome may wait for the last output of the service."""
 MAX_SILENCE_S = 60.0
 """For how long a thread may neither wait for a command nor pause, in addition to the timeouts of its service."""
 
@@ -63,6 +68,42 @@ class WorkerThread(OperationThread):
     def __init__(self, home: Path, job: Job, operate: Callable[[], None]) -> None:
         super().__init__(home, job.sid, operate)
         self.job, self.news = job, threading.Event()
+        self.last_output: _LastOutput | None = None
+
+
+class _LastOutput:
+    """Reads the output of a failed part while the worker cleans up, because the journal may be slow to answer."""
+
+    def __init__(self, host: LocalHost, job: Job, problem: Problem) -> None:
+        self.problem = problem
+        self._completed = problem
+        self._until_s = now_s() + OUTPUT_WAIT_S
+        self._task = Task("output", partial(self._read, host, job), self._note_error)
+        self._task.start()
+
+    def _read(self, host: LocalHost, job: Job) -> None:
+        reason = self.problem.explain()
+        with suppress(ServiceError):  # the problem is reported without the output
+            config = with_timeouts_of(job.config, host.started.read(job.sid))
+            known_secrets.remember_values(config)  # an earlier LRM may have started the service
+            known_secrets.remember_files(config)
+            for part in host.list_parts(job.sid, config):
+                if part.sid == reason.subject:
+                    output = read_last_output(host.get_driver(part.sid), part)
+                    self._set_reason(replace(reason, output=output))
+
+    def _note_error(self, error: BaseException) -> None:
+        reason = self.problem.explain()
+        self._set_reason(replace(reason, text=f"{reason.text} (its output cannot be read: {error!r})"))
+
+    def _set_reason(self, reason: Reason) -> None:
+        public = known_secrets.make_public(reason)
+        self._completed = replace(self.problem, reason=str(public), detail=public)
+
+    def complete(self) -> Problem:
+        """Return the problem with the output, or without it if that is not read in time."""
+        self._task.wait(self._until_s)
+        return self._completed
 
 
 class Workers(LocalHost):
@@ -168,6 +209,7 @@ class Workers(LocalHost):
         self._problems.pop(job.sid, None)
         operations, is_cleanup = JobOperations(self, self.supervision, job), False
         try:
+            known_secrets.remember_values(job.config)
             record = self.trace.for_job(job).write_request
             outcome = run_requests(Worker(self.node, job).work(), self._handlers(job, operations), record)
             is_cleanup = outcome.code == "unknown"  # the table's outcome of a failed cleanup
@@ -189,8 +231,17 @@ class Workers(LocalHost):
         if not is_check(job):
             with self._errors.catch():  # nothing may withhold the outcome
                 self._finish_job(job)
-        outcomes.append(replace(operations.finish(outcome), problem=self._problems.pop(job.sid, None)))
+        last_problem = self._take_problem(job.sid)
+        outcomes.append(replace(operations.finish(outcome), problem=last_problem))
         self._wake()
+
+    def _take_problem(self, sid: str) -> Problem | None:
+        """Return the last problem of the calling worker, with the output of its service, and forget it."""
+        problem = self._problems.pop(sid, None)
+        worker = threading.current_thread()
+        if isinstance(worker, WorkerThread) and worker.last_output and worker.last_output.problem is problem:
+            return worker.last_output.complete()
+        return problem
 
     def _notice_exit(self, sid: str) -> None:
         self.supervision.record_exit(sid)
@@ -281,9 +332,15 @@ class Workers(LocalHost):
         self._require_current(parts)
 
     def report_problem(self, sid: str, problem: BaseException) -> None:
-        text = str(problem) if isinstance(problem, ServiceError) else repr(problem)
-        self._problems[sid] = make_problem(problem)
-        self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": text}))
+        published = self._problems[sid] = make_problem(problem)
+        reason = published.explain()
+        worker = threading.current_thread()
+        if isinstance(worker, WorkerThread) and reason.code is Cause.FAILED and not reason.output:
+            worker.last_output = _LastOutput(self, worker.job, published)
+        about = {"sid": sid, "problem": reason.describe(sid)}
+        if reason.advice:
+            about["advice"] = reason.advice
+        self.emit(EmitEvent("operation_failed", about))
 
     def emit(self, event: EmitEvent) -> None:
         self.trace.write_request(event, None)

@@ -48,7 +48,7 @@ from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.tasks import BackgroundTask
-from hacore.services import systemctl
+from hacore.services import known_secrets, systemctl
 from hacore.services.container.container_engine import (
     ComposeSettings,
     Container,
@@ -101,12 +101,12 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         form.parse(sid, config)
         engine = Engine(sid, config)
         if not re.fullmatch(r"[a-z0-9][a-z0-9_-]+", engine.name):
-            raise ServiceError(f"{sid}: the engines need a name of two or more lowercase letters, digits, - and _")
+            raise ServiceError("the engines need a name of two or more lowercase letters, digits, - and _", sid)
         engine.split("command")
         if option := next(filter(_RESERVED_OPTION.fullmatch, engine.split("options")), ""):
             name = option.partition("=")[0] if option.startswith("--") else option[:2]
             advice = "set environment.NAME" if name in {"-e", "--env"} else "hacore names, places and restarts it"
-            raise ServiceError(f"{sid}: remove {name} from 'options'; {advice}")
+            raise ServiceError(f"remove {name} from 'options'", sid, advice=advice)
 
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
@@ -157,7 +157,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         if record is None and not (processes := service.observe_slice()).found:
             return [processes, *service.observe_strangers()]
         if not (record and record.containers):
-            problem = record.problem.removeprefix(f"{sid}: ") if record else ""
+            problem = record.problem if record else ""
             return [Report("failed", problem or "its start was interrupted")]
         ended = [container for container in record.containers if not container.is_alive()]
         # Servers come first, because the result of a job is unknown while the engine is down.
@@ -166,7 +166,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
             servers = ended
         failed = servers or [container for container in ended if not service.has_completed(container)]
         if failed:
-            return [Report("failed", f"the container {failed[0].name} has ended; see `hacore logs {sid}`")]
+            return [Report("failed", f"the container {failed[0].name} has ended", f"see `hacore logs {sid}`")]
         alive = [container for container in record.containers if container not in ended]
         return [MainProcess(is_alive=True, pid=container.main.pid) for container in alive if container.main]
 
@@ -211,12 +211,12 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
             service.engine.remove_all()
             refusal = _find_starters(service.engine).explain(sid)
         except ServiceError as problem:
-            refusal = str(problem)
+            refusal = problem.reason
         if refusal:
             raise StartRefusedError(refusal)
         service.create(project)
         if (found := judge(sid, self.observe(sid, config))).state != "running":
-            raise ServiceError(found.explain())
+            raise ServiceError(found.explain_failure())
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Send each container its stop signal, the newest first. They share the time by their grace periods."""
@@ -279,7 +279,8 @@ class _Service:
             engine.call(*command, timeout_s=timeout_s, variables=variables if project else None)
             self._record_containers()
         except ServiceError as problem:
-            self._write("record", msgspec.json.encode(_Record(problem=str(problem))))
+            text = known_secrets.mask(problem.reason.describe_with_advice(self.sid))  # a later LRM may report it
+            self._write("record", msgspec.json.encode(_Record(problem=text)))
             raise
 
     def _record_containers(self) -> None:
@@ -288,7 +289,9 @@ class _Service:
         containers, pids = engine.inspect(), self.cgroup.pids()
         outside = [container for container in containers if container.main and container.main.pid not in pids]
         if names := [container.name for container in outside if container.is_alive()]:
-            raise ServiceError(f"{self.sid}: {names[0]} runs outside {engine.slice}; check the engine's configuration")
+            raise ServiceError(
+                f"{names[0]} runs outside {engine.slice}", self.sid, advice="check the engine's configuration"
+            )
         check = describe_health_check(engine.program, containers, self.directory / "was-healthy")
         self._write("record", msgspec.json.encode(_Record(containers, check)))
         for container in containers:
@@ -329,18 +332,20 @@ class _Service:
         self.cgroup.seal()
         if not wait_until(kill, KILL_WAIT_S, POLL_INTERVAL_S):
             raise ServiceError(
-                f"{self.sid}: processes have survived SIGKILL; see `systemctl status '{self.engine.slice}'`"
+                "processes have survived SIGKILL", self.sid, advice=f"see `systemctl status '{self.engine.slice}'`"
             )
         record = self.read()
         containers = record.containers if record else []
         for container in containers:
             if not wait_until(partial(self.engine.disconnect, container), KILL_WAIT_S, POLL_INTERVAL_S):
-                raise ServiceError(f"{self.sid}: cannot remove the addresses in {container.network}; install iproute2")
+                raise ServiceError(
+                    f"cannot remove the addresses in {container.network}", self.sid, advice="install iproute2"
+                )
         # Only the engine can release its volumes, and what an incomplete start has set up.
         if (record and not containers) or _find_mounted(containers):
             self.engine.remove_all()
         if mounted := _find_mounted(containers):
-            raise ServiceError(f"{self.sid}: the disk of its volume is still mounted; run `umount {mounted}`")
+            raise ServiceError("the disk of its volume is still mounted", self.sid, advice=f"run `umount {mounted}`")
         with suppress(FileNotFoundError):
             shutil.rmtree(self.directory)
         return containers
@@ -350,12 +355,12 @@ def _prepare(engine: Engine) -> dict[str, Any]:
     """Check that this node can start the service, and return its Compose project; {} for an image."""
     sid, program = engine.sid, engine.program
     if os.geteuid() != 0 or not (CGROUP_DIR / "cgroup.controllers").exists():
-        raise ServiceError(f"{sid}: containers need hacore to run as root, and only cgroups v2 in {CGROUP_DIR}")
+        raise ServiceError(f"containers need hacore to run as root, and only cgroups v2 in {CGROUP_DIR}", sid)
     # Podman itself refuses a slice if it does not use systemd.
     if program == "docker" and engine.call("info", "--format={{.CgroupDriver}}").strip() != "systemd":
-        raise ServiceError(f"{sid}: set native.cgroupdriver=systemd in the exec-opts of /etc/docker/daemon.json")
+        raise ServiceError("set native.cgroupdriver=systemd in the exec-opts of /etc/docker/daemon.json", sid)
     if program == "podman" and engine.compose_file and not PODMAN_SOCKET.exists():
-        raise ServiceError(f"{sid}: Compose needs Podman's socket; run `systemctl enable --now podman.socket`")
+        raise ServiceError("Compose needs Podman's socket", sid, advice="run `systemctl enable --now podman.socket`")
     project = engine.read_project()
     layouts = _list_layouts(engine, project)
     if not engine.config.get("pull"):

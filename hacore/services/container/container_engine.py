@@ -171,9 +171,7 @@ class Engine:
         try:
             return shlex.split(words) if isinstance(words, str) else words
         except ValueError:
-            raise ServiceError(
-                f"{self.sid}: {key!r} must be a list of strings, or words with balanced quotes"
-            ) from None
+            raise ServiceError(f"{key!r} must be a list of strings, or words with balanced quotes", self.sid) from None
 
     def read_variables(self) -> dict[str, str]:
         environment = ContainerSettings.get(self.sid, self.config, "environment")
@@ -183,17 +181,17 @@ class Engine:
         """Return the output of the engine's client. Errors do not quote the arguments, which may be secret."""
         if not is_available(self.program):
             advice = "run `systemctl enable --now docker`" if shutil.which(self.program) else "install it"
-            raise ServiceError(f"{self.sid}: {self.program} is not available on this node; {advice}")
+            raise ServiceError(f"{self.program} is not available on this node", self.sid, advice=advice)
         try:
             result = run(self.sid, (self.program, *words), timeout_s, variables)
         except HelperTimeoutError:
-            text = f"{self.sid}: {self.program} {words[0]} timed out after {timeout_s:g} s"
-            raise HelperTimeoutError(text) from None
+            text = f"{self.program} {words[0]} timed out after {timeout_s:g} s"
+            raise HelperTimeoutError(text, subject=self.sid) from None
         if result.code != 0:
             errors = re.sub("\x1b\\[[0-9;]*m", "", result.errors)
             lines = [line for line in errors.splitlines() if not re.match("$|Error: executing |See '", line)]
             reason = "".join(lines[-1:]).strip() or result.reason
-            raise ServiceError(f"{self.sid}: {self.program} {words[0]}: {reason}")
+            raise ServiceError(f"{self.program} {words[0]}: {reason}", self.sid)
         return result.output
 
     def list_options(self) -> list[str]:
@@ -214,7 +212,7 @@ class Engine:
         except ServiceError:
             if is_available(self.program) and run(self.sid, (self.program, "compose", "version"), CALL_TIMEOUT_S).code:
                 advice = "install Compose 2, as in Debian 13's docker-compose"
-                raise ServiceError(f"{self.sid}: `{self.program} compose` does not work; {advice}") from None
+                raise ServiceError(f"`{self.program} compose` does not work", self.sid, advice=advice) from None
             raise
         project: dict[str, Any] = json.loads(text)
         awaited = {

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.operations.driver import NotProvisionedError, ServiceError, as_service_error
 from hacore.linux import procfs
@@ -102,7 +103,9 @@ def require_mounts(engine: Engine, layouts: Sequence[Layout]) -> None:
         for source in sorted({volume.source for layout in layouts for volume in layout.volumes}):
             for path in _list_paths(engine, source):
                 if point := find_unmounted(path):
-                    raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")
+                    raise ServiceError(
+                        f"the file system of {path} is not mounted", engine.sid, advice=f"run `mount {point}`"
+                    )
 
 
 def require_images(engine: Engine, layouts: Sequence[Layout]) -> None:
@@ -113,7 +116,7 @@ def require_images(engine: Engine, layouts: Sequence[Layout]) -> None:
         except HelperTimeoutError:
             raise
         except ServiceError as problem:
-            raise NotProvisionedError(f"{problem}; run `{engine.program} pull {image}`") from None
+            raise NotProvisionedError(replace(problem.reason, advice=f"run `{engine.program} pull {image}`")) from None
 
 
 def describe_local_data(engine: Engine, layout: Layout) -> Iterator[str]:

@@ -21,6 +21,7 @@ from subprocess import DEVNULL, PIPE
 from msgspec import Struct
 
 from hacore.core.operations.driver import ServiceError
+from hacore.core.protocol.reasons import select_last_lines
 from hacore.linux import cgroup_exec, process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.priority import ordinary_priority_prefix
@@ -137,8 +138,8 @@ _OWN_VARIABLES = {
 class HelperTimeoutError(ServiceError):
     """A helper has not exited in time."""
 
-    def __init__(self, text: str, session: int = 0, output: str = "", errors: str = "") -> None:
-        super().__init__(text)
+    def __init__(self, text: str, session: int = 0, output: str = "", errors: str = "", *, subject: str = "") -> None:
+        super().__init__(text, subject)
         self.session, self.output, self.errors = session, output, errors
 
 
@@ -155,10 +156,16 @@ class ProcessResult(Struct, frozen=True):
         lines = (self.errors.strip() or self.output.strip()).splitlines()
         return f"{lines[-1].strip()} (exit code {self.code})" if lines else f"exit code {self.code}"
 
-    def require_success(self, subject: str) -> str:
-        """Return its output. Raises :class:`ServiceError` with the subject and the reason, if it has failed."""
+    @property
+    def last_lines(self) -> str:
+        """The end of its output; "" if :attr:`reason` has all of it."""
+        lines = select_last_lines(self.errors.strip() or self.output)
+        return lines if "\n" in lines else ""
+
+    def require_success(self, action: str, sid: str = "") -> str:
+        """Return its output. Raises :class:`ServiceError` with the action and the reason, if it has failed."""
         if self.code != 0:
-            raise ServiceError(f"{subject}: {self.reason}")
+            raise ServiceError(f"{action}: {self.reason}", sid, output=self.last_lines)
         return self.output
 
 
@@ -201,13 +208,13 @@ def run(
             start_new_session=True,
         )
     except OSError as error:
-        raise ServiceError(f"{sid}: cannot run {command[0]}: {error.strerror}") from error
+        raise ServiceError(f"cannot run {command[0]}: {error.strerror}", sid) from error
     with closing(_Helper(child)) as helper:
         try:
             if not helper.watch_until_exit(timeout_s, watch):
                 helper.terminate()
-                text = f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s"
-                raise HelperTimeoutError(text, child.pid, *helper.decode_output())
+                text = f"'{' '.join(command)}' timed out after {timeout_s:g} s"
+                raise HelperTimeoutError(text, child.pid, *helper.decode_output(), subject=sid)
         except CancelledError:
             kill_command(child.pid)
             raise

@@ -95,7 +95,7 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
         status = guest.read_status()
         if not (processes := guest.find_processes()):
             if procfs.read_text(note).startswith(boot_id()) and guest.has_migrated():
-                return [Unknown(f"it was migrated without hacore; when it runs on no other node, delete {note}")]
+                return [Unknown("it was migrated without hacore", f"when it runs on no other node, delete {note}")]
             return [Processes("")]
         if status.state == "crashed" or status.reason in FAILURE_REASONS:
             return [Report("failed", f"libvirt reports it as {status.state} ({status.reason})")]
@@ -174,7 +174,7 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
         """Whether the guest has ended. Raises :class:`ServiceError` if it neither runs nor has ended."""
         found = judge(sid, self.observe(sid, config))
         if found.state not in {"running", "stopped"}:
-            raise ServiceError(found.explain())
+            raise ServiceError(found.explain_failure())
         return found.state == "stopped"
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
@@ -199,7 +199,9 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
 
         with as_service_error(sid):
             if not wait_until(kill_processes, END_WAIT_S, POLL_INTERVAL_S):
-                raise ServiceError(f"{sid}: its QEMU has not ended after SIGKILL; check the storage of {self.node}")
+                raise ServiceError(
+                    "its QEMU has not ended after SIGKILL", sid, advice=f"check the storage of {self.node}"
+                )
         with suppress(OSError):
             self._locate_note(sid).unlink()
         return self.glance(sid, config)
@@ -221,14 +223,18 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
             uri = LibvirtSettings.get(sid, config, "migrate_uri").replace("{node}", target)
             uuid = guest.call_virsh("domuuid", name)  # a daemon that hangs must not take the migration's whole timeout
             if name in guest.call_virsh("list", "--all", "--persistent", "--name", uri=uri).splitlines():
-                raise ServiceError(f"{sid}: libvirt on {target} could start it, too; {_advise_undefine(name)} there")
+                raise ServiceError(
+                    f"libvirt on {target} could start it, too", sid, advice=f"{_advise_undefine(name)} there"
+                )
             self._locate_note(sid).unlink(missing_ok=True)
-        except (ServiceError, OSError) as problem:
-            raise MoveFailedError(str(problem)) from problem
+        except OSError as problem:
+            raise MoveFailedError(str(problem), sid) from problem
+        except ServiceError as problem:
+            raise MoveFailedError(problem.reason) from problem
         watch = MigrationWatch(guest)
         try:
             if guest.is_migrating():
-                raise ServiceError(f"{sid}: its migration was interrupted")
+                raise ServiceError("its migration was interrupted", sid)
             refuse_if_cancelled(sid)
             timeout_s = guest.get_timeout_s("migrate_timeout_s")
             guest.call_virsh("migrate", name, uri, *MIGRATE_OPTIONS, timeout_s=timeout_s, watch=watch.check)
@@ -236,7 +242,7 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
             if _abort_migration(guest):
                 guest.try_virsh("destroy", uuid, uri=uri)
                 error = DisruptiveMoveError if watch.has_interrupted or guest.is_migrating() else MoveFailedError
-                raise error(str(problem)) from problem
+                raise error(problem.reason) from problem
         self.kill(sid, config)
         # If this fails, the target's LRM boots the guest again.
         wait_until(lambda: guest.try_virsh("resume", uuid, uri=uri), CALL_TIMEOUT_S, REPEAT_INTERVAL_S)

@@ -83,9 +83,11 @@ class LibvirtGuest:
             domain = fromstring(result.output)  # noqa: S314 - trusted, as it can give the guest any disk
         except ParseError as problem:
             reason = result.reason if result.code else problem
-            raise ServiceError(f"{self.sid}: cannot read {self.file}: {reason}") from None
+            raise ServiceError(f"cannot read {self.file}: {reason}", self.sid) from None
         if (name := domain.findtext("name")) != self.name:
-            raise NoSuchServiceError(f"{self.sid}: {self.file} describes the guest {name}; use --set domain={name}")
+            raise NoSuchServiceError(
+                f"{self.file} describes the guest {name}", self.sid, advice=f"use --set domain={name}"
+            )
         return domain
 
     def call_virsh(
@@ -99,7 +101,7 @@ class LibvirtGuest:
         if result.code != 0:
             errors = " ".join(result.errors.replace("error: ", "").split())  # the cause may be on any line
             reason = errors or result.reason
-            raise ServiceError(f"{self.sid}: virsh {arguments[0]}: {reason}")
+            raise ServiceError(f"virsh {arguments[0]}: {reason}", self.sid)
         return result.output.strip()
 
     def try_virsh(self, *arguments: str, uri: str = LOCAL_URI, timeout_s: float = CALL_TIMEOUT_S) -> bool:

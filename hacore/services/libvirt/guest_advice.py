@@ -56,17 +56,19 @@ def read_size(guest: LibvirtGuest) -> tuple[float, int]:
         factor = base ** "bkmgtpe".index(unit[:1])
         return int(domain.findtext("vcpu", "1")), int(domain.findtext("memory", "")) * factor
     except ValueError:
-        raise ServiceError(f"{guest.sid}: {guest.file} has no valid <memory> or <vcpu>") from None
+        raise ServiceError(f"{guest.file} has no valid <memory> or <vcpu>", guest.sid) from None
 
 
 def check_installation(guest: LibvirtGuest) -> None:
     """Check that libvirt is installed, that the file describes the guest, and that its secrets are set."""
     if not shutil.which("virsh"):
-        raise NotProvisionedError(f"{guest.sid}: virsh is missing; install libvirt-daemon-system and libvirt-clients")
+        raise NotProvisionedError(
+            "virsh is missing", guest.sid, advice="install libvirt-daemon-system and libvirt-clients"
+        )
     for secret in _list_secrets(guest.read_definition()):
         if not _has_secret(guest, secret):
             advice = "run `virsh secret-define` and `virsh secret-set-value`"
-            raise NotProvisionedError(f"{guest.sid}: libvirt lacks the secret {secret}, or its value; {advice}")
+            raise NotProvisionedError(f"libvirt lacks the secret {secret}, or its value", guest.sid, advice=advice)
 
 
 def list_risks(guest: LibvirtGuest) -> Iterator[str]:
@@ -194,7 +196,7 @@ def _can_blocklist(guest: LibvirtGuest, source: Element, auth: Element) -> bool:
     connection = json.dumps({"rados_id": auth.get("username"), "conffile": file, "conf": settings})
     result = run(guest.sid, ("/usr/bin/python3", "-Ic", _BLOCKLIST_PROBE), CALL_TIMEOUT_S, {"CONNECTION": connection})
     if (answer := result.output.strip()) not in {"EACCES", "EINVAL"}:
-        raise ServiceError(f"{guest.sid}: cannot ask Ceph with python3-rados: {result.reason}")
+        raise ServiceError(f"cannot ask Ceph with python3-rados: {result.reason}", guest.sid)
     return answer == "EINVAL"
 
 

@@ -38,7 +38,7 @@ class MigrationWatch:
             self.has_interrupted = True
             remedy = "check the guest's storage, and the network between the nodes"
             problem = f"its migration has made no progress for {self._limit_s:g} s"
-            raise ServiceError(f"{self._guest.sid}: {problem}; {remedy}")
+            raise ServiceError(str(problem), self._guest.sid, advice=remedy)
 
     def _check_status(self) -> None:
         status = self._guest.read_status()
@@ -57,4 +57,4 @@ class MigrationWatch:
 
 def refuse_if_cancelled(sid: str) -> None:
     if is_move_cancelled():
-        raise ServiceError(f"{sid}: its migration was cancelled")
+        raise ServiceError("its migration was cancelled", sid)

@@ -60,6 +60,7 @@ from hacore.core.operations.driver import (
     ServiceError,
     Starters,
     Uses,
+    observe_error,
 )
 from hacore.core.operations.unit_starters import StartLinks, find_starters
 from hacore.core.protocol.requests import EmitEvent
@@ -128,15 +129,17 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         if other := _OTHER_UNIT.match(str(config.get("unit", sid))):
             advice = "use an ocf service with heartbeat:Filesystem" if "mount" in other[1] else "add a .service unit"
             problem = f"'unit' must be the name of a systemd service or timer, not a .{other[1]}"
-            raise ServiceError(f"{sid}: {problem}; {advice}")
+            raise ServiceError(str(problem), sid, advice=advice)
         UnitSettings.parse(sid, config)
         if "job" in config and not is_timer(unit_name(sid, config)):
-            raise ServiceError(f"{sid}: only a timer has a 'job'; remove that setting, or add unit:NAME.timer")
+            raise ServiceError("only a timer has a 'job'", sid, advice="remove that setting, or add unit:NAME.timer")
         for name in SystemdDriver.describe_uses(sid, config).exclusive:
             if name.endswith(("@.service", "@.timer")):
-                raise ServiceError(f"{sid}: {name} is a template; add one of its instances, with a name after the @")
+                raise ServiceError(
+                    f"{name} is a template", sid, advice="add one of its instances, with a name after the @"
+                )
             if name == unit_hold.HACORE_UNIT:
-                raise ServiceError(f"{sid}: hacore runs on every node, and cannot be one of its own services")
+                raise ServiceError("hacore runs on every node, and cannot be one of its own services", sid)
 
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
@@ -202,7 +205,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         try:
             parts, links = _read_startable(reader)
         except NoSuchServiceError as problem:
-            raise NotProvisionedError(str(problem)) from None
+            raise NotProvisionedError(problem.reason) from None
         except (ServiceError, OSError):  # a failure of systemctl shows no lack
             return
         # A unit that is merely active does not count, because hacore may just be starting it as another service.
@@ -235,8 +238,8 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         root, shown = find_root(), reader.properties.values()
         footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
         units = reader.remember(reader.read(), update_memory)
-        if failure := explain_failed_start(units):
-            raise ServiceError(f"{sid}: {failure}")
+        if failure := explain_failed_start(sid, units):
+            raise ServiceError(failure)
         self.claim(sid, config, ())  # only now, because systemd forgets the order of a unit that is down
 
     def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
@@ -244,7 +247,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         try:
             unit_hold.hold(sid, _list_holdable(self._open(sid, config).read()))
         except (ServiceError, OSError) as problem:  # the unit runs as well without it
-            self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": str(problem)}))
+            self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": observe_error(sid, problem).text}))
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Stop the units with systemd, and kill their remaining processes after the timeout."""
@@ -309,27 +312,37 @@ def _require_startable(reader: UnitReader) -> None:
     _require_loaded(reader.sid, reader.name, reader.named)
     if not reader.job:
         return
-    subject, job = f"{reader.sid}: {reader.name}", " ".join(split_names(reader.named, "Triggers"))
+    job = " ".join(split_names(reader.named, "Triggers"))
     if not is_service(job):
-        raise NoSuchServiceError(f"{subject} activates {job}, whose end hacore cannot verify; name a service in Unit=")
+        raise NoSuchServiceError(
+            f"{reader.name} activates {job}, whose end hacore cannot verify",
+            reader.sid,
+            advice="name a service in Unit=",
+        )
     if job != reader.job:
-        raise NoSuchServiceError(f"{subject} activates {job}, not {reader.job}; give it the setting job={job}")
+        raise NoSuchServiceError(
+            f"{reader.name} activates {job}, not {reader.job}", reader.sid, advice=f"give it the setting job={job}"
+        )
     if reader.named["RemainAfterElapse"] == "no":
-        raise NoSuchServiceError(f"{subject} would be restarted after its last run; remove RemainAfterElapse=no")
+        raise NoSuchServiceError(
+            f"{reader.name} would be restarted after its last run", reader.sid, advice="remove RemainAfterElapse=no"
+        )
     _require_loaded(reader.sid, job, reader.properties.get(job, reader.named))
     timer_unit.require_movable(reader.sid, reader.name)
 
 
 def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
-    subject, state = f"{sid}: {name}", properties["LoadState"]
+    state = properties["LoadState"]
     if state == "not-found":
         raise NoSuchServiceError(
-            f"{subject} does not exist on this node; install it, or find its name with `systemctl list-unit-files`"
+            f"{name} does not exist on this node",
+            sid,
+            advice="install it, or find its name with `systemctl list-unit-files`",
         )
     if state == "masked":
-        raise NoSuchServiceError(f"{subject} is masked; on every node, run `systemctl unmask {name}`")
+        raise NoSuchServiceError(f"{name} is masked", sid, advice=f"on every node, run `systemctl unmask {name}`")
     if state != "loaded":
-        raise NoSuchServiceError(f"{subject} cannot be loaded ({state}); see `systemctl status {name}`")
+        raise NoSuchServiceError(f"{name} cannot be loaded ({state})", sid, advice=f"see `systemctl status {name}`")
 
 
 def _read_startable(reader: UnitReader) -> tuple[list[str], dict[str, StartLinks]]:

@@ -29,7 +29,7 @@ def require_movable(sid: str, name: str) -> None:
     (timer,) = systemctl.show(sid, [name], ("Id", "TimersCalendar", "TimersMonotonic", "Persistent"))
     calendars = re.findall(r"OnCalendar=.*?(?= ;)", timer["TimersCalendar"])
     if timer["Id"] != name:  # the stamp has the real name
-        raise NoSuchServiceError(f"{sid}: {name} is an alias; use unit:{timer['Id']}")
+        raise NoSuchServiceError(f"{name} is an alias", sid, advice=f"use unit:{timer['Id']}")
     if timer["TimersMonotonic"] or not calendars:
         # Such a timer counts from an event on one node: with OnBootSec=, a daily job ran again after each move, and
         # with only OnUnitActiveSec=, a job never ran after one. Persistent= does not help: with a stamp from an earlier
@@ -44,7 +44,9 @@ def require_movable(sid: str, name: str) -> None:
     command = f"printf '{text}' | install -Dm644 /dev/stdin {path} && systemctl daemon-reload"
     schedule = "" if calendars else " with your schedule in place of daily"
     raise NoSuchServiceError(
-        f"{sid}: {name} {problem}, so a move would repeat or skip runs; on every node, run `{command}`{schedule}"
+        f"{name} {problem}, so a move would repeat or skip runs",
+        sid,
+        advice=f"on every node, run `{command}`{schedule}",
     )
 
 

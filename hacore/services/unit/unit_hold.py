@@ -27,7 +27,7 @@ def _create_hold(sid: str, unit: str) -> None:
     options = (f"--unit={name_hold(unit)}", f"--description=Leaves the stop of {unit} to hacore", "--collect")
     order = (f"--property=After={unit}", f"--property=Before={HACORE_UNIT}", "--remain-after-exit")
     result = run(sid, ("systemd-run", "--no-block", *options, *order, "true"), systemctl.CALL_TIMEOUT_S)
-    result.require_success(f"{sid}: {unit} may be stopped out of order at a shutdown; systemd-run")
+    result.require_success(f"{unit} may be stopped out of order at a shutdown; systemd-run", sid)
 
 
 def release(sid: str, units: Collection[str]) -> None:

@@ -139,7 +139,7 @@ class UnitReader:
     def _show(self, names: Collection[str]) -> dict[str, UnitProperties]:
         shown = systemctl.show(self.sid, names, _PROPERTIES)
         if len(shown) != len(names) or not all(properties["Id"] and properties["ActiveState"] for properties in shown):
-            raise ServiceError(f"{self.sid}: systemctl does not report whether {', '.join(names)} is active")
+            raise ServiceError(f"systemctl does not report whether {', '.join(names)} is active", self.sid)
         return {properties["Id"]: properties for properties in shown}
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.operations.driver import split_config, with_timeouts_of
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import (
     EXIT_NOTICE,
     PROGRESS_NOTICE,
@@ -191,7 +192,8 @@ def test_exit_is_reported_before_the_stop_has_ended(node: WorkerNode) -> None:
     node.write("monitor", "7\n")
     node.spawn("watch")
     node.await_workers()
-    failed = Health("failed", "test:it reports that it is not running")
+    reason = Reason(Cause.FAILED, node.sid, "test:it reports that it is not running")
+    failed = Health("failed", reason.text, reason)
     reports = [(it.code, it.health) for it in node.collect()]
     assert reports[-2:] == [(PROGRESS_NOTICE, {WHOLE: failed}), ("down", {})]
 
@@ -340,7 +342,8 @@ def test_service_is_not_started_if_its_configuration_cannot_be_recorded(node: Wo
 def test_message_names_the_record_if_its_configuration_cannot_be_used_any_more(node: WorkerNode) -> None:
     node.workers.started.write(ADDRESS, {"agent": "test:removed"})
     assert run_at(node, "request_stop") == "stuck"
-    assert f"delete {node.workers.started.path(ADDRESS)}" in list_problems(node)[-1]
+    failures = [event.fields for event in node.events if event.event == "operation_failed"]
+    assert f"delete {node.workers.started.path(ADDRESS)}" in failures[-1]["advice"]
 
 
 def test_start_does_not_wait_for_checks(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -52,7 +52,7 @@ def test_service_on_a_read_only_disk_can_be_stopped_but_not_started(service: Pro
 
 def test_exited_service_is_not_running_and_leaves_no_zombie(service: ProcService) -> None:
     before = find_zombies()
-    with fails(r"proc:web: exited right after its start; see .*web\.log"):
+    with fails(r"proc:web: exited right after its start; see `hacore logs proc:web`"):
         service.start(["true"])
     assert not service.probe()
     assert find_zombies() <= before
@@ -62,7 +62,9 @@ def test_exited_service_is_not_running_and_leaves_no_zombie(service: ProcService
 def test_crash_is_reported_with_its_exit_code(service: ProcService, number: int, cause: str) -> None:
     service.start("trap 'exit 7' USR1; sleep 300 & wait")
     os.kill(service.calls.list_main_pids(SID, {})[0], number)
-    wait_until(lambda: f"its main process has ended ({cause})" in judge(SID, service.driver.observe(SID, {})).explain())
+    wait_until(
+        lambda: f"its main process has ended ({cause})" in str(judge(SID, service.driver.observe(SID, {})).explain())
+    )
 
 
 def test_error_contains_the_last_log_line(service: ProcService) -> None:

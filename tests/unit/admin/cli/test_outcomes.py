@@ -3,6 +3,7 @@
 import pytest
 
 from hacore.core.documents.schema import RULES, STATUS, CrashLoop
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Problem
 from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_stored_rule, resource
 from tests.unit.admin.cli.transcript import compare_with_golden
@@ -21,7 +22,7 @@ def services(cluster: FakeCluster) -> None:
 
 
 def make_problem(sid: str, reason: str) -> dict[str, Problem]:
-    return {sid: Problem(f"{sid}: {reason}", 1.0)}
+    return {sid: Problem(f"{sid}: {reason}", 1.0, detail=Reason(Cause.OTHER, sid, reason))}
 
 
 def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,8 +12,9 @@ from hacore.admin.api.status_reader import build_status
 from hacore.admin.api.store_access import describe_service, read_unchecked
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.why import explain
-from hacore.core.documents.schema import PAIR_KEY, RULES, STATIC_STATS, reason_entry
+from hacore.core.documents.schema import PAIR_KEY, RULES, STATIC_STATS, advice_entry, dump, reason_entry
 from hacore.core.manager.dry_run import plan
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import WHOLE, Unavailable, Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore_lab.local.sqlite import SqliteStore
@@ -56,11 +57,16 @@ HISTORY = [
 FAILED_START = Entry(NOW_S - 180, "node1", "start_failed", 3, [WEB])
 
 
-def report_problem(reason: str) -> dict[str, Any]:
-    return {"problems": {WEB: {"reason": reason, "at_s": NOW_S}}}
+def report_problem(reason: Reason) -> dict[str, Any]:
+    return {"problems": {WEB: {"reason": str(reason), "at_s": NOW_S, "detail": dump(reason)}}}
 
 
-NOT_FOUND = report_problem("/usr/bin/ngnix: not found (exit code 127)")
+def report_crashes(reason: Reason, **more: bool) -> dict[str, Any]:
+    loop = {"crashes": 3, "first_cause": str(reason), "detail": dump(reason), "is_looping": True, **more}
+    return {"crash_loops": {WEB: loop}}
+
+
+NOT_FOUND = report_problem(Reason(Cause.OTHER, "", "/usr/bin/ngnix: not found (exit code 127)"))
 FAILED_EVERYWHERE = {**UNANSWERED, "failed_cycles": 3}
 
 
@@ -88,16 +94,19 @@ GROUP = Example(
         }
     },
 )
-NO_USER = report_problem(f"{WEB}: this node has no user app; run `useradd --system app` on each node")
-EXIT = f"{WEB}: exited right after its start: 'bad option; use -p'; see /var/lib/hacore/web.log"
+NO_USER = report_problem(
+    Reason(Cause.OTHER, WEB, "this node has no user app", advice="run `useradd --system app` on each node")
+)
+EXIT = Reason(Cause.OTHER, WEB, "exited right after its start", "bad option; use -p")
 CRASHING = in_state(
     "started",
     lrm=report_problem(EXIT),
-    status={"crash_loops": {WEB: {"crashes": 3, "first_cause": EXIT, "is_looping": True, "is_down": True}}},
+    status=report_crashes(EXIT, is_down=True),
 )
 NO_SECRET = {
     "2": "unknown",
-    reason_entry("2"): f"{WEB}: cannot read the secret in /etc/key; fix that file on each node",
+    reason_entry("2"): "cannot read the secret in /etc/key",
+    advice_entry("2"): "fix that file on each node",
 }
 UNCHECKED = in_state("new", {"presence/node2": NO_SECRET, "presence/node3": NO_SECRET})
 REQUIRING = with_others(
@@ -108,11 +117,11 @@ REQUIRED_STOPPED = replace(
     status={"services": {**REQUIRING.status["services"], DB: make_record("stopped", "node2", "3")}},
     documents={**REQUIRING.documents, RESOURCES: {WEB: resource("node1"), DB: resource("node2", "stopped")}},
 )
-REFUSED = f"{WEB}: health check failed: Connection refused at 127.0.0.1:58081"
+REFUSED = Reason(Cause.UNHEALTHY, WEB, "health check failed: Connection refused at 127.0.0.1:58081")
 SICK = Example(
     record={"running": False, "failed_nodes": ["node2"]},
     lrm={"health": {"1": {WHOLE: {"state": "starting"}}}},
-    status={"crash_loops": {WEB: {"crashes": 3, "first_cause": REFUSED, "is_looping": True}}},
+    status=report_crashes(REFUSED),
     documents={"lrm/node2": {"mode": "active", **report_problem(REFUSED)}},
 )
 EXITED = Example(lrm={"health": {"1": {WHOLE: {"state": "unobserved", "reason": "a main process has exited"}}}})

@@ -40,7 +40,7 @@ def test_node_is_not_online_again_without_a_new_heartbeat() -> None:
 
 
 def test_failure_has_its_reason_and_is_listed_once_until_a_start() -> None:
-    attempt = [("operation_failed", {"problem": "proc:a: not found"}), ("start_failed", {})]
+    attempt = [("operation_failed", {"problem": "not found"}), ("start_failed", {})]
     events = [*attempt, *attempt, ("service_started", {}), *attempt, attempt[0]]
     entries = [Entry(at, "n1", event, at, ["proc:a"], "n1", about) for at, (event, about) in enumerate(events)]
     assert [entry.text for entry in report_history(ClusterHistory(entries), "", 0.0, None).entries] == [

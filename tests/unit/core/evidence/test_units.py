@@ -218,7 +218,7 @@ def test_only_a_unit_that_never_had_a_process_is_not_monitored() -> None:
 def test_children_do_not_replace_their_daemon(daemon: Unit) -> None:
     assert MainProcess(is_alive=True, pid=7) in find(daemon).observations
     orphans = with_processes(daemon, leaders=(8,))
-    assert find(orphans).explain() == "unit:it: it.service has lost its main process"
+    assert str(find(orphans).explain()) == "unit:it: it.service has lost its main process"
     assert find_next_state(orphans, leaders=(8,)) == "broken"
 
 
@@ -287,7 +287,7 @@ def test_stop_command_may_give_up_on_a_slow_daemon(kind: str, waited_s: float, s
 def test_failed_stop_lasts_until_the_unit_is_reset() -> None:
     failed = after_failed_stop(SCRIPT)
     reloaded = replace(failed, memory=record_stop_failure(failed), failed_stop_commands=())
-    assert "systemctl reset-failed it.service" in find(reloaded).explain()
+    assert "systemctl reset-failed it.service" in str(find(reloaded).explain())
     assert not find(reloaded).is_present
     assert find_state(replace(reloaded, state="inactive")) == "stopped"
 

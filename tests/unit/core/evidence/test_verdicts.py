@@ -24,6 +24,7 @@ from hacore.core.evidence.observations import (
     Unmonitored,
 )
 from hacore.core.evidence.verdicts import YES, Context, find_holder, is_being_upgraded, judge, judge_end
+from hacore.core.protocol.reasons import Cause, Reason
 
 RUNNING, STOPPED, FAILED, ERROR, SILENT, MISSING = REPORTS = (
     *(Report("running"), Report("stopped"), Report("failed")),
@@ -112,8 +113,8 @@ def test_silence_counts_only_if_nothing_else_decides() -> None:
 
 
 def test_explanation_has_the_first_reason_of_each_verdict() -> None:
-    assert judge("a", [STOPPED]).explain() == "a: it is not running"
-    assert judge("a", [DEAD, Leftover("x"), CHILD]).explain() == "a: its main process has ended, but x"
+    assert str(judge("a", [STOPPED]).explain()) == "a: it is not running"
+    assert str(judge("a", [DEAD, Leftover("x"), CHILD]).explain()) == "a: its main process has ended, but x"
 
 
 def test_main_processes_are_those_that_live_and_are_known() -> None:
@@ -151,3 +152,10 @@ def test_upgrade(activity: PackageActivity, units: list[Unit], was_started: bool
 def test_only_the_kernel_shows_a_held_resource(observation: Evidence) -> None:
     judgement = judge("proc:a", (STOPPED, observation), STARTED)
     assert judgement.has_held_resource == (observation == HeldResource("mounted"))
+
+
+def test_reason_has_the_output_and_the_first_advice() -> None:
+    seen: Observations = [DEAD, Report("failed", "x", output="no route"), Unknown("y", "start it")]
+    expected = Reason(Cause.FAILED, "a", "its main process has ended, but x", "no route", "start it")
+    assert judge("a", seen).explain_failure() == expected
+    assert judge("a", [Unknown("y"), Report("error", advice="fix it")]).explain().advice == "fix it"

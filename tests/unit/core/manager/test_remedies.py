@@ -20,6 +20,7 @@ from hacore.core.evidence.observations import EtcdMemberHealth
 from hacore.core.manager.remedies import add_crash, find_restart_pause_s, find_stable_run_s
 from hacore.core.manager.round_state import NodeObservations, RoundState
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Votes
 from hacore.node.stores.etcd_admin import count_etcd_votes
 from tests.unit.core.manager.cluster_state import make_snapshot
@@ -106,7 +107,7 @@ def test_etcd_member_belongs_to_a_node_by_its_address_or_name() -> None:
 def test_pauses_of_a_crash_loop_grow_and_its_first_cause_stays() -> None:
     loop, pauses_s = CrashLoop(), []
     for number in range(9):
-        loop = add_crash(loop, f"cause {number}", run_s=2, limit=3)
+        loop = add_crash(loop, Reason(Cause.FAILED, "", f"cause {number}"), run_s=2, limit=3)
         pauses_s.append(find_restart_pause_s(loop, Timing()))
         assert (loop.first_cause, loop.is_looping) == ("cause 0", number > 0)
     assert pauses_s == [0, 1, 2, 4, 8, 16, 32, 60, 60]
@@ -116,5 +117,5 @@ def test_pauses_of_a_crash_loop_grow_and_its_first_cause_stays() -> None:
 def test_stable_run_is_much_longer_than_the_runs_of_the_loop(runs_s: list[int], stable_s: float) -> None:
     loop = CrashLoop()
     for run_s in runs_s:
-        loop = add_crash(loop, "", run_s, limit=3)
+        loop = add_crash(loop, Reason(Cause.FAILED, "", ""), run_s, limit=3)
     assert find_stable_run_s(loop, Timing()) == stable_s

@@ -14,6 +14,7 @@ from hacore.core.evidence.side_effects import Footprint
 from hacore.core.operations.driver import Claiming, Config, Lockable, Migratable, Part, ServiceError, Starters
 from hacore.core.operations.host import ServerPorts
 from hacore.core.protocol import requests
+from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import (
     Busy,
     CanMigrate,
@@ -232,6 +233,9 @@ class ScriptedNode:
 
     def emit(self, _: object) -> None:
         """Discard the event."""
+
+    def make_public(self, reason: Reason) -> Reason:
+        return reason
 
     def report_problem(self, _: str, problem: Exception) -> None:
         self.problems.append(str(problem))

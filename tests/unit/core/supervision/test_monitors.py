@@ -5,6 +5,7 @@ import pytest
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Report, Unmonitored
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Health
 from tests.unit.core.supervision.scripted_node import (
     ABSENT,
@@ -95,7 +96,10 @@ def test_end_after_an_upgrade_is_no_problem(node: ScriptedNode, follows_upgrade:
 def test_part_without_a_clear_answer_is_unknown_and_left_running(shop: ScriptedNode, shown: Observations) -> None:
     shop.shown["db"] = shown
     outcome = shop.run("watch")
-    assert (outcome.code, outcome.health) == ("unknown", {"ocf:db": Health("unobserved", "no idea")})
+    assert (outcome.code, outcome.health) == (
+        "unknown",
+        {"ocf:db": Health("unobserved", "no idea", Reason(Cause.OTHER, "ocf:db", "no idea"))},
+    )
     assert (shop.changes, shop.calls.count("monitor db"), shop.problems) == ("", 3, ["ocf:db: no idea"] * 2)
     assert [task.is_routine for task in shop.tasks if task.part == "ocf:db"] == [True, False, False]
     assert 2 < shop.now_s < 4
@@ -149,7 +153,11 @@ def test_failure_is_repaired_while_another_monitor_hangs(shop: ScriptedNode) -> 
     shop.effects["monitor db"] = lambda: shop.now_s > 20 and not shop.changes and shop.shown.update(db=ABSENT)
     outcome = shop.run("watch")
     assert (outcome.code, shop.changes) == ("success", REPAIR_OF_DB)
-    assert outcome.health == {"ocf:disk": Health("unobserved", "its monitor is overdue")}
+    assert outcome.health == {
+        "ocf:disk": Health(
+            "unobserved", "its monitor is overdue", Reason(Cause.OTHER, "ocf:disk", "its monitor is overdue")
+        )
+    }
     assert (shop.notices[0], shop.now_s < 30) == ({"disk": "unobserved"}, True)
     shop.effects.clear()
     assert (shop.run("watch").health, "monitor disk" in shop.list_tasks()) == ({}, False)

@@ -14,6 +14,7 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.evidence.observations import Observations, PendingWrites, Processes, Report, Unknown
 from hacore.core.operations.driver import Config, Containment, Killable, NotInstalledError, Part, ServiceError
 from hacore.core.operations.service import Service, is_kill_complete
+from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
 from hacore.linux.clock import now_s
 from hacore.node.runtime import service_killer
@@ -76,6 +77,9 @@ class FakeNode:
     def cancel(self) -> list[Any]:
         self.log.append("cancel")
         return self.threads
+
+    def make_public(self, reason: Reason) -> Reason:
+        return reason
 
     def report_problem(self, _: str, problem: Exception) -> None:
         self.problems.append(str(problem))
