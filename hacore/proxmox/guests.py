@@ -508,7 +508,8 @@ def _parse_options(value: str) -> dict[str, str]:
 
 def _run_checked(sid: str, timeout_s: float, *command: str, watch: Callable[[], None] = lambda: None) -> str:
     starts_task = command[1] in {"start", "migrate"}
-    result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"}, watch=watch)
+    variables = {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"}
+    result = run(sid, command, timeout_s, variables, watch=watch, is_abortable=command[1] == "start")
     return result.require_success(" ".join(command[:2]), sid)
 
 

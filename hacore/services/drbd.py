@@ -30,7 +30,7 @@ from hacore.core.operations.service import require_end
 from hacore.core.protocol.requests import Busy
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import command_line, is_from_trusted_user, processes_newest_first
-from hacore.services.execution import pause
+from hacore.services.execution import is_start_aborted, pause
 from hacore.services.execution.helper_process import run
 from hacore.services.settings import Seconds, TypeSettings
 
@@ -214,7 +214,7 @@ def _run(sid: str, *command: str) -> str:
 
 def _retry(attempt: Callable[[], object], within_s: float) -> None:
     until_s = now_s() + within_s
-    while now_s() < until_s:
+    while now_s() < until_s and not is_start_aborted():
         with suppress(ServiceError):
             attempt()
             return

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from hacore.core.documents.disk_names import UnstableName
 from hacore.core.evidence.observations import Observations, PackageActivity, PendingWrites
-from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error
+from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error, is_duration
 from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import EmitEvent
@@ -202,11 +202,19 @@ class LocalHost(ServiceHost):
     list_parts = staticmethod(registry.list_parts)
     list_exclusive_uses = staticmethod(registry.list_exclusive_uses)
     read_clock_s = staticmethod(now_s)
+    read_time_of_day_s = staticmethod(time_of_day_s)
     pause = staticmethod(pause)
     make_public = staticmethod(known_secrets.make_public)
 
     def get_driver(self, sid: str) -> ServiceDriver:
         return registry.find_driver(sid)(self.home, self.node, self.emit)
+
+    def find_start_timeout_s(self, part: Part) -> float | None:
+        for form in registry.find_driver(part.sid).settings:
+            if "start_timeout_s" in form.__struct_fields__:
+                timeout_s = form.get_timeout_s(part.config, "start_timeout_s")
+                return timeout_s if is_duration(timeout_s) else None  # a plug-in's setting may have no default
+        return None
 
     def is_disk_in_use(self, found: UnstableName, name: str) -> bool:
         with suppress(OSError):

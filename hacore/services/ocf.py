@@ -56,7 +56,7 @@ from hacore.linux.process_search import command_line
 from hacore.services import engines, footprint
 from hacore.services.agent_log import log_action
 from hacore.services.execution import wait_until
-from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
+from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, describe_timeout, run
 from hacore.services.held_resources import (
     CHECKS,
     PINGING_AGENTS,
@@ -472,10 +472,13 @@ class _Resource:
                 variables["OCF_CHECK_LEVEL"] = str(self.config["check_level"])
         cgroup = processes.create_cgroup() if is_start else processes.cgroup.entrance
         log = partial(log_action, processes.log, str(self.name), action)
+        # An engine would complete the call of a killed agent, perhaps after the stop has found nothing.
+        is_abortable = action == "validate-all" or (is_start and not self.list_workloads())
+        command = (str(self.program), action)
         try:
-            result = run(sid, (str(self.program), action), timeout_s, variables, cgroup, leaves_daemons=is_start)
+            result = run(sid, command, timeout_s, variables, cgroup, leaves_daemons=is_start, is_abortable=is_abortable)
         except HelperTimeoutError as problem:
-            log(f"timed out after {timeout_s:g} s", problem)
+            log(describe_timeout(timeout_s), problem)
             raise
         if action != "monitor" or not _is_routine_monitor(result):
             log(f"exit code {result.code}", result)

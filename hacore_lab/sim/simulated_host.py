@@ -68,7 +68,7 @@ from hacore.core.protocol.requests import (
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
-from hacore_lab.sim.part_faults import Operation
+from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, Operation
 from hacore_lab.sim.simulator_control import SimulatorControl
 from hacore_lab.sim.simulator_core import Task
 
@@ -537,6 +537,12 @@ class SimulatedHost(ServiceHost):
 
     def read_clock_s(self) -> float:
         return self._sim.read_clock(self._node)
+
+    def read_time_of_day_s(self) -> float:
+        return self._sim.now
+
+    def find_start_timeout_s(self, part: Part) -> float:
+        return AGENT_TIMEOUT_S
 
     def pause(self, duration_s: float) -> None:
         """Continue at once."""

@@ -85,6 +85,8 @@ class SimulatedSupervision(Supervision):
             return inf
         if task.kind == "monitor" and sid in services.unresponsive:
             return AGENT_TIMEOUT_S
+        if task.is_aborted and symptom == "times_out":
+            return 0.0
         return _DELAYS_S.get(symptom, 0.0)
 
     def _finish(self, number: int, task: PartTask, waited_s: float) -> None:

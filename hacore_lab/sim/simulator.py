@@ -425,7 +425,7 @@ class Simulator(RequestHandler):
     def _sleep(self, process: SimProcess, sleep: Sleep) -> None:
         process.sleep = sleep
         if process.supervision.services:
-            process.supervision.retain(process.machine.duties, [it.machine.job.sid for it in process.node.workers])
+            process.supervision.follow(process.machine.duties, [worker.machine.job for worker in process.node.workers])
         delay_s = (sleep.until_s - self.read_clock(process.node)) / process.node.clock_rate
         self.schedule(max(0.0, delay_s), self._wake_if, process, sleep)
         if process.kind == "crm" and process.lease_messages:

@@ -14,6 +14,7 @@ from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import Job
 from hacore.core.supervision.parts import PartTask, Supervision, Supervisor, Waiting
+from hacore.services.execution import OperationThread
 from hacore.services.local_host import LocalHost
 
 
@@ -67,6 +68,16 @@ class ServiceCalls:
             with suppress(ServiceError):
                 self._wait(supervisor.stop(None))
             raise ServiceError(failed.problem.reason)
+
+    def start_and_abort(self, sid: str, config: Config, trigger: str) -> None:
+        """Start the service, and abort that as an operator's stop does, once the file ``trigger`` exists."""
+        problems: list[BaseException] = []
+        thread = OperationThread(self.home, sid, lambda: self.start(sid, config), problems.append)
+        thread.is_start_aborted = Path(trigger).exists
+        thread.start()
+        thread.wait(None)
+        if problems:
+            raise problems[0]
 
     def _supervise(self, service: Service) -> Supervisor:
         """Return a supervisor that runs the tasks of the parts at once, in this thread."""

@@ -10,7 +10,14 @@ import click
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.status_reader import ClusterStatus, build_status
 from hacore.admin.cli.output import format_fields, format_paragraph, format_problems, format_table, wrap
-from hacore.admin.explain.cluster_view import ClusterView, NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
+from hacore.admin.explain.cluster_view import (
+    ActionStatus,
+    ClusterView,
+    NodeStatus,
+    PartStatus,
+    ReplicaStatus,
+    ServiceStatus,
+)
 from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, format_age, join_texts
 from hacore.admin.explain.conditions import drop_explained_transitions, find_conditions, find_obstacles
 from hacore.admin.explain.summary import find_since_s
@@ -94,7 +101,14 @@ def _remark(view: ClusterView, sid: str) -> str:
         "restart requested": service.restart == "requested",
     }
     busy = [f"busy: {service.busy.operation}"] if service.busy else []
-    return ", ".join([*(text for text, applies in remarks.items() if applies), *busy])
+    action = [_describe_action(service.action)] if service.action else []
+    return ", ".join([*action, *(text for text, applies in remarks.items() if applies), *busy])
+
+
+def _describe_action(action: ActionStatus) -> str:
+    name = join_texts(" of ", action.kind, action.member)
+    limit = "" if action.limit_s is None else f" (limit {action.limit_s:g} s)"
+    return f"{name}: {action.age_s:.0f} s{limit}"
 
 
 def _remark_on_node(status: ClusterStatus, name: str) -> str:

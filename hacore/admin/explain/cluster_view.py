@@ -155,6 +155,18 @@ class PartStatus(Struct, frozen=True):
     """Why it has failed, is stuck, or cannot be monitored."""
 
 
+class ActionStatus(Struct, frozen=True):
+    """A ``start`` or ``stop`` that has been running for at least five seconds."""
+
+    kind: str
+    member: str | None
+    """None unless the service is a group."""
+    age_s: float
+    """It compares the clocks of two machines, so it is for display only."""
+    limit_s: float | None
+    """Its timeout; None if the type has none."""
+
+
 class ServiceStatus(Struct, frozen=True):
     """A service. ``state`` is the stored state, such as ``started`` for "must run"; None without a record.
 
@@ -219,6 +231,8 @@ class ServiceStatus(Struct, frozen=True):
     """Why the master does not admit the service, or its change."""
     found: dict[str, str]
     """For a new service, by other node: whether the service runs there; "" until the node reports."""
+    action: ActionStatus | None = None
+    """The slow start or stop that its node is running."""
 
 
 class SecondCopy(Struct, frozen=True):
@@ -546,8 +560,16 @@ class ClusterView(Struct, frozen=True, dict=True):
                 replica_wait=replica_wait or None,
                 conflict=conflicts.get(sid),
                 found=reports_on_new_service(snapshot, manager, sid),
+                action=self._find_action(record),
             )
         return services
+
+    def _find_action(self, record: ServiceRecord) -> ActionStatus | None:
+        for part, health in self.lrms[record.node].health.get(record.request_id, {}).items():
+            if (action := health.action) and self.has_current_report(record.node):
+                age_s = round(max(0.0, self.time_of_day_s - action.began_at_s), 1)
+                return ActionStatus(action.kind, part or None, age_s, action.limit_s)
+        return None
 
     def is_running(self, sid: str) -> bool:
         """Whether there is fresh evidence that the service runs."""
@@ -749,6 +771,8 @@ def _explain_part(part: str, health: Health) -> Reason:
     if health.state == UNOBSERVED and reason.text:
         return replace(reason, subject=part)
     subject = part or "it"
+    if health.action and health.state == WAITING:
+        return replace(reason, subject="", text=f"{subject} has not finished its start")
     return replace(reason, subject="", text=join_texts(": ", f"{subject} is {health.state}", reason.text))
 
 
@@ -761,7 +785,8 @@ def _build_part(
     if record.state in NOT_RUNNING_STATES:
         return PartStatus(part, exits, "stopped")
     if health and health.state in _DOWN_STATES:
-        state = _DOWN_STATES[health.state] if is_started or health.state != WAITING else "stopped"
+        has_ended = health.state == WAITING and not (is_started or health.action)
+        state = "stopped" if has_ended else _DOWN_STATES[health.state]
         return PartStatus(part, exits, state, problem=health.reason or None)
     if health and is_started:
         return PartStatus(part, exits, "running", health.state, health.reason or None)

@@ -115,6 +115,25 @@ class NodeDuties(Struct, frozen=True, dict=True):
         """The request ids of the live moves that the host must abort."""
         return frozenset(it.request_id for _, it in self.local_records if it.state == "migrate" and it.cancellation)
 
+    def must_abort_start(self, sid: str) -> bool:
+        """Whether an operator waits for the service's stop or move, also as a part of that of a required service."""
+        record = self.status.services.get(sid)
+        if record is None or record.state not in {"request_stop", "relocate", "migrate"}:
+            return False
+        causes = [sid]
+        while (required := self.status.dependent_stops.get(causes[-1])) and required not in causes:
+            causes.append(required)
+        return self.status.shutdown or any(map(self._is_ended_by_operator, causes))
+
+    def _is_ended_by_operator(self, sid: str) -> bool:
+        """Whether an operator has stopped or moved the service, or drains its node."""
+        record = self.status.services.get(sid)
+        resource = self.resources.get(sid)
+        if record is None or resource is None:
+            return False
+        is_drained = record.target != "" and record.node in self.status.maintenance
+        return record.is_commanded or is_drained or resource.state in {"stopped", "disabled"}
+
     @cached_property
     def _declared(self) -> Collection[str]:
         return list_declared(self.resources, self.node)
@@ -417,7 +436,7 @@ class StatusChanges(Struct):
             is_resolved = outcome.started or job.state in {"new", "watch", "request_stop", "stopped"}
             if is_resolved and (job.sid in self.problems or job.sid in duties.lrm_status.problems):
                 self.problems[job.sid] = None
-        elif outcome.problem:
+        elif outcome.problem and not outcome.is_aborted:
             tries = job.tries + 1 if outcome.code == "retry" else 0
             self.problems[job.sid] = replace(
                 outcome.problem, tries=tries, is_for_shutdown=job.purpose is Purpose.SHUTDOWN

@@ -148,7 +148,7 @@ class CrashCounter(Struct):
         """Count an unexpected exit if the job has found one, and return whether it has."""
         was_restored = job.purpose is Purpose.UPKEEP and outcome.started
         restarted = outcome.code == "success" and (was_restored or outcome.failed_member != "")
-        is_intended = job.restart or outcome.holder
+        is_intended = job.restart or outcome.holder or (outcome.is_aborted and not outcome.failed_member)
         found_down = job.state == "watch" and outcome.code in {"down", "failed"} and not is_intended
         has_crashed = (found_down or restarted) and job.sid in self.watched
         is_own_stop = job.state in {"relocate", "request_stop"}  # even a stop that fails may end a part

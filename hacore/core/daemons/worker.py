@@ -93,11 +93,14 @@ class Worker(StateMachine):
             busy=busy,
             is_absent=is_absent,
             side_effects=self.observation.side_effects,
+            is_aborted=self.observation.is_aborted,
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
         is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.follows_upgrade}
-        if last_state in {"starting", "undoing"} and self.state in {"retry", "failed"}:
+        if self.observation.is_aborted:
+            yield from self._emit("start_aborted")
+        elif last_state in {"starting", "undoing"} and self.state in {"retry", "failed"}:
             yield from self._emit("start_failed")
             if self.state == "retry":
                 yield from self._emit("start_retried", tries=self.job.tries + 1)

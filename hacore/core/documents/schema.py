@@ -351,6 +351,8 @@ class ServiceRecord(Struct, omit_defaults=True):
     """Whether the stop for that move has failed, so that only an operator's command tries another one."""
     cancellation: str = ""
     """In migrate: why the LRM must abort the move. Afterwards: why the failed move was aborted."""
+    is_commanded: bool = False
+    """In migrate and relocate: an operator has requested the move, so it does not wait for a start."""
     is_cold_move: bool = False
     """In migrate: the service was stopped before."""
     maintenance_node: str = ""

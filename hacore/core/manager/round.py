@@ -39,7 +39,7 @@ from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dependencies import note_dependent_stops
 from hacore.core.manager.placement.selection import rebalance
 from hacore.core.manager.remedies import collect_crash_loops
-from hacore.core.manager.round_state import Event, NodeObservations, RoundState
+from hacore.core.manager.round_state import OWN_COMMAND_ID, Event, NodeObservations, RoundState
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFacts, Snapshot
 from hacore.core.protocol.table import CompiledTable, Table
@@ -199,6 +199,7 @@ def _rebalance(round_state: RoundState) -> None:
         record.node for record in status.services.values() if record.state == "started" and record.is_move_held
     }
     held = {sid for sid, record in status.services.items() if record.node in held_nodes}
+    held.update(filter(round_state.has_slow_start, status.services))
     status.imbalanced_rounds, move = rebalance(
         round_state.placement,
         0 if round_state.observations.elected else status.imbalanced_rounds,
@@ -212,7 +213,7 @@ def _rebalance(round_state: RoundState) -> None:
         round_state.add_event(
             "rebalance", how=instruction.verb, sid=move.sid, target=move.target, before=before, after=after
         )
-        commands.request_move(round_state, Command(0, instruction.text), instruction)
+        commands.request_move(round_state, Command(OWN_COMMAND_ID, instruction.text), instruction)
 
 
 def _step_services(round_state: RoundState) -> None:

@@ -54,6 +54,9 @@ from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 MAX_REFUSALS = 10
 NO_LRM = LrmStatus()
 
+OWN_COMMAND_ID = 0
+"""The id of the moves that the master commands itself, to even out the load."""
+
 
 class NodeObservations(Struct, frozen=True):
     """What a CRM has observed of the nodes, on its own clock. Code in this package never reads a clock itself."""
@@ -393,6 +396,12 @@ class RoundState(Struct, dict=True):
             return "disabled"
         state = self.resources[sid].state
         return "stopped" if state == "started" and sid in self.status.dependent_stops else state
+
+    def has_slow_start(self, sid: str) -> bool:
+        """Whether the service's node reports a start under way, such as that of a database in its recovery."""
+        record = self.records[sid]
+        parts = self.lrm(record.node).health.get(record.request_id, {})
+        return any(part.action and part.action.kind == "start" for part in parts.values())
 
     def is_managed(self, sid: str) -> bool:
         return sid in self.resources and self.resources[sid].state != "ignored"

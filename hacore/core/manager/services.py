@@ -19,7 +19,7 @@ from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.remedies import FAILED_STOP, may_fence_for_stop
-from hacore.core.manager.round_state import RoundState
+from hacore.core.manager.round_state import OWN_COMMAND_ID, RoundState
 from hacore.core.protocol.requests import Problem
 from hacore.core.protocol.table import Action, Fact, Row
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
@@ -109,6 +109,7 @@ class ServiceStep:
         placement = self.round_state.placement
         can_start = placement.can_start_again(self.sid)
         failback = self.resource.failback and can_start and self.sid not in placement.crashing
+        failback = failback and not self.round_state.has_slow_start(self.sid)
         node = choose(strategy, self.sid, record, placement, failback=failback)
         if (strategy, node) == ("stay", "") and self.is_found_stopped:
             node = choose("best", self.sid, record, placement)  # it was stopped for a shutdown, so no doubt may hold it
@@ -242,6 +243,7 @@ def _take_command(case: ServiceStep) -> None:
             case.new.timeout_s = float(timeout_s)
         case MigrateService(node=node) | RelocateService(node=node):
             case.new.target = node
+            case.new.is_commanded = case.round_state.pending[case.sid].command.id != OWN_COMMAND_ID
     del case.round_state.pending[case.sid]
 
 

@@ -120,6 +120,14 @@ class ServiceHost(ABC):
         """Return the node's CLOCK_BOOTTIME."""
 
     @abstractmethod
+    def read_time_of_day_s(self) -> float:
+        """Return the node's time of day, which is for display only."""
+
+    @abstractmethod
+    def find_start_timeout_s(self, part: Part) -> float | None:
+        """Return how long the start of a part may take; None if its type has no such setting."""
+
+    @abstractmethod
     def pause(self, duration_s: float) -> None:
         """Wait, unless the operation is cancelled."""
 

@@ -370,7 +370,18 @@ WHOLE = ""
 """Stands for a service itself, in place of a member."""
 
 
-class Health(Immutable):
+class RunningAction(Immutable):
+    """A start or stop of a part that has not ended yet."""
+
+    kind: str
+    """``start`` or ``stop``."""
+    began_at_s: float
+    """By the node's time of day."""
+    limit_s: float | None
+    """Its timeout; None if the type of the part has none."""
+
+
+class Health(Immutable, omit_defaults=True):
     """The state of a service or a member that has a health check, or of a member that does not run."""
 
     state: str
@@ -378,6 +389,8 @@ class Health(Immutable):
     reason: str = ""
     detail: Reason | None = None
     """The parts of ``reason``, unless that is the result of a check, or a report of release 0.3.0."""
+    action: RunningAction | None = None
+    """Set only for a slow action."""
 
     def explain(self) -> Reason:
         """Return the reason, also for a report that has only its text."""
@@ -436,6 +449,8 @@ class Outcome(Immutable, omit_defaults=True):
     """Added by the host: whether each failure that a probe could find causes an :data:`EXIT_NOTICE`."""
     side_effects: tuple[str, ...] | None = None
     """The :attr:`Observation.side_effects` of the last probe."""
+    is_aborted: bool = False
+    """Whether an operator's stop or move has ended the job's start or repair. That is no failure of the service."""
 
 
 EXIT_NOTICE = "may_have_ended"
@@ -549,6 +564,8 @@ class Observation(Immutable):
     """Whether a stop for a restart may have left writes, so that the service must not leave the node yet."""
     side_effects: tuple[str, ...] | None = None
     """What has appeared on the node during its starts, and is not known to have ended; None if that is unknown."""
+    is_aborted: bool = False
+    """See :attr:`Outcome.is_aborted`."""
 
 
 class Probe(Request[Observation]):

@@ -61,6 +61,8 @@ class JobOperations:
         self._host, self._supervision, self._job, self._sid = host, supervision, job, job.sid
         self._has_changed = False
         """Whether this worker has started or stopped any part."""
+        self._is_aborted = False
+        """Whether an operator's stop or move has kept this worker from completing a start or a repair."""
         self._unstarted: set[str] = set()
         """The parts that were found before any change, although hacore had not started them."""
         self._stopped: set[str] = set()
@@ -81,7 +83,7 @@ class JobOperations:
         if busy:
             self._supervision.forget(self._sid)  # the operation may stop and start any part
             found = replace(found, busy=replace(busy, is_paused=found.state != "running"))
-        found = replace(found, is_unflushed=self._host.unflushed.has(self._sid))
+        found = replace(found, is_unflushed=self._host.unflushed.has(self._sid), is_aborted=self._is_aborted)
         return self._add_ties(found) if self._job.target else found
 
     def finish(self, outcome: Outcome) -> Outcome:
@@ -149,6 +151,9 @@ class JobOperations:
 
     def _probe_unlocked(self) -> Waiting[Observation]:
         """Observe the service as it was started, and else as it is configured now; record what is found."""
+        if self._is_aborted and self._host.started.has(self._sid):
+            # A stop follows, whatever the monitors would find. Until its end, side effects count as those of the start.
+            return Observation("broken")
         job = self._job
         config = self._select_config(job.config)
         with self._explain_outdated(config):
@@ -255,6 +260,7 @@ class JobOperations:
         yield from supervisor.change(
             stop=partial(self._stop_part, service), start=partial(self._start_part, service, ports)
         )
+        self._is_aborted = supervisor.is_aborting and not all(part.is_up for part in supervisor.parts)
 
     def _stop_part(self, service: Service, part: Part) -> None:
         self._stopped.add(part.sid)

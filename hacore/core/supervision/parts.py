@@ -4,6 +4,9 @@ Only the service's worker steps through the table, so nothing here needs a lock.
 :class:`PartTask` objects, which the host runs in the background. The worker waits for each start and stop. A monitor
 that hangs may outlast it, and the next worker takes the answer.
 
+An operator's stop or move aborts a start or a repair. No further part starts, and the timeout of a slow start action
+expires early. The worker still waits for that task, so the tables see only a start that has failed.
+
 The states are only a cache of the parts' records. They may be dropped at any time, because the host never runs two
 tasks of one part at once.
 """
@@ -16,6 +19,7 @@ from math import inf
 from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties, is_check
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
@@ -26,7 +30,7 @@ from hacore.core.evidence.verdicts import Context, Judgement, judge
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, split_config
 from hacore.core.operations.service import Service, require_end
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, WHOLE, Health, Job
+from hacore.core.protocol.requests import JSON, WHOLE, Health, Job, RunningAction
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import part_table as protocol
 
@@ -48,6 +52,8 @@ PATIENCE_S = 2.0
 START_WAIT_S = 15.0
 """For how long a worker waits for a start that is in progress, such as that of a unit. Later checks continue it."""
 START_POLL_S = 0.1
+SLOW_ACTION_S = 5.0
+"""After this time a start or stop is published, and a start may be aborted. A quick one is better left to finish."""
 
 
 class PartTask(Struct, eq=False):
@@ -63,6 +69,8 @@ class PartTask(Struct, eq=False):
     result: Any = None
     problem: ServiceError | None = None
     is_done: bool = False
+    is_aborted: bool = False
+    """Whether the host must end this start as its timeout would."""
 
     def run(self) -> None:
         """Do the work. The host calls this after the part's earlier task, which it cancels if that is a monitor."""
@@ -86,6 +94,9 @@ class PartMachine(StateMachine):
         """Its key among health checks and reports."""
         self.is_recorded: bool = supervisor.service.is_recorded(part)
         self.task: PartTask | None = None
+        self._action: RunningAction | None = None
+        """Its start or stop, until that has ended. The start of a unit may outlast its task."""
+        self._action_began_s = -inf
         self.event: str = ""
         """That of this step: the state that a monitor has found, or the end of an action (done, failed, refused)."""
         self.last_seen = judge(part.sid, ())
@@ -116,6 +127,16 @@ class PartMachine(StateMachine):
         """Whether it was found running, and no failure has been found since."""
         return self.state == "running" or (self.state == "unknown" and self.is_recorded)
 
+    @property
+    def slow_action(self) -> RunningAction | None:
+        """Its start or stop, if that has been running for SLOW_ACTION_S."""
+        return self._action if self.supervisor.now_s - self._action_began_s >= SLOW_ACTION_S else None
+
+    @property
+    def is_aborted(self) -> bool:
+        """For a part that is being started: whether that must end now."""
+        return self.supervisor.is_aborting and self.slow_action is not None
+
     def _is_monitor_failing(self) -> bool:
         return len(self.unclear) == MONITOR_TRIES
 
@@ -140,7 +161,7 @@ class PartMachine(StateMachine):
         protocol.ACTION_DONE: lambda part: part.event == "done",
         protocol.ACTION_FAILED: lambda part: part.event == "failed",
         protocol.START_REFUSED: lambda part: part.event == "refused",
-        protocol.RUN_REQUESTED: lambda part: "start" in part.supervisor.actions,
+        protocol.RUN_REQUESTED: lambda part: "start" in part.supervisor.actions and not part.supervisor.is_aborting,
         protocol.END_REQUESTED: lambda part: part.supervisor.is_ending,
         protocol.EARLIER_READY: are_earlier_ready,
         protocol.EARLIER_DOWN: lambda part: any(it.state in protocol.DOWN_STATES for it in part.earlier),
@@ -151,7 +172,15 @@ class PartMachine(StateMachine):
     @performs(protocol.START_PART, protocol.STOP_PART)
     def _act(self, action: Action) -> None:
         kind = "start" if action == protocol.START_PART else "stop"
+        self._note_action(kind)
         self._begin(kind, self.supervisor.actions[kind])
+
+    def _note_action(self, kind: str) -> None:
+        supervisor = self.supervisor
+        host = supervisor.service.host
+        limit_s = host.find_start_timeout_s(self.part) if kind == "start" else supervisor.stop_limits_s[self.part.sid]
+        self._action_began_s = supervisor.now_s
+        self._action = RunningAction(kind, host.read_time_of_day_s(), limit_s)
 
     def _begin(self, kind: Any, work: PartAction, *, is_routine: bool = False) -> None:
         supervisor = self.supervisor
@@ -191,6 +220,10 @@ class PartMachine(StateMachine):
         self.event = ""
         if self.state in {"launching", "running"}:
             self.problem = None
+        if self.state not in {"launching", "starting", "stopping"}:
+            self._action = None
+        if self.task and self.state == "launching":
+            self.task.is_aborted = self.is_aborted
         return self.state != before
 
     def record_answer(self, observations: Observations) -> None:
@@ -258,7 +291,13 @@ class Supervisor:
         self.parts: list[PartMachine] = []
         self.actions: Mapping[str, PartAction] = {}
         """Those that the current request allows: ``start`` and ``stop`` for a start or a repair, or ``stop`` alone."""
+        self.stop_limits_s: Mapping[str, float] = {}
+        """By part: the timeout of its stop in the current request."""
+        self.record_id = job.request_id
+        """The request id in the service's record, under which reports are published. It may be newer than the job's."""
         self._published: Mapping[str, Health] = {}
+        self._action_published_for = ""
+        """The :attr:`record_id` at the last report, if that had a slow action."""
         self.now_s = 0.0
 
     def assign(self, service: Service, job: Job) -> None:
@@ -288,6 +327,11 @@ class Supervisor:
         return self.actions.keys() == {"stop"}
 
     @property
+    def is_aborting(self) -> bool:
+        """Whether an operator's stop or move waits for the current job."""
+        return self.job.request_id in self.supervision.aborted_requests
+
+    @property
     def is_self_reporting(self) -> bool:
         """Whether the service can fail only by the exit of a main process."""
         has_processes = all(part.last_seen.list_main_pids() for part in self.parts)
@@ -315,15 +359,19 @@ class Supervisor:
 
         yield from self._drive(is_awaited)
 
-    def change(self, **actions: PartAction) -> Waiting[None]:
-        """Start and stop the parts with these :attr:`actions`, as far as the guards allow."""
+    def change(self, stop_timeout_s: float | None = None, **actions: PartAction) -> Waiting[None]:
+        """Start and stop the parts with these :attr:`actions`, as far as the guards allow.
+
+        ``stop_timeout_s`` is the time that the stops share, if they do not use their own timeouts.
+        """
 
         def is_awaited(part: PartMachine, _: float) -> bool:
-            if part.state == "starting":
+            if part.state == "starting" and not part.is_aborted:
                 return not self.is_ending and self.now_s - part.acted_s < START_WAIT_S
             return part.state in {"launching", "stopping"} or not (part.is_answered or part.is_recorded)
 
         self.actions = actions
+        self.stop_limits_s = self.service.share_stop_timeout_s(stop_timeout_s)
         for part in self.parts:
             part.was_tried = False
         try:
@@ -339,7 +387,7 @@ class Supervisor:
         service = self.service
         shares_s = service.share_stop_timeout_s(timeout_s)
         until_s = service.host.read_clock_s() + sum(shares_s.values())
-        yield from self.change(stop=lambda part: service.stop_part(part, shares_s[part.sid], until_s))
+        yield from self.change(timeout_s, stop=lambda part: service.stop_part(part, shares_s[part.sid], until_s))
         for part in reversed(self.parts):
             if not part.has_ended:
                 raise part.problem or ServiceError(part.last_seen.explain())
@@ -365,6 +413,7 @@ class Supervisor:
             if has_changed or any(part.task and part.task.is_done for part in self.parts):
                 continue
             waited_s = self.now_s - began_s
+            self._publish_action()
             if not any(is_awaited(part, waited_s) for part in self.parts):
                 return
             # A report costs a write, so a start or a probe makes none unless it is slow.
@@ -372,6 +421,14 @@ class Supervisor:
                 self._publish()
             is_starting = any(part.state == "starting" for part in self.parts)
             yield min(RETRY_S, START_POLL_S + waited_s / 10) if is_starting else RETRY_S / 2
+
+    def _publish_action(self) -> None:
+        """Publish that an action has become slow, that it has ended, or that a new request waits for it."""
+        record_id = self.record_id if any(part.slow_action for part in self.parts) else ""
+        if record_id != self._action_published_for:
+            self._action_published_for = record_id
+            self._published = self.report()
+            self.supervision.notify(self.job.sid)
 
     def _publish(self) -> None:
         if self.job.wants_running and (states := self.report()) != self._published:
@@ -414,6 +471,8 @@ class Supervisor:
                 states[part.name] = health
             elif Unmonitored() in part.last_seen.observations and WHOLE not in states:
                 states.setdefault(part.name, Health(checks.UNMONITORED))
+            if (action := part.slow_action) and part.name in states:
+                states[part.name] = replace(states[part.name], action=action)
         return states
 
 
@@ -439,6 +498,8 @@ class Supervision:
         self.begin, self.health, self.notify = begin, health, notify
         self.services: dict[str, Supervisor] = {}
         """By service, unless all its parts had ended when its last worker did."""
+        self.aborted_requests: Collection[str] = ()
+        """The request ids of the running jobs whose starts must end. Only the LRM's thread replaces this."""
 
     def supervise(self, service: Service, job: Job) -> Supervisor:
         """Return the supervisor of the job's service, with these parts."""
@@ -450,6 +511,18 @@ class Supervision:
         """Drop the states of the service's parts, and end its checks."""
         self.services.pop(sid, None)
         self.health.follow(sid, {}, 0.0)
+
+    def follow(self, duties: NodeDuties, jobs: Collection[Job]) -> None:
+        """Pass the current records on to these running jobs, and :meth:`retain` what is still needed."""
+        aborted = set()
+        for job in jobs:
+            # An abort is final, because the stop is carried out even if an operator requests a start again.
+            if job.request_id in self.aborted_requests or (job.wants_running and duties.must_abort_start(job.sid)):
+                aborted.add(job.request_id)
+            if (supervisor := self.services.get(job.sid)) and (record := duties.status.services.get(job.sid)):
+                supervisor.record_id = record.request_id
+        self.aborted_requests = aborted
+        self.retain(duties, {job.sid for job in jobs})
 
     def retain(self, duties: NodeDuties | None, working: Collection[str] = ()) -> None:
         """End the checks that the duties do not call for, and forget the other services, unless they have a worker."""

@@ -116,6 +116,7 @@ class EventType(Enum):
     start_failed = "The service could not be started.", "sid", WARNING
     start_retried = "The start will be tried again.", "sid tries"
     start_given_up = "The start will not be tried again on this node.", "sid tries"
+    start_aborted = "An operator's stop or move has ended the start or the repair.", "sid"
     service_stopping = "The service is being stopped.", "sid timeout"
     service_stopped = "The service was stopped.", "sid"
     stop_failed = "The service could not be stopped.", "sid", ERROR

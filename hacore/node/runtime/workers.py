@@ -170,12 +170,12 @@ class Workers(LocalHost):
         ]
 
     def follow(self, duties: NodeDuties) -> None:
-        """End the moves and health checks that the records no longer call for, and forget former services."""
+        """End the moves, starts and health checks that the records no longer call for, and forget former services."""
         workers = self._list_workers()
         for worker in workers:
             worker.is_move_cancelled = worker.job.request_id in duties.cancelled_moves
         working = [worker.sid for worker in workers]
-        self.supervision.retain(duties, working)
+        self.supervision.follow(duties, [worker.job for worker in workers])
         for sid in {*self.copy_threads, *self._problems}.difference(duties.status.services, working):
             if (search := self.copy_threads.get(sid)) is None or (search.has_started and not search.is_alive()):
                 self.copy_threads.pop(sid, None)
@@ -299,6 +299,7 @@ class Workers(LocalHost):
                 if running[thread].kind == "monitor":  # its answer is no longer awaited
                     thread.cancelled.set()
             thread = OperationThread(self.home, task.job.sid, partial(self._run_task, task, earlier))
+            thread.is_start_aborted = lambda: task.is_aborted
             with suppress(RuntimeError):
                 thread.start()
             self._tasks = running | {thread: task}

@@ -276,7 +276,7 @@ class _Service:
         self._write("record", msgspec.json.encode(_Record()))
         self.cgroup.unseal()
         try:  # Compose reads its secrets from the variables
-            engine.call(*command, timeout_s=timeout_s, variables=variables if project else None)
+            engine.call(*command, timeout_s=timeout_s, variables=variables if project else None, is_abortable=True)
             self._record_containers()
         except ServiceError as problem:
             text = known_secrets.mask(problem.reason.describe_with_advice(self.sid))  # a later LRM may report it

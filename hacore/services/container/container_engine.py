@@ -20,7 +20,7 @@ from hacore.core.operations.driver import Config, ServiceError
 from hacore.linux import procfs
 from hacore.services.engines import is_available
 from hacore.services.execution import wait_until
-from hacore.services.execution.helper_process import HelperTimeoutError, run
+from hacore.services.execution.helper_process import HelperTimeoutError, describe_timeout, run
 from hacore.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
 
 CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
@@ -177,15 +177,21 @@ class Engine:
         environment = ContainerSettings.get(self.sid, self.config, "environment")
         return {name: read_text(self.sid, text) for name, text in environment.items()}
 
-    def call(self, *words: str, timeout_s: float = CALL_TIMEOUT_S, variables: Mapping[str, str] | None = None) -> str:
+    def call(
+        self,
+        *words: str,
+        timeout_s: float = CALL_TIMEOUT_S,
+        variables: Mapping[str, str] | None = None,
+        is_abortable: bool = False,
+    ) -> str:
         """Return the output of the engine's client. Errors do not quote the arguments, which may be secret."""
         if not is_available(self.program):
             advice = "run `systemctl enable --now docker`" if shutil.which(self.program) else "install it"
             raise ServiceError(f"{self.program} is not available on this node", self.sid, advice=advice)
         try:
-            result = run(self.sid, (self.program, *words), timeout_s, variables)
+            result = run(self.sid, (self.program, *words), timeout_s, variables, is_abortable=is_abortable)
         except HelperTimeoutError:
-            text = f"{self.program} {words[0]} timed out after {timeout_s:g} s"
+            text = f"{self.program} {words[0]} {describe_timeout(timeout_s)}"
             raise HelperTimeoutError(text, subject=self.sid) from None
         if result.code != 0:
             errors = re.sub("\x1b\\[[0-9;]*m", "", result.errors)

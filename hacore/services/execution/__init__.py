@@ -33,6 +33,8 @@ class OperationThread(Task):
         """When the thread last checked whether it is cancelled, or when its pause ends."""
         self.is_move_cancelled = False
         """Whether the driver should abort a migration. The thread continues, and reports where the service is."""
+        self.is_start_aborted: Callable[[], bool] = lambda: False
+        """Whether the driver should treat the timeout of its start as expired. The thread continues, too."""
 
     def run(self) -> None:
         with suppress(CancelledError):
@@ -57,6 +59,12 @@ def is_move_cancelled() -> bool:
     """Whether the migration of the calling thread should be aborted."""
     thread = current_operation()
     return thread is not None and thread.is_move_cancelled
+
+
+def is_start_aborted() -> bool:
+    """Whether the calling thread runs a start that an operator's stop or move has aborted."""
+    thread = current_operation()
+    return thread is not None and thread.is_start_aborted()
 
 
 def pause(duration_s: float) -> None:

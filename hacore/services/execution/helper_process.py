@@ -26,7 +26,7 @@ from hacore.linux import cgroup_exec, process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.priority import ordinary_priority_prefix
 from hacore.linux.procfs import Process, TreeKill, open_pidfd
-from hacore.services.execution import CancelledError, current_operation, raise_if_cancelled
+from hacore.services.execution import CancelledError, current_operation, is_start_aborted, raise_if_cancelled
 
 SIGNAL_WAIT_S = 0.3
 """How long orphans get to exit after each signal. It is short because the killed LRM's deadline is running."""
@@ -178,12 +178,14 @@ def run(
     *,
     leaves_daemons: bool = False,
     kills_rest: bool = False,
+    is_abortable: bool = False,
     watch: Callable[[], None] = lambda: None,
 ) -> ProcessResult:
     """Run a helper until it exits, with ``variables`` added to the environment, in the control group whose file
     cgroup.procs is ``cgroup``. Daemons that the helper leaves are kept in the cgroup if ``leaves_daemons`` is set.
     With ``kills_rest``, what the helper leaves in its process group is killed. ``watch`` is called once per
-    WATCH_INTERVAL_S, and ends the helper early by raising :class:`ServiceError`.
+    WATCH_INTERVAL_S, and ends the helper early by raising :class:`ServiceError`. With ``is_abortable``, the timeout
+    expires early if the start is aborted. Set it only for the start's own command: its checks and cleanup must finish.
 
     Raises :class:`ServiceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
     may have been done all the same. Nothing of its process group is left, unless the kernel cannot kill it.
@@ -211,9 +213,9 @@ def run(
         raise ServiceError(f"cannot run {command[0]}: {error.strerror}", sid) from error
     with closing(_Helper(child)) as helper:
         try:
-            if not helper.watch_until_exit(timeout_s, watch):
+            if not helper.watch_until_exit(timeout_s, watch, is_abortable=is_abortable):
                 helper.terminate()
-                text = f"'{' '.join(command)}' timed out after {timeout_s:g} s"
+                text = f"'{' '.join(command)}' {describe_timeout(timeout_s)}"
                 raise HelperTimeoutError(text, child.pid, *helper.decode_output(), subject=sid)
         except CancelledError:
             kill_command(child.pid)
@@ -221,6 +223,11 @@ def run(
         if kills_rest:
             _signal_group(child.pid, signal.SIGKILL)
         return ProcessResult(child.wait(), *helper.decode_output())
+
+
+def describe_timeout(timeout_s: float) -> str:
+    """Return why a helper of the calling thread was ended, as the predicate of a sentence."""
+    return "was aborted for a stop or move" if is_start_aborted() else f"timed out after {timeout_s:g} s"
 
 
 def clean_environment() -> dict[str, str]:
@@ -249,11 +256,11 @@ class _Helper:
         """Return its output and its errors."""
         return [data.decode(errors="replace") for data in self._received.values()]
 
-    def watch_until_exit(self, within_s: float, watch: Callable[[], None]) -> bool:
+    def watch_until_exit(self, within_s: float, watch: Callable[[], None], *, is_abortable: bool) -> bool:
         """Like :meth:`_read_until_exit`, with regular calls of ``watch``."""
         until_s = now_s() + within_s
         while not self._read_until_exit(min(until_s, now_s() + WATCH_INTERVAL_S)):
-            if now_s() >= until_s:
+            if now_s() >= until_s or (is_abortable and is_start_aborted()):
                 return False
             try:
                 watch()

@@ -166,7 +166,8 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
             raise ServiceError(risk)
         if guest.read_status().state:  # libvirt has not yet noticed the end of the last run
             guest.try_virsh("destroy", guest.name)
-        guest.call_virsh("create", guest.file, "--paused", timeout_s=guest.get_timeout_s("start_timeout_s"))
+        timeout_s = guest.get_timeout_s("start_timeout_s")
+        guest.call_virsh("create", guest.file, "--paused", timeout_s=timeout_s, is_abortable=True)
         guest.call_virsh("resume", guest.name)
         self._is_stopped(sid, config)  # notes the new process
 

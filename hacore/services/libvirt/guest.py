@@ -96,8 +96,10 @@ class LibvirtGuest:
         uri: str = LOCAL_URI,
         timeout_s: float = CALL_TIMEOUT_S,
         watch: Callable[[], None] = lambda: None,
+        is_abortable: bool = False,
     ) -> str:
-        result = run(self.sid, ("virsh", "--connect", uri, *arguments), timeout_s, {"LC_ALL": "C.UTF-8"}, watch=watch)
+        command = ("virsh", "--connect", uri, *arguments)
+        result = run(self.sid, command, timeout_s, {"LC_ALL": "C.UTF-8"}, watch=watch, is_abortable=is_abortable)
         if result.code != 0:
             errors = " ".join(result.errors.replace("error: ", "").split())  # the cause may be on any line
             reason = errors or result.reason

@@ -68,7 +68,7 @@ from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_root
 from hacore.services import footprint, systemctl
-from hacore.services.execution import pause, wait_until
+from hacore.services.execution import is_start_aborted, pause, wait_until
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.systemctl import UnitProperties
 from hacore.services.unit import timer_unit, unit_hold
@@ -234,7 +234,11 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         if failed := [it.name for it in units if is_down(it) and (it.state == "failed" or it.name in restarted)]:
             systemctl.call(sid, "reset-failed", "--", *failed)  # hacore counts failures, not systemd
         systemctl.call(sid, "start", "--no-block", "--", units[0].name)
-        wait_until(lambda: not any(map(is_starting, list_needed(reader.read()))), START_WAIT_S, POLL_INTERVAL_S)
+
+        def is_wait_over() -> bool:
+            return is_start_aborted() or not any(map(is_starting, list_needed(reader.read())))
+
+        wait_until(is_wait_over, START_WAIT_S, POLL_INTERVAL_S)  # the stop after an abort replaces systemd's job
         root, shown = find_root(), reader.properties.values()
         footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
         units = reader.remember(reader.read(), update_memory)

@@ -130,6 +130,16 @@ def test_hanging_engine_prevents_no_probe_and_no_kill(machine: EngineMachine, st
     machine.run_ok("pkill -CONT -x dockerd")
 
 
+def test_aborted_start_ends_with_its_stop(machine: EngineMachine, engine: str) -> None:
+    app = {**WORK, "depends_on": {"db": {"condition": "service_completed_successfully"}}}
+    project = write_project(machine, {"services": {"app": app, "db": {**WORK, "command": "work db"}}})
+    service = machine.open(SID).with_settings(engine=engine, **project)
+    with fails("aborted"):
+        service("start_and_abort", SLICE)
+    service.stop(0)
+    assert not machine.is_running("db")
+
+
 @only_docker
 def test_incomplete_start_is_cleaned_up_only_with_the_engine(machine: EngineMachine, start: Start) -> None:
     app = {**WORK, "depends_on": {"db": {"condition": "service_completed_successfully"}}}

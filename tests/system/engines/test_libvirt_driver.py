@@ -117,9 +117,8 @@ def test_start_that_libvirtd_finishes_too_late_never_runs(machine: EngineMachine
         hook, "#!/bin/sh\n[ $2 != prepare ] || { touch /run/accepted; until [ -e /run/go ]; do sleep 1; done; }"
     )
     machine.run_ok(f"chmod +x {hook}; systemctl restart libvirtd; virsh list")
-    machine.run_ok("systemd-run sh -c 'until [ -e /run/accepted ]; do sleep 1; done; pkill -KILL -x virsh'")
-    with fails("virsh create"):
-        guest("start")
+    with fails("create .* aborted"):
+        guest("start_and_abort", "/run/accepted")
     guest("stop", None)
     machine.run_ok("touch /run/go")
     wait_for_status(machine, "state='paused' reason='user'")

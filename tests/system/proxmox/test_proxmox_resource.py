@@ -21,6 +21,7 @@ from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.proxmox import guests
 from hacore.services.local_host import LocalHost
+from hacore_lab.testing import ServiceCalls
 from tests.support.fake_proxmox import EACH_SID, TOOLS, FakeProxmox, pve
 from tests.support.other_user import NOBODY_UID, needs_root, open_path
 from tests.support.service_handle import fails
@@ -137,6 +138,17 @@ def test_hanging_start_times_out(quick_proxmox: FakeProxmox, hangs: str) -> None
     quick_proxmox.write(f"{hangs}.does", "exec sleep 1000")
     with ends_within(10), fails(f"^vm:100: 'qm {hangs} 100' timed out after 1 s$"):
         quick_proxmox.guest(start_timeout_s=1).start()
+
+
+def test_aborted_start_ends_its_task(pve: FakeProxmox, tmp_path: Path) -> None:
+    sid = "vm:178"  # other tests must not find its task
+    pve.write("pve/nodes/pve1/qemu-server/178.conf", "")
+    pve.write("state.178", "stopped")
+    pve.write("task", f": > {tmp_path}/begun; sleep 1000; exit")
+    pve.write("start.does", "setsid bash -c 'exec -a \"task UPID:pve1:1:2:3:qmstart:178:\" sh task'; exit $?")
+    with fails("aborted"):
+        ServiceCalls(tmp_path, "pve1").start_and_abort(sid, {}, f"{tmp_path}/begun")
+    assert not pve.guest(sid).probe()
 
 
 def test_hanging_stop_times_out(quick_proxmox: FakeProxmox) -> None:

@@ -126,6 +126,16 @@ def test_unit_that_systemd_stops_or_restarts_has_failed(
     machine.stop_service(0.2)
 
 
+def test_stop_cancels_the_queued_job_of_an_aborted_start(machine: UnitMachine) -> None:
+    machine.write_unit("it.service", SLEEP, "[Unit]\nWants=it-before.service\nAfter=it-before.service")
+    machine.write_unit("it-before.service", "Type=oneshot\nExecStart=/bin/sleep 1000")
+    machine.open("unit:it")("start_and_abort", "/")
+    assert "it.service" in machine.run_shell("systemctl list-jobs")
+    machine.stop_service(0)
+    machine.call_resource("stop", "unit:it-before", {}, 0)
+    assert not machine.is_running()
+
+
 def test_unit_with_a_queued_start_counts_as_running(machine: UnitMachine) -> None:
     machine.write_unit("it.service", SLEEP, "[Unit]\nWants=it-before.service\nAfter=it-before.service")
     machine.write_unit("it-before.service", "Type=oneshot\nExecStart=/bin/sleep 1000")

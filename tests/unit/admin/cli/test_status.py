@@ -120,6 +120,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
         "start_order": None,
         "node_check": None,
         "replica_wait": None,
+        "action": None,
         "last_failure": None,
         "state": "unknown",
         "protocol_state": "migrate",

@@ -356,3 +356,23 @@ def test_service_without_a_usable_record_here_counts_as_adopted() -> None:
 def test_stopped_service_that_was_followed_is_not_adopted(followed: bool, wanted: Any, is_adopted: bool) -> None:
     duties = node_duties(record_in("new", followed=followed), configured={"proc:0": Resource("n1", state=wanted)})
     assert duties.is_adopted("proc:0") == is_adopted
+
+
+@pytest.mark.parametrize(
+    ("record", "requested", "must_abort"),
+    [
+        (record_in("relocate", target="n2", is_commanded=True), "started", True),
+        (record_in("relocate", target="n2"), "started", False),
+        (record_in("relocate", target="n2"), "disabled", True),
+        (record_in("request_stop"), "stopped", True),
+        (record_in("request_stop"), "started", False),
+        (record_in("request_stop"), "ignored", False),
+    ],
+)
+def test_only_operators_abort_a_start_and_those_of_its_dependents(
+    record: ServiceRecord, requested: Any, must_abort: bool
+) -> None:
+    configured = {"proc:0": Resource("n1", state=requested), "proc:1": Resource("n1")}
+    duties = node_duties(record, record_in("request_stop"), configured=configured)
+    duties.status.dependent_stops["proc:1"] = "proc:0"
+    assert duties.must_abort_start("proc:0") == duties.must_abort_start("proc:1") == must_abort

@@ -219,9 +219,24 @@ CASES = [
     ServiceCase("started.disarm", WAS_STARTED, record("freeze", **KEPT, generation=4), disarm=True, mode="disarm"),
     ServiceCase("started.node_offline", WAS_STARTED, node="away", lrm_result="down"),
     to_disable("started.stop", WAS_STARTED, record("request_stop", **KEPT)),
-    guest("started.migrate", WAS_STARTED, record("migrate", **KEPT, target="n2"), command="migrate {sid} n2"),
-    guest("started.relocate", WAS_STARTED, record("relocate", **KEPT, target="n2"), command="relocate {sid} n2"),
-    ServiceCase("started.relocate", WAS_STARTED, record("relocate", **KEPT, target="n2"), command="migrate {sid} n2"),
+    guest(
+        "started.migrate",
+        WAS_STARTED,
+        record("migrate", **KEPT, target="n2", is_commanded=True),
+        command="migrate {sid} n2",
+    ),
+    guest(
+        "started.relocate",
+        WAS_STARTED,
+        record("relocate", **KEPT, target="n2", is_commanded=True),
+        command="relocate {sid} n2",
+    ),
+    ServiceCase(
+        "started.relocate",
+        WAS_STARTED,
+        record("relocate", **KEPT, target="n2", is_commanded=True),
+        command="migrate {sid} n2",
+    ),
     ServiceCase(
         "started.command_stop",
         WAS_STARTED,
@@ -294,11 +309,13 @@ CASES = [
     to_stop(
         "stopped.migrate",
         "stopped",
-        record("migrate", target="n2", is_cold_move=True),
+        record("migrate", target="n2", is_commanded=True, is_cold_move=True),
         can_migrate_live=True,
         command="migrate {sid} n2",
     ),
-    to_stop("stopped.relocate", "stopped", record("relocate", target="n2"), command="migrate {sid} n2"),
+    to_stop(
+        "stopped.relocate", "stopped", record("relocate", target="n2", is_commanded=True), command="migrate {sid} n2"
+    ),
     to_disable("stopped.disabled", "stopped", node="lost"),
     to_stop("stopped.lost", "stopped", "fence", node="lost"),
     ServiceCase("stopped.start", {"failed_nodes": ["n2"], "failed_cycles": 3}, "started"),

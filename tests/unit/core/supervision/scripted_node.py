@@ -39,6 +39,7 @@ PLAIN, GROUP = "ocf:db", "group:shop"
 CHECK = {"command": "true", "retries": 1, "start_period_s": 0}
 WHOLE_CHECK, DISK_CHECK, APP_CHECK = {"": CHECK}, {"disk": CHECK}, {"app": CHECK}
 MAX_JOB_S = 300
+START_TIMEOUT_S = 600.0
 
 
 class Records:
@@ -205,12 +206,17 @@ class ScriptedNode:
 
     def pause(self, duration_s: float) -> None:
         self.now_s += duration_s + 1e-6
-        for task in [it for it, due_s in self._due_s.items() if due_s <= self.now_s]:
+        for task in [it for it, due_s in self._due_s.items() if due_s <= self.now_s or it.is_aborted]:
             del self._due_s[task]
             task.run()
 
     def read_clock_s(self) -> float:
         return self.now_s
+
+    read_time_of_day_s = read_clock_s
+
+    def find_start_timeout_s(self, _: Part) -> float:
+        return START_TIMEOUT_S
 
     def list_parts(self, sid: str, config: Config) -> list[Part]:
         return [Part(f"ocf:{name}", config.get(name, {})) for name in config.get("members", ())] or [Part(sid, config)]

@@ -127,7 +127,8 @@ def test_parts_stop_in_reverse_order_before_the_flush(shop: ScriptedNode) -> Non
     shop.durations_s["stop app"] = 20
     assert (shop.answer("request_stop"), shop.changes, shop.calls[-1]) == ("success", STOP_OF_ALL, "flush")
     assert (shop.started.parts, shop.started.configs, shop.supervision.services) == (set(), {}, {})
-    assert (shop.notices, shop.list_tasks().count("monitor disk")) == ([], 1)
+    assert shop.notices == [{"app": "stopping"}, {"db": "stopping", "app": "waiting"}], "only the slow stop and its end"
+    assert shop.list_tasks().count("monitor disk") == 1
 
 
 def test_failed_stop_leaves_the_earlier_parts_running(shop: ScriptedNode) -> None:
