@@ -96,7 +96,7 @@ def longest_timer_s(sim: Simulator) -> float:
     is_waiting = any(it["state"] == "freeze" or has_departed(snapshot, it["node"]) for it in services.values())
     lrms = [node.daemons["lrm"].machine for node in nodes if "lrm" in node.daemons]
     has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(
-        lrm.jobs.retries.failed_starts_s or lrm.jobs.retries.failed_stops for lrm in lrms
+        service.failed_starts.count or service.failed_stops.count for lrm in lrms for service in lrm.services.values()
     )
     is_extending = any(lrm.public_state == "lost_agent_lock" for lrm in lrms)
     has_grace = any(Lock.from_document(snapshot[agent_lock_key(name)]).grace_s for name in sim.nodes)

@@ -23,7 +23,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
-from hacore.core.daemons.job_queue import is_retried
+from hacore.core.daemons.local_service import is_retried
 from hacore.core.documents.schema import STATUS
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock

@@ -28,7 +28,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from hacore.core.daemons.job_queue import is_retried
+from hacore.core.daemons.local_service import is_retried
 from hacore.core.documents.instructions import (
     ConfirmOff,
     find_instruction,

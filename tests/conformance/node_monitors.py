@@ -149,7 +149,8 @@ class LrmMonitor(Monitor):
         return {"outcome": {(self.n, s): results.get(ids[s], "none") for s in ids if states[s,] != "freeze"}}
 
     def _copy_jobs(self) -> None:
-        self._results, self._stopped = dict(self.machine.jobs.changes.results), set(self.machine.jobs.stops.stopped)
+        self._results = self.machine.services.unpublished_results
+        self._stopped = self.machine.jobs.stops.stopped
 
     def begin_step(self, fired: RowFired) -> Step:
         self._compare_collection()

@@ -10,7 +10,7 @@ import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.crm import Crm, NodeWatch, PowerOffs
-from hacore.core.daemons.job_queue import Backlog
+from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.leases import Lease, LeaseExtension
 from hacore.core.daemons.lrm import Lrm, Publication
 from hacore.core.daemons.takeover import confirm_others_off
@@ -174,7 +174,7 @@ BUGS = {
         scenarios.cut_off_node,
     ),
     "further starts of a batch are only checks": PlantedBug(
-        Backlog.list_batch,
+        JobQueue._list_batch,
         "ready = [job for",
         "ready = [replace(job, state=job.state.replace('started', 'watch')) for",
         "lrm.active.job batch: job_kind is watch, not start",

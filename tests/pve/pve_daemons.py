@@ -330,7 +330,7 @@ class PveLrm(Lrm):
         **Lrm.evaluators,
         POLICY_FREEZE: lambda lrm: lrm.duties.policy_freezes(lrm.signals),
         POLICY_MIGRATE: lambda lrm: lrm.duties.settings.shutdown_policy == "migrate",
-        substitution.ANY_JOB_READY: lambda lrm: bool(lrm.jobs.backlog.waiting),
+        substitution.ANY_JOB_READY: lambda lrm: bool(lrm.jobs.waiting),
         substitution.STOP_UNTRIED: lambda lrm: lrm.jobs.stops.is_next_untried(),
         substitution.RECORDS_ACTIVE: lambda lrm: any(
             record.state not in substitution.UNCOUNTED_STATES for _, record in lrm.duties.records
@@ -340,15 +340,15 @@ class PveLrm(Lrm):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.jobs.retries.is_stop_paused = lambda *_: False  # type: ignore[method-assign]
+        self.jobs.is_stop_paused = lambda *_: False  # type: ignore[method-assign]
 
     def postpones_shutdown(self) -> bool:
         return False
 
     @performs(substitution.CHOOSE_ANY_JOB)
     def _choose_any_job(self) -> None:
-        backlog = self.jobs.backlog  # Proxmox VE HA does not put the services last that have failed
-        job = min(backlog.waiting, key=lambda it: (backlog.since_s[it.sid, it.request_id], it.sid))
+        # Proxmox VE HA does not put the services last that have failed.
+        job = min(self.jobs.waiting, key=lambda job: (self.services[job.sid].due_since_s, job.sid))
         # Unlike hacore, it also refuses the live move of a service that is configured on another node.
         is_here = job.here and self.duties.resource_or_default(job.sid).node == self.node
         self.jobs.chosen_job = replace(job, here=is_here)

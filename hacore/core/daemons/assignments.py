@@ -1,4 +1,4 @@
-"""An LRM's exchange with the master: what the master's records mean for its node, and the status that answers them."""
+"""What the master's records mean for one node: the services for which its LRM is responsible, and their jobs."""
 
 from __future__ import annotations
 
@@ -8,14 +8,12 @@ from enum import Enum, auto
 from functools import cached_property
 
 from msgspec import Struct, field
-from msgspec.structs import astuple, replace
 
 from hacore.core.documents.rules import StartOrder, index_requirements
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
     UNREADABLE,
     Admitted,
-    CrashLoop,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -26,14 +24,13 @@ from hacore.core.documents.schema import (
 from hacore.core.documents.unowned import Unowned, list_declared, select_unowned
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.start_order import STOPPING_STATES, OrderedStarts, find_awaited_stops, find_dependents
-from hacore.core.protocol.requests import WHOLE, Busy, Health, Job, Outcome, Problem, Purpose
+from hacore.core.protocol.requests import WHOLE, Job, Purpose
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
 
 MAX_PROBES = 4
 """How many routine probes, or searches for second copies, run at the same time."""
 MAX_CHECKS = 256
 """How many checks may have a worker. The host lets them wait for their turn, so that they need no rounds."""
-_NO_CRASHES = CrashLoop()
 _STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})
 
 
@@ -287,6 +284,11 @@ class NodeDuties(Struct, frozen=True, dict=True):
         is_kept_stopped = record.followed and self.resource_or_default(sid).state != "started"
         return record.state == "new" and not is_kept_stopped
 
+    def runs_elsewhere(self, sid: str) -> bool:
+        """Whether the service runs on another node, or is no longer managed."""
+        record = self.status.services.get(sid)
+        return record is None or (record.running and record.node != self.node)
+
     def belongs_here(self, sid: str) -> bool:
         """Whether the service's record or its configuration names this node."""
         return sid in self._own_sids
@@ -371,153 +373,3 @@ def needs_monitoring(state: str, outcome: str) -> bool:
     A started service may have failed, or could not be monitored. A stopped service must stay stopped.
     """
     return (state == "started" and outcome in {"success", "unknown"}) or state == "stopped"
-
-
-class StatusChanges(Struct):
-    """Unpublished entries for the fields of :class:`LrmStatus` with the same names. None removes an entry."""
-
-    results: dict[str, str] = {}
-    holders: dict[str, str] = {}
-    not_running: set[str] = set()
-    versions: dict[str, int] = {}
-    exits: Counter[str] = field(default_factory=Counter)
-    """Added to the published counts."""
-    problems: dict[str, Problem | None] = {}
-    obsolete_problems: set[str] = set()
-    """The services that have run on another node since their problem was published. That is worth no write."""
-    busy: dict[str, Busy | None] = {}
-    cleared: dict[str, list[str]] = {}
-    health: dict[str, Mapping[str, Health]] = {}
-    start_ids: dict[str, str] = {}
-    side_effects: dict[str, list[str]] = {}
-    crash_loops: dict[str, CrashLoop] = {}
-
-    @property
-    def has_news(self) -> bool:
-        """Whether a write is due. The other fields change together with a result."""
-        reports = self.exits, self.problems, self.busy, self.cleared, self.health, self.side_effects
-        return any((self.results, self.crash_loops, self.start_ids, *reports))
-
-    def get_result(self, request_id: str, duties: NodeDuties) -> str:
-        """Return the outcome of a request, published or not; "" if there is none."""
-        return self.results.get(request_id) or duties.lrm_status.results.get(request_id, "")
-
-    def get_health(self, request_id: str, duties: NodeDuties) -> Mapping[str, Health]:
-        return self.health.get(request_id, duties.lrm_status.health.get(request_id, {}))
-
-    def get_crash_loop(self, sid: str, duties: NodeDuties) -> CrashLoop:
-        """Return the service's crashes in a row, published or not, including those on its earlier nodes."""
-        record, known = duties.status.services.get(sid), duties.status.crash_loops.get(sid, _NO_CRASHES)
-        id_ = record.request_id if record else ""
-        return self.crash_loops.get(id_, duties.lrm_status.crash_loops.get(id_, known))
-
-    def record_result(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
-        """Keep an outcome for the master, unless it is the same as before."""
-        known = self.get_result(outcome.request_id, duties)
-        still_runs = job.state == "watch" and outcome.code == "success" and known != "unknown"
-        if outcome.holder and outcome.request_id not in duties.lrm_status.holders:
-            self.holders[outcome.request_id] = outcome.holder
-        elif outcome.code == known or still_runs:
-            return
-        self.results[outcome.request_id] = outcome.code
-        if outcome.is_absent:
-            self.not_running.add(outcome.request_id)
-
-    def record_boot(self, outcomes: Collection[Outcome], duties: NodeDuties) -> None:
-        """Withdraw the side effects of an earlier boot, and have these outcomes published even if they are the same."""
-        self.side_effects = {sid: [] for sid in duties.lrm_status.side_effects} | self.side_effects
-        for outcome in outcomes:
-            if outcome.code == self.get_result(outcome.request_id, duties):
-                self.results[outcome.request_id] = outcome.code
-
-    def record_problem(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
-        """Keep why the job failed, for operators; forget a problem after a start, stop or check that succeeds."""
-        if outcome.code == "success":
-            is_resolved = outcome.started or job.state in {"new", "watch", "request_stop", "stopped"}
-            if is_resolved and (job.sid in self.problems or job.sid in duties.lrm_status.problems):
-                self.problems[job.sid] = None
-        elif outcome.problem and not outcome.is_aborted:
-            tries = job.tries + 1 if outcome.code == "retry" else 0
-            self.problems[job.sid] = replace(
-                outcome.problem, tries=tries, is_for_shutdown=job.purpose is Purpose.SHUTDOWN
-            )
-
-    def note_obsolete_problems(self, duties: NodeDuties) -> None:
-        """Mark the published problems of services that run elsewhere for removal."""
-        # Otherwise a problem that an idle LRM has left would seem to be that of the service's next start here.
-        self.obsolete_problems.update(sid for sid in duties.lrm_status.problems if _runs_elsewhere(sid, duties))
-
-    def record_start(self, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
-        """Keep that a required service was started, or that a member of it has failed."""
-        if outcome.sid in duties.required_by and (outcome.started or outcome.failed_member):
-            self.start_ids[outcome.sid] = f"{outcome.request_id} at {now_s:.3f}"
-
-    def get_side_effects(self, duties: NodeDuties) -> dict[str, list[str]]:
-        """Return ``LrmStatus.side_effects``, published or not."""
-        return duties.lrm_status.side_effects | self.side_effects
-
-    def record_probe(self, outcome: Outcome, duties: NodeDuties) -> None:
-        """Keep the lock that the last probe has found, and the side effects unless it could not find out."""
-        if outcome.busy != self.busy.get(outcome.sid, duties.lrm_status.busy.get(outcome.sid)):
-            self.busy[outcome.sid] = outcome.busy
-        known = self.get_side_effects(duties).get(outcome.sid, [])
-        if outcome.side_effects is not None and list(outcome.side_effects) != known:
-            self.side_effects[outcome.sid] = list(outcome.side_effects)
-
-    def record_health(self, outcome: Outcome, duties: NodeDuties) -> None:
-        record = duties.status.services.get(outcome.sid)
-        if record and record.node == duties.node and outcome.health != self.get_health(record.request_id, duties):
-            self.health[record.request_id] = outcome.health
-
-    def restore_lost(self, published: LrmStatus, duties: NodeDuties) -> None:
-        """Keep what was published before and is missing now, because the document was damaged.
-
-        Otherwise requests would be executed again, and services restarted.
-        """
-        if lost := published.results.keys() - duties.lrm_status.results.keys():
-            named = {record.request_id for record in duties.status.services.values()}
-            self.results = {id_: published.results[id_] for id_ in lost & named} | self.results
-        if lost := published.versions.keys() - duties.lrm_status.versions.keys():
-            restored = {sid: published.versions[sid] for sid, _ in duties.local_records if sid in lost}
-            self.versions = restored | self.versions
-
-    def make_status(self, mode: str, generation: int, duties: NodeDuties) -> LrmStatus:
-        """Return the published status with these changes, and without the entries that are no longer needed."""
-        old, local = duties.lrm_status, duties.local_records
-        named = {record.request_id for record in duties.status.services.values()}
-        results = {id_: code for id_, code in sorted((old.results | self.results).items()) if id_ in named}
-        versions, busy, health = old.versions | self.versions, old.busy | self.busy, old.health | self.health
-        exits = sorted((Counter(old.exits) + self.exits).items())
-        problems = sorted((old.problems | dict.fromkeys(self.obsolete_problems) | self.problems).items())
-        cleared, side_effects = sorted((old.cleared | self.cleared).items()), self.get_side_effects(duties)
-        return LrmStatus(
-            mode,
-            generation,
-            results,
-            holders={id_: node for id_, node in sorted((old.holders | self.holders).items()) if id_ in results},
-            not_running=sorted(results.keys() & {*old.not_running, *self.not_running}),
-            versions={sid: versions[sid] for sid, _ in local if versions.get(sid)},
-            crash_loops={id_: loop for id_, loop in (old.crash_loops | self.crash_loops).items() if id_ in named},
-            exits={key: count for key, count in exits if key.partition("/")[0] in duties.resources},
-            problems={sid: problem for sid, problem in problems if problem and not _runs_elsewhere(sid, duties)},
-            side_effects={sid: side_effects[sid] for sid, _ in local if side_effects.get(sid)},
-            busy={sid: lock for sid, _ in local if (lock := busy.get(sid))},
-            start_ids={sid: id_ for sid, id_ in (old.start_ids | self.start_ids).items() if sid in duties.required_by},
-            cleared={sid: ids for sid, ids in cleared if sid in duties.ordered_starts.requests},
-            health={record.request_id: dict(parts) for _, record in local if (parts := health.get(record.request_id))},
-        )
-
-    def forget_outcomes(self) -> None:
-        """Drop the changes that a kill of all services makes false."""
-        for changes in (self.results, self.holders, self.cleared, self.health):
-            changes.clear()
-
-    def mark_published(self) -> None:
-        for changes in astuple(self):
-            changes.clear()
-
-
-def _runs_elsewhere(sid: str, duties: NodeDuties) -> bool:
-    """Whether the service runs on another node, or is no longer managed."""
-    record = duties.status.services.get(sid)
-    return record is None or (record.running and record.node != duties.node)

@@ -14,6 +14,7 @@ from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.defects import WATCHDOG, DefectReporter
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, WatchdogDeadline
+from hacore.core.daemons.local_service import LocalServices
 from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.core.daemons.shutdown import LrmShutdown
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
@@ -143,9 +144,10 @@ class Lrm(Daemon):
         self.kill = FinalKill()
         self.defects = DefectReporter(timing)
         self.shutdown = LrmShutdown(node, timing)
-        self.jobs = JobQueue(timing)
+        self.services = LocalServices(timing)
+        self.jobs = JobQueue(self.services, timing)
         self.presence_checks = PresenceChecks(timing.monitor_s)
-        self.copies = SecondCopies(tables, self.jobs.workers, timing.search_s)
+        self.copies = SecondCopies(tables, self.services, timing.search_s)
         self._reported_exception = ""
 
     # -------------------------------------------------------------------------------------------------- facts
@@ -164,12 +166,12 @@ class Lrm(Daemon):
     def _plan_shutdown(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if self._has_documents:
             # Services that are frozen for the shutdown wait for this node anyway, so a slow stop is no reason to move.
-            excused = self.jobs.workers.running if self.duties.policy_freezes(self.signals) else {}
+            excused = self.services.running if self.duties.policy_freezes(self.signals) else {}
             is_delaying = self.jobs.stops.is_delaying(self.duties, excused)
             self.shutdown.observe_stops(self.now_s, is_delaying=is_delaying)
-            self.shutdown.observe_unowned(self.duties, self.jobs.changes.get_side_effects(self.duties), self.signals)
-            self.shutdown.observe_drain(self.snapshot, self.duties, self.jobs.workers.running, self.now_s)
-        elif not self.jobs.stops.attempted:
+            self.shutdown.observe_unowned(self.duties, self.services.get_side_effects(self.duties), self.signals)
+            self.shutdown.observe_drain(self.snapshot, self.duties, self.services.running, self.now_s)
+        elif not self.jobs.stops.has_begun:
             started = yield from ask(ListStarted())
             self.duties = NodeDuties.of_started(self.node, started)
         if protocol.STOP_DUE in facts and not self.lease.extension.is_agreed:
@@ -182,7 +184,7 @@ class Lrm(Daemon):
             self.quorate = False
             return
         outcomes = yield from ask(CollectOutcomes())
-        self.jobs.workers.outcomes += self.defects.take_notices(outcomes)
+        self.jobs.outcomes += self.defects.take_notices(outcomes)
         answer = yield from ask(Read(self._list_keys()))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
@@ -198,7 +200,7 @@ class Lrm(Daemon):
         self._record_outcomes()
         if not self.job_facts.isdisjoint(facts):
             self.jobs.select_jobs(self.duties, self.now_s, self.round_start_s)
-        if self.jobs.workers.running or self.duties.records:
+        if self.services.running or self.duties.records:
             self.last_busy_s = self.now_s
 
     def _list_keys(self) -> tuple[str, ...]:
@@ -214,10 +216,10 @@ class Lrm(Daemon):
         earlier, duties = self.duties, self._read_duties(valid)
         if duties != earlier:  # otherwise the earlier object is kept, for its cached properties
             self.duties = duties
-            self.jobs.forget_removed(duties)
+            self.services.forget_removed(duties)
         if valid[RULES].revision != self.snapshot[RULES].revision:
             self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), node_names_of(valid)), self.now_s)
-        self.jobs.changes.restore_lost(earlier.lrm_status, self.duties)
+        self.services.restore_lost(earlier.lrm_status, self.duties)
         self.snapshot, self._read_s, self._has_documents = valid, self.now_s, True
         self.publication.status = self.duties.lrm_status
         if not self._holds_lock():
@@ -241,12 +243,12 @@ class Lrm(Daemon):
             self.jobs.select_upkeep(self.duties, self.now_s)
 
     def _record_outcomes(self) -> None:
-        self.copies.note_outcomes(self.duties)
-        self.jobs.record_outcomes(self.jobs.workers.outcomes, self.duties, self.now_s)
+        self.copies.note_outcomes(self.jobs.outcomes, self.duties)
+        self.jobs.record_outcomes(self.jobs.outcomes, self.duties, self.now_s)
         if not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node):
-            self.jobs.changes.record_boot(self.jobs.workers.outcomes, self.duties)
-        self.jobs.report_shutdown_stops(self.duties)
-        self.jobs.workers.outcomes = ()
+            self.services.record_boot(self.jobs.outcomes, self.duties)
+        self.jobs.stops.report(self.duties)
+        self.jobs.outcomes = ()
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         self.round = self.round.make_next()
@@ -262,7 +264,7 @@ class Lrm(Daemon):
         checks = self.jobs.find_routine_checks(self.duties) if self.duties.lrm_status.mode == "active" else frozenset()
         due_s = self.now_s if self.round.is_start_cleared else self.round.retry_s
         # Each publication costs all nodes a round, so a batch is published when its newest job has ended.
-        batch = self.jobs.workers.list_running_batch(self.now_s)
+        batch = self.jobs.list_running_batch(self.now_s)
         return Sleep(min(sleep.until_s, due_s), sleep.since, () if batch else sleep.wake_on, checks.union(batch[:-1]))
 
     def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:
@@ -325,7 +327,7 @@ class Lrm(Daemon):
         protocol.ROUND_LATE: lambda lrm: lrm._is_renewal_due(lrm.now_s),
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
         protocol.NOTHING_GUARDED: lambda lrm: (
-            lrm.duties.has_nothing_guarded() and not lrm.jobs.workers.running and not lrm.jobs.changes.has_news
+            lrm.duties.has_nothing_guarded() and not lrm.services.running and not lrm.services.has_news
         ),
         MAINTENANCE_REQUESTED: lambda lrm: lrm.node in lrm.duties.status.maintenance,
         protocol.DISARM_REQUESTED: lambda lrm: lrm.duties.status.is_disarming(),
@@ -337,11 +339,11 @@ class Lrm(Daemon):
         protocol.MODE_SHUTDOWN: lambda lrm: lrm.duties.lrm_status.mode == "shutdown",
         protocol.MODE_MAINTENANCE: lambda lrm: lrm.duties.lrm_status.mode == "maintenance",
         protocol.MODE_DISARM: lambda lrm: lrm.duties.lrm_status.mode == "disarm",
-        protocol.JOB_READY: lambda lrm: lrm.jobs.backlog.ready_job,
+        protocol.JOB_READY: lambda lrm: lrm.jobs.ready_job,
         protocol.STOP_READY: lambda lrm: lrm.jobs.stops.next_job,
         protocol.ALL_STOPPED: lambda lrm: lrm.jobs.stops.has_stopped_all(lrm.duties),
-        protocol.WORKER_RUNNING: lambda lrm: lrm.jobs.workers.running,
-        protocol.RESULTS_NEW: lambda lrm: lrm.jobs.changes.has_news or lrm._shows_earlier_shutdown(),
+        protocol.WORKER_RUNNING: lambda lrm: lrm.services.running,
+        protocol.RESULTS_NEW: lambda lrm: lrm.services.has_news or lrm._shows_earlier_shutdown(),
         protocol.IDLE_TIMEOUT: lambda lrm: lrm.now_s - lrm.last_busy_s > lrm.timing.idle_rounds * lrm.timing.round_s,
         protocol.ACCEPTED: lambda lrm: lrm.deadline.was_accepted,
         protocol.RESUME_DUE: lambda lrm: lrm.deadline.is_resume_due,
@@ -379,16 +381,16 @@ class Lrm(Daemon):
         return self.is_shutting_down and not self._can_move_services()
 
     def _has_ended_stops(self) -> bool:
-        return self._has_documents and self.jobs.stops.are_done(self.duties) and not self.jobs.workers.running
+        return self._has_documents and self.jobs.stops.are_done(self.duties) and not self.services.running
 
     def _has_untried_stops(self) -> bool:
-        return bool(self.jobs.stops.find_untried(self.duties, self.jobs.workers.running))
+        return bool(self.jobs.stops.find_untried(self.duties, self.services.running))
 
     def _can_report_stops(self) -> bool:
         if self.deadline.may_have_orphan or self.duties.status.is_handed_over():
             return False
         frozen = {record.request_id for _, record in self.duties.local_records if record.state == "freeze"}
-        return self.shutdown.has_report_attempts_left and not frozen.isdisjoint(self.jobs.changes.results)
+        return self.shutdown.has_report_attempts_left and not frozen.isdisjoint(self.services.unpublished_results)
 
     # ----------------------------------------------------------------------------------- what the store checks
 
@@ -514,15 +516,15 @@ class Lrm(Daemon):
         self.round.has_worked = True
         self.publication.is_release_published = False
         chosen = self.publication.status
-        status = self.jobs.changes.make_status(chosen.mode, chosen.generation, self.duties)
+        status = self.services.make_status(chosen.mode, chosen.generation, self.duties)
         status.is_stop_overdue = self.shutdown.is_stop_overdue
         yield from self.transact({lrm_key(self.node): dump(status)})
         if self.granted:
             self.publication.is_release_published = status.mode in RELEASE_MODES
-            self.jobs.changes.mark_published()
+            self.services.mark_published()
 
     def list_unconfirmed(self) -> list[str]:
-        return self.jobs.list_unconfirmed(self.duties, self.now_s)
+        return self.services.list_unconfirmed(self.duties, self.now_s)
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
         unchecked = self.jobs.start_gate.list_unchecked()
@@ -554,7 +556,7 @@ class Lrm(Daemon):
     def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:
         checks, gate = self.presence_checks, self.jobs.start_gate
         searches = [*self.duties.services_to_find, *gate.searches]
-        if jobs := checks.select(searches, self.jobs.workers.running, self.duties, self.now_s):
+        if jobs := checks.select(searches, self.services.running, self.duties, self.now_s):
             outcomes = yield from ask(FindServices(jobs))
             checks.record(outcomes, self.now_s)
             gate.record_searches(checks.answers, self.duties)
@@ -588,7 +590,7 @@ class Lrm(Daemon):
         is_shutdown = self.is_shutting_down or self.duties.status.shutdown
         for job in jobs:
             yield Spawn(self.jobs.start(job, self.round_start_s, is_shutdown=is_shutdown))
-            self.jobs.workers.starting = None
+            self.jobs.starting = None
             # On a busy node, 32 spawns have taken 3.8 s, which cost it its lock. The next round selects the rest again.
             if job is jobs[-1] or self._is_renewal_due((yield from ask(Clock()))):
                 return

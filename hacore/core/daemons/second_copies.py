@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.job_queue import RunningJobs
+from hacore.core.daemons.local_service import LocalServices
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents.schema import CopyReport, advice_entry, reason_entry
 from hacore.core.protocol.reasons import Reason
@@ -128,18 +128,18 @@ class Copy(StateMachine):
         protocol.DOCUMENTS_FRESH: lambda copy: copy.is_fresh,
         protocol.MANAGED: lambda copy: copy.duties.is_managed(copy.sid),
         protocol.BELONGS_HERE: lambda copy: copy.duties.belongs_here(copy.sid),
-        protocol.HAS_WORKER: lambda copy: copy.sid in copy.copies.workers.running,
+        protocol.HAS_WORKER: lambda copy: copy.copies.services[copy.sid].job,
         protocol.COPY_STOPPED: lambda copy: copy.outcome.code == "success",
         protocol.COPY_STUCK: lambda copy: copy.outcome.code == "stuck",
     }
 
     @performs(protocol.BLOCK_WORKERS)
     def _block_workers(self) -> None:
-        self.copies.workers.blocked.add(self.sid)
+        self.copies.services[self.sid].is_copy_stopping = True
 
     @performs(protocol.ALLOW_WORKERS)
     def _allow_workers(self) -> None:
-        self.copies.workers.blocked.discard(self.sid)
+        self.copies.services[self.sid].is_copy_stopping = False
 
     @performs(protocol.REPORT_COPY)
     def _report(self) -> RequestGenerator[None]:
@@ -155,7 +155,7 @@ class SecondCopies(Struct):
     """The searches and stops of one LRM, and its reports for operators."""
 
     tables: Mapping[str, Table] | None
-    workers: RunningJobs
+    services: LocalServices
     _search_s: float
     reports: dict[str, CopyReport] = {}
     """By service, including those of earlier process runs."""
@@ -167,10 +167,10 @@ class SecondCopies(Struct):
     _ended_jobs: list[tuple[Job, Outcome]] = []
     """The workers that have found a copy on its service's own node, or may have ended one, until that is reported."""
 
-    def note_outcomes(self, duties: NodeDuties) -> None:
+    def note_outcomes(self, outcomes: Sequence[Outcome], duties: NodeDuties) -> None:
         """Keep those of the workers' unrecorded outcomes that may change a report."""
-        for outcome in self.workers.outcomes:
-            job = self.workers.running.get(outcome.sid)
+        for outcome in outcomes:
+            job = self.services[outcome.sid].job
             if job is None or job.request_id != outcome.request_id:
                 continue
             is_stopped_next = job.wants_running or job.state in {*_STOPPING_JOBS, "new"}
@@ -237,7 +237,7 @@ class SecondCopies(Struct):
         """Return the searches that are due, and record that they begin now."""
         # A service that has just left this node, or is managed again, is due at once.
         self._searched_s = {sid: self._searched_s.get(sid, -inf) for sid in duties.foreign_services}
-        busy = {*self.pending, *self._found, *self.workers.running}
+        busy = {*self.pending, *self._found, *self.services.running}
         before_s = now_s - self._search_s
         due = [sid for sid, at_s in self._searched_s.items() if at_s <= before_s and sid not in busy]
         self._searched_s.update(dict.fromkeys(due, now_s))

@@ -8,10 +8,11 @@ from math import inf
 from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.local_service import LocalServices
 from hacore.core.documents.schema import PAIR_KEY, lrm_of, status_summary_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed
-from hacore.core.protocol.requests import Job, Purpose, Snapshot
+from hacore.core.protocol.requests import Job, Snapshot
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 
 MAX_GUARD_ATTEMPTS = 3
@@ -105,50 +106,64 @@ class LrmShutdown:
 
 
 class ShutdownStops(Struct):
-    """The stops of a node's services for its shutdown. ``running`` are the services that have a worker."""
+    """Selects the stops of a node's services for its shutdown. ``running`` are the services that have a worker."""
 
+    _services: LocalServices
     next_job: Job | None = None
     """Stops one more service."""
-    stopped: set[str] = set()
-    attempted: set[str] = set()
-    failed: set[str] = set()
-    """Services for which a stop has failed."""
-    _arriving: set[str] = set()
-    """Services that were seen moving here during the shutdown."""
 
-    def select(self, duties: NodeDuties, running: Collection[str], can_begin: Callable[[Job], bool]) -> None:
+    @property
+    def stopped(self) -> set[str]:
+        return {sid for sid, service in self._services.items() if service.shutdown_stop.is_done}
+
+    @property
+    def has_begun(self) -> bool:
+        return any(service.shutdown_stop.is_attempted for service in self._services.values())
+
+    def _is_attempted(self, job: Job) -> bool:
+        return self._services[job.sid].shutdown_stop.is_attempted
+
+    def select(self, duties: NodeDuties, can_begin: Callable[[Job], bool]) -> None:
         """Select the next stop: in the reverse of the start order, and failed stops last."""
-        self._forget_early_stops(duties, running)
-        untried = self.find_untried(duties, running)
+        self._forget_early_stops(duties)
+        untried = self.find_untried(duties, self._services.running)
+        stopped = self.stopped
         stops = [
             job
             for job in duties.shutdown_jobs
-            if job.sid not in self.stopped and can_begin(job) and untried.isdisjoint(duties.dependents.get(job.sid, ()))
+            if job.sid not in stopped and can_begin(job) and untried.isdisjoint(duties.dependents.get(job.sid, ()))
         ]
-        self.next_job = min(stops, key=lambda job: job.sid in self.attempted, default=None)
+        self.next_job = min(stops, key=self._is_attempted, default=None)
 
-    def _forget_early_stops(self, duties: NodeDuties, running: Collection[str]) -> None:
+    def _forget_early_stops(self, duties: NodeDuties) -> None:
         """Have a service stopped again after its arrival by a live move, because the first stop may have missed it."""
-        arrived = {sid for sid, _ in duties.local_records if sid in self._arriving and sid not in running}
-        self._arriving |= {sid for sid in duties.possibly_running if duties.status.services[sid].node != duties.node}
-        self._arriving -= arrived
-        self.stopped -= arrived
-        self.attempted -= arrived
+        for sid in duties.possibly_running:
+            service = self._services[sid]
+            stop = service.shutdown_stop
+            if duties.status.services[sid].node != duties.node:
+                stop.is_arriving = True
+            elif stop.is_arriving and not service.job:
+                stop.is_arriving = False
+                stop.is_done = False
+                stop.is_attempted = False
 
-    def record_start(self, job: Job) -> None:
-        """Record that a worker begins, after which its service may run again."""
-        self.stopped.discard(job.sid)
-        if job.purpose is Purpose.SHUTDOWN:
-            self.attempted.add(job.sid)
+    def report(self, duties: NodeDuties) -> None:
+        """Answer the requests of frozen services that were stopped for the shutdown, and list the other such services.
 
-    def postpone(self, sid: str) -> None:
-        """Record that a stop must wait. So do the stops after it in the order, but not the moves of other services."""
-        self.attempted.discard(sid)
-        self.failed.add(sid)
+        If this node does not return, the master starts the frozen ones elsewhere.
+        """
+        for sid, record in duties.local_records:
+            service = self._services[sid]
+            if not service.shutdown_stop.is_done:
+                continue
+            if record.state == "freeze" and record.request_id not in duties.lrm_status.results:
+                service.report.edit_answer(record.request_id).result = "success"
+            elif record.state == "started":
+                service.report.edit_answer(record.request_id).is_not_running = True
 
     def find_untried(self, duties: NodeDuties, running: Collection[str]) -> set[str]:
         """Return the services for which no attempt to stop them has ended."""
-        return {job.sid for job in duties.shutdown_jobs if job.sid not in self.attempted or job.sid in running}
+        return {job.sid for job in duties.shutdown_jobs if not self._is_attempted(job) or job.sid in running}
 
     def is_delaying(self, duties: NodeDuties, excused: Collection[str]) -> bool:
         """Whether each stop has begun, and one that is slow or has failed keeps a service from starting elsewhere.
@@ -156,22 +171,23 @@ class ShutdownStops(Struct):
         That is a stopped service, or the failed one itself if its node may be fenced for it.
         ``excused``: the services whose stop is in progress, and counts only once it has failed.
         """
-        is_trying = bool(self.find_untried(duties, excused) - self.failed)
-        fencing = {sid for sid in self.failed if duties.resource_or_default(sid).fence_if_stuck}
+        failed = {sid for sid, service in self._services.items() if service.shutdown_stop.has_failed}
+        is_trying = bool(self.find_untried(duties, excused) - failed)
+        fencing = {sid for sid in failed if duties.resource_or_default(sid).fence_if_stuck}
         is_waiting = not (self.stopped | fencing).isdisjoint(duties.possibly_running)
         return is_waiting and not (is_trying or self.are_done(duties))
 
     def is_next_untried(self) -> bool:
         """Whether a stop is selected, and is the first attempt for its service."""
-        return self.next_job is not None and self.next_job.sid not in self.attempted
+        return self.next_job is not None and not self._is_attempted(self.next_job)
 
     def has_stopped_all(self, duties: NodeDuties) -> bool:
         """Whether every service of this node was stopped."""
-        return self.stopped.issuperset(duties.possibly_running)
+        return all(self._services[sid].shutdown_stop.is_done for sid in duties.possibly_running)
 
     def are_done(self, duties: NodeDuties) -> bool:
         """Whether every service was stopped that this LRM can stop."""
-        return all(job.sid in self.stopped for job in duties.shutdown_jobs)
+        return self.stopped.issuperset(job.sid for job in duties.shutdown_jobs)
 
 
 class Departure:

@@ -12,8 +12,9 @@ from math import inf
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.daemons.assignments import NodeDuties, StatusChanges
-from hacore.core.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult, is_ready
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.local_service import LocalServices
+from hacore.core.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult
 from hacore.core.documents.rules import NO_RULES, CompiledRules
 from hacore.core.documents.schema import RULES, CheckReport, dump
 from hacore.core.manager.node_checks import NO_REPORT, read_checks
@@ -21,7 +22,6 @@ from hacore.core.protocol.requests import (
     CollectCheckResults,
     EmitEvent,
     Job,
-    Outcome,
     RequestGenerator,
     RunCheck,
     Snapshot,
@@ -174,7 +174,7 @@ class NodeChecks:
 
 
 class StartGate(Struct):
-    """Delays the starts of this node's services, and clears the starts that wait for them.
+    """Delays the starts of this node's services.
 
     A start is also requested for a service that runs already, as after a restart of the LRM or a live move. Such a
     service must be monitored at once, so each service is searched for before it waits. That happens only once, because
@@ -182,13 +182,11 @@ class StartGate(Struct):
     """
 
     checks: NodeChecks
-    _changes: StatusChanges
+    _services: LocalServices
     checked: list[Job] = []
     """The requested starts that need node checks."""
     searches: list[Job] = []
     """The searches that delayed starts wait for."""
-    _found: dict[str, str] = {}
-    """By request id: the answer of its search."""
 
     def must_wait(self, job: Job, duties: NodeDuties, waited_s: float) -> bool:
         """Whether the job is delayed; adds to ``searches`` if it needs one. Retries wait only for node checks."""
@@ -198,14 +196,17 @@ class StartGate(Struct):
             return False
         if has_checks:
             self.checked.append(job)
-        if not job.tries and job.request_id not in self._found:
+        if not job.tries and not self._is_searched(job):
             self.searches.append(job)
             return True
         is_early = waited_s < max((waits_s or {}).values(), default=0.0) or not self.checks.has_cleared(job)
         return is_early and not self._runs(job)
 
     def _runs(self, job: Job) -> bool:
-        return not job.tries and self._found.get(job.request_id) == "running"
+        return not job.tries and self._is_searched(job) and self._services[job.sid].was_found_running
+
+    def _is_searched(self, job: Job) -> bool:
+        return self._services[job.sid].searched_request == job.request_id
 
     def list_unchecked(self) -> list[Job]:
         """The starts that still wait for their search, or for node checks."""
@@ -219,22 +220,12 @@ class StartGate(Struct):
 
         A search that has failed counts, too. It is not repeated, so the service would wait without any warning.
         """
-        return [job.sid for job in self.list_unchecked() if job.tries or job.request_id in self._found]
+        return [job.sid for job in self.list_unchecked() if job.tries or self._is_searched(job)]
 
     def record_searches(self, answers: Mapping[str, str], duties: NodeDuties) -> None:
         """Keep the answers for this node's current requests."""
-        current = {record.request_id for _, record in duties.local_records}
-        self._found = {id_: code for id_, code in {**self._found, **answers}.items() if id_ in current}
+        for sid, record in duties.local_records:
+            if answer := answers.get(record.request_id):
+                self._services[sid].searched_request = record.request_id
+                self._services[sid].was_found_running = answer == "running"
         self.searches = [job for job in self.searches if job.request_id not in answers]
-
-    def is_check_due(self, sid: str, duties: NodeDuties) -> bool:
-        """Whether a start waits for a check of this service."""
-        requests = duties.ordered_starts.requests.get(sid, ())
-        cleared = self._changes.cleared.get(sid, duties.lrm_status.cleared.get(sid, ()))
-        return any(id_ not in cleared for id_ in requests)
-
-    def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
-        """Clear the starts that wait for the job's service, if it runs and is ready."""
-        runs = job.wants_running and outcome.code == "success"
-        if runs and self.is_check_due(job.sid, duties) and is_ready(outcome.health):
-            self._changes.cleared[job.sid] = duties.ordered_starts.requests[job.sid]

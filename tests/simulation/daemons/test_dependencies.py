@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
-from hacore.core.daemons.assignments import StatusChanges
+from hacore.core.daemons.service_report import ServiceReport
 from hacore.core.documents.rules import ResourceAffinity, Rule, StartOrder
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Start, Stop
@@ -232,7 +232,7 @@ def test_stopped_companion_of_a_group_stays_stopped_after_a_failover(restart: bo
 
 
 def test_checker_finds_a_missed_restart(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(StatusChanges, "record_start", lambda *_: None)
+    monkeypatch.setattr(ServiceReport, "_record_start", lambda *_: None)
     chain = Chain()
     crash_while_disarmed(chain)
     with violates(f"DependentsFollow: {APP} has not restarted with {DB}"):

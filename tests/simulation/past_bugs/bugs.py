@@ -142,9 +142,7 @@ class WaitingLrm(Lrm):
     table = LRM
     evaluators: ClassVar[Evaluators[Any]] = {
         **Lrm.evaluators,
-        lrm_table.JOB_READY: lambda daemon: (
-            (job := daemon.jobs.backlog.ready_job) is not None and not job.is_target_overdue
-        ),
+        lrm_table.JOB_READY: lambda daemon: (job := daemon.jobs.ready_job) is not None and not job.is_target_overdue,
     }
 
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:

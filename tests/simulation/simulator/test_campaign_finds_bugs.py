@@ -7,7 +7,7 @@ import pytest
 from hacore.admin.explain import service_conditions
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.daemons.defects import DefectReporter
-from hacore.core.daemons.job_queue import JobQueue
+from hacore.core.daemons.local_service import LocalService, LocalServices
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents import progress
 from hacore.core.manager import remedies, services
@@ -32,7 +32,7 @@ BUGS = {
         "Truth",
         "quick_boot",
     ),
-    "evidence never expires": (JobQueue.list_unconfirmed, "< now_s", "< -inf", "Truth", "blocked_worker"),
+    "evidence never expires": (LocalServices.list_unconfirmed, "< now_s", "< -inf", "Truth", "blocked_worker"),
     "a stalled daemon is not noticed": (progress.is_stalled, "> timing.overdue_s", "< 0", "Availability", "exception"),
     "a crash loop has no warning": (
         service_conditions.check_service,
@@ -41,7 +41,7 @@ BUGS = {
         "Truth",
         "crash_loop_apart",
     ),
-    "a crash is noticed after a minute": (JobQueue._is_check_due, ">= interval_s", ">= 60", "Availability", ""),
+    "a crash is noticed after a minute": (LocalService.is_check_due, ">= interval_s", ">= 60", "Availability", ""),
     "a hanging node is never fenced": (DefectReporter.make_reports, "= 0 < ", "= 0 > ", "Availability", "hang"),
     "a service that fails tries no other node": (
         services.ServiceStep._choose_node,

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.job_queue import JobQueue, is_retried
+from hacore.core.daemons.job_queue import JobQueue
+from hacore.core.daemons.local_service import LocalServices, is_retried
 from hacore.core.daemons.second_copies import PresenceChecks
 from hacore.core.documents.schema import CrashLoop, LrmStatus, Resource, ServiceRecord, Settings, Status
 from hacore.core.manager.remedies import collect_crash_loops
@@ -24,7 +25,9 @@ class QueueHarness:
     """A job queue, and the documents that its LRM reads."""
 
     def __init__(self, **records: ServiceRecord) -> None:
-        self.queue = JobQueue(Timing(monitor_s=MONITOR_S))
+        timing = Timing(monitor_s=MONITOR_S)
+        self.services = LocalServices(timing)
+        self.queue = JobQueue(self.services, timing)
         self.records = {f"proc:{name}": record for name, record in records.items()}
         self.published: dict[str, str] = {}
         self.versions: dict[str, int] = {}
@@ -47,7 +50,7 @@ class QueueHarness:
     def next_sid(self) -> str:
         """The service whose job is next, "" if there is none."""
         self.queue.select_jobs(self.duties, self.now_s, self.now_s)
-        return self.queue.backlog.ready_job.sid if self.queue.backlog.ready_job else ""
+        return self.queue.ready_job.sid if self.queue.ready_job else ""
 
     @property
     def is_idle(self) -> bool:
@@ -60,7 +63,7 @@ class QueueHarness:
 
     @property
     def running(self) -> Mapping[str, Job]:
-        return self.queue.workers.running
+        return self.services.running
 
     def wait(self, duration_s: float = MONITOR_S) -> None:
         self.now_s += duration_s
@@ -69,7 +72,7 @@ class QueueHarness:
         """Start the next worker, if there is one; returns its request_id."""
         self.next_sid()
         self.queue.select_stop(self.duties, self.now_s)
-        job = self.queue.stops.next_job if stop else self.queue.backlog.ready_job
+        job = self.queue.stops.next_job if stop else self.queue.ready_job
         return self.queue.start(job, self.now_s).request_id if job else ""
 
     def wait_for_job(self) -> float:
@@ -106,11 +109,11 @@ class QueueHarness:
         return self.queue.stops.has_stopped_all(self.duties)
 
     def make_status(self) -> LrmStatus:
-        return self.queue.changes.make_status("active", 0, self.duties)
+        return self.services.make_status("active", 0, self.duties)
 
     def publish(self) -> dict[str, str]:
         new = self.make_status()
-        self.queue.changes.mark_published()
+        self.services.mark_published()
         self.crash_loops = collect_crash_loops(self.duties.status, self.duties.resources, {"n1": new})
         self.published, self.versions, self.exits, self.problems = new.results, new.versions, new.exits, new.problems
         return new.results
@@ -256,7 +259,7 @@ def test_service_whose_worker_is_forgotten_is_not_self_reporting(
 ) -> None:
     node.spawn()
     forget(node.queue)
-    assert not node.queue.workers.self_reporting
+    assert not node.services["proc:a"].is_self_reporting
 
 
 def test_light_services_get_more_presence_checks_at_a_time() -> None:
@@ -323,7 +326,7 @@ def test_only_failed_checks_are_published(node: QueueHarness) -> None:
     node.run()
     node.wait()
     node.execute()
-    assert node.queue.changes.results == {}
+    assert node.services.unpublished_results == {}
     node.wait()
     assert node.run("down") == {"7": "down"}
     node.wait()
@@ -337,7 +340,7 @@ def test_failed_start_is_retried_before_it_is_published(node: QueueHarness) -> N
         node.spawn()
         left.append(node.job.retries_left)
         node.end("retry")
-        assert node.queue.changes.results == {}
+        assert node.services.unpublished_results == {}
         assert node.spawn() == "", "not in the round in which it has failed"
         node.wait_for_job()
     node.spawn()
@@ -416,7 +419,7 @@ def test_service_with_an_unknown_state_is_monitored_until_its_state_is_known(nod
 
 def test_problem_is_published_until_it_is_over(node: QueueHarness) -> None:
     node.execute("retry", problem=Problem("no space left", 5.0))
-    assert node.queue.changes.has_news
+    assert node.services.has_news
     node.publish()
     assert node.problems == {"proc:a": Problem("no space left", 5.0, tries=1)}
     node.wait_for_job()
@@ -532,7 +535,7 @@ def test_everything_here_is_stopped_once_before_a_shutdown() -> None:
     assert not node.has_stopped_all()
     node.end("success", "proc:b")
     assert node.has_stopped_all()
-    assert node.queue.changes.results == {}
+    assert node.services.unpublished_results == {}
     assert node.spawn(stop=True) == ""
 
 
@@ -621,7 +624,7 @@ def test_problem_does_not_return_with_a_service_that_has_run_elsewhere() -> None
     node = QueueHarness(a=ServiceRecord("started", "n2", "2", running=True))
     node.problems["proc:a"] = Problem("disk is locked", 1.0)
     node.receive()
-    assert not node.queue.changes.has_news
+    assert not node.services.has_news
     node.request("started")
     assert node.make_status().problems == {}
 
@@ -634,17 +637,17 @@ def test_evidence_expires_when_the_next_check_is_overdue(
     node: QueueHarness, is_self_reporting: bool, notices: tuple[Outcome, ...], interval_s: float
 ) -> None:
     node.spawn()
-    assert node.queue.list_unconfirmed(node.duties, node.now_s) == []
+    assert node.services.list_unconfirmed(node.duties, node.now_s) == []
     node.end("success", is_self_reporting=is_self_reporting)
     node.publish()
     node.receive(*notices)
     expiry_s = node.now_s + interval_s + Timing().overdue_s
-    assert [node.queue.list_unconfirmed(node.duties, expiry_s + late_s) for late_s in (-0.1, 0.1)] == [[], ["7"]]
+    assert [node.services.list_unconfirmed(node.duties, expiry_s + late_s) for late_s in (-0.1, 0.1)] == [[], ["7"]]
 
 
 def test_result_of_an_earlier_lrm_is_no_evidence(node: QueueHarness) -> None:
     node.published = {"7": "success"}
-    assert node.queue.list_unconfirmed(node.duties, node.now_s) == ["7"]
+    assert node.services.list_unconfirmed(node.duties, node.now_s) == ["7"]
 
 
 def test_check_without_a_worker_is_due_again_at_once(node: QueueHarness) -> None:

@@ -174,7 +174,7 @@ class LrmBench(DaemonBench[Lrm]):
 
     def finish(self, code: str = "success") -> None:
         """End all workers."""
-        jobs = self.jobs.workers.running.values()
+        jobs = self.jobs.services.running.values()
         self.answers[CollectOutcomes] = tuple(Outcome(job.request_id, job.sid, code) for job in jobs)
         self.read()
         del self.answers[CollectOutcomes]
@@ -562,10 +562,11 @@ def test_upkeep_waits_for_a_renewal_that_is_due(lrm: LrmBench) -> None:
 
 def test_removed_service_is_forgotten(lrm: LrmBench) -> None:
     lrm.run_jobs()
-    assert WEB in lrm.jobs.workers.last_started_s
+    lrm.perform(PUBLISH)
+    assert WEB in lrm.jobs.services
     lrm.remove_services()
     lrm.read()
-    assert not lrm.jobs.workers.last_started_s
+    assert not lrm.jobs.services
 
 
 def test_batch_is_spawned_once(lrm: LrmBench) -> None:
@@ -791,7 +792,7 @@ def test_copy_is_left_alone_unless_newer_documents_confirm_it(lrm: LrmBench, cha
     elif change == "lost lock":
         lrm.enter("lost_agent_lock")
     elif change == "worker":
-        lrm.jobs.workers.record_start(Job("6", WEB, "started", {}), 100)
+        lrm.jobs.services.begin_job(Job("6", WEB, "started", {}), 100)
     else:
         lrm.assign("started", (WEB,) if change == "moved here" else ())
     lrm.beat()
@@ -894,7 +895,7 @@ def test_stop_before_the_arrival_of_a_service_does_not_count(lrm: LrmBench) -> N
         lrm.finish()
         assert lrm.holds(ALL_STOPPED) == lrm.finds(STOPS_DONE) == is_stopped
         lrm.perform(STOP_UNGUARDED)
-    lrm.jobs.stops.record_start(Job("8", WEB, "started", {}))
+    lrm.jobs.services.begin_job(Job("8", WEB, "started", {}), 100)
     assert not lrm.holds(ALL_STOPPED)
 
 
@@ -929,9 +930,9 @@ def test_only_services_that_were_stopped_are_published_as_such(lrm: LrmBench, st
 def test_kill_forgets_workers_and_makes_checks_due(lrm: LrmBench) -> None:
     lrm.put_own(results={"7": "success"})
     lrm.spawn()
-    lrm.jobs.workers.outcomes = (Outcome("7", WEB, "success"),)
+    lrm.jobs.outcomes = (Outcome("7", WEB, "success"),)
     lrm.perform(KILL_SERVICES)
-    assert list(lrm.jobs.workers.outcomes) == []
+    assert list(lrm.jobs.outcomes) == []
     assert lrm.finds(JOB_READY)
 
 
@@ -941,12 +942,15 @@ def test_upkeep_starts_only_what_should_run(lrm: LrmBench, obstacle: str) -> Non
     if obstacle != "worker":
         lrm.finish()
     if obstacle == "stopped meanwhile":
-        lrm.jobs.workers.record_start(Job("6", WEB, "request_stop", {}), 100)
+        lrm.jobs.services.begin_job(Job("6", WEB, "request_stop", {}), 100)
         lrm.finish()
     elif obstacle == "error":
         lrm.reassign("error")
     elif obstacle == "stuck":
-        lrm.jobs.retries.record_outcome(Outcome(f"upkeep {WEB}", WEB, "stuck"), 110)
+        assert lrm.finds(UPKEEP_READY, at_s=105)
+        lrm.perform(CHOOSE_UPKEEP, SPAWN_WORKER)
+        lrm.now_s = 110
+        lrm.finish("stuck")
     assert not lrm.finds(UPKEEP_READY, at_s=110)
 
 
@@ -960,7 +964,7 @@ def test_upkeep_starts_a_few_configured_services_at_a_time_and_answers_no_reques
     assert not lrm.finds(UPKEEP_READY, at_s=104)
     while lrm.finds(UPKEEP_READY, at_s=105):
         lrm.perform(CHOOSE_UPKEEP, SPAWN_WORKER)
-    jobs = lrm.jobs.workers.running.values()
+    jobs = lrm.jobs.services.running.values()
     assert [(job.sid, job.state, job.tries) for job in jobs] == [(sid, "started", 0) for sid in sids[1:-1]]
     lrm.finish()
     assert not lrm.holds(RESULTS_NEW)
@@ -983,7 +987,7 @@ def test_answer_ends_the_retries(lrm: LrmBench) -> None:
     for now_s, code in ((100, "retry"), (102, "success")):
         lrm.read(at_s=now_s)
         lrm.run_jobs(code)
-        assert bool(lrm.jobs.retries.failed_starts_s) == (code == "retry")
+        assert bool(lrm.jobs.services[WEB].failed_starts.count) == (code == "retry")
 
 
 def test_renewal_has_the_time_of_the_last_complete_round(lrm: LrmBench, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -1015,6 +1019,7 @@ def test_renewal_without_a_read_fails_after_the_crm_has_seen_a_mark(lrm: LrmBenc
 def test_stop_is_published_also_after_a_service_that_still_runs(lrm: LrmBench) -> None:
     lrm.assign("started", ("proc:a", "proc:b"))
     lrm.shut_down()
-    lrm.jobs.stops.stopped.add("proc:b")
-    lrm.jobs.report_shutdown_stops(lrm.daemon.duties)
-    assert lrm.jobs.changes.not_running == {"8"}
+    lrm.jobs.services["proc:b"].shutdown_stop.is_done = True
+    lrm.jobs.stops.report(lrm.daemon.duties)
+    assert lrm.jobs.services["proc:b"].report.answers["8"].is_not_running
+    assert not lrm.jobs.services["proc:a"].report.answers
