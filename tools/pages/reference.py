@@ -20,6 +20,8 @@ from hacore.admin.cli import main
 from hacore.admin.cli.output import field_docs
 from hacore.admin.explain.codes import Severity, Subject, WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
+from hacore.core.documents.document_catalog import DOCUMENT_TYPES
+from hacore.core.documents.node_reports import Lifetime
 from hacore.core.documents.schema import SERVICE_SETTINGS, Setting, SettingField
 from hacore.core.documents.time_units import format_duration
 from hacore.core.protocol.catalog import TABLES
@@ -45,6 +47,7 @@ def reference_pages() -> dict[str, str]:
         "states.md": ("States", _states_page()),
         "events.md": ("Events", _events_page()),
         "codes.md": ("Codes of warnings", _codes_page()),
+        "documents.md": ("Documents in the store", _documents_page()),
         "metrics.md": ("Metrics", _metrics_page()),
         "watchdog-drivers.md": ("Watchdog drivers", _watchdog_drivers_page()),
     }
@@ -244,6 +247,37 @@ def _warnings_table(codes: Iterable[WarningCode]) -> Iterable[str]:
         kind = "obstacle" if code.is_waited_for else "failure" if code.severity is Severity.FAILURE else ""
         rows.append((f"`{code}`", subject, kind, meanings[code.name].replace("](", "](../")))  # links start from docs/
     return markdown_table(("code", "subject", "kind", "meaning"), rows)
+
+
+DOCUMENTS_INTRODUCTION = """\
+`hacore cluster document` shows these JSON documents, and the column *repair* shows what else it may do to each.
+Their format is internal, so scripts should use the [JSON output](json.md) of commands instead.
+
+A service that is removed and added again inherits no crashes, problems or second copies. But the records of replicas
+and timers stay, because otherwise outdated data could be used, or a job could run twice.
+"""
+
+
+def _documents_page() -> Iterator[str]:
+    yield DOCUMENTS_INTRODUCTION
+    meanings = field_docs(Lifetime)
+    yield from markdown_table(
+        ("lifetime", "meaning"), [(lifetime.value, meanings[lifetime.name]) for lifetime in Lifetime]
+    )
+    rows = []
+    for kind in DOCUMENT_TYPES:
+        type_name = _format_type(kind.type)
+        rows.append(
+            (f"`{kind.key}`", kind.content, f"`{type_name}`", kind.writer, kind.lifetime.value, kind.repair.value)
+        )
+    yield from markdown_table(("key", "content", "type", "written by", "lifetime", "repair"), rows)
+
+
+def _format_type(annotation: object) -> str:
+    """Return a type as it is written in the code, without the names of modules."""
+    if isinstance(annotation, type):
+        return annotation.__name__
+    return re.sub(r"\w+\.", "", str(annotation))
 
 
 def _metrics_page() -> Iterable[str]:

@@ -36,6 +36,7 @@ from hacore.core.documents.rules import (
     compile_rules,
     drop_services,
     find_newly_ignored,
+    keep_nodes,
 )
 from hacore.core.documents.schema import (
     PAIR_KEY,
@@ -142,9 +143,11 @@ def check_rules_are_followed(draft: Draft, mistakes: Mistakes = NO_FILE) -> None
 
 
 def _find_new_rules(draft: Draft) -> dict[str, Rule]:
-    """Return the rules that are added or changed, other than by the removal of a service."""
+    """Return the rules that are added or changed, other than by the removal of a service or a node."""
     old = draft.old
     remaining = drop_services(old.rules, old.services.keys() - draft.services.keys())
+    if draft.nodes != old.nodes:
+        remaining = keep_nodes(remaining, set(old.nodes).intersection(draft.nodes))
     return {id_: rule for id_, rule in draft.rules.items() if rule not in (old.rules.get(id_), remaining.get(id_))}
 
 

@@ -15,12 +15,12 @@ from hacore.admin.api.file_words import drop_own_rules, mask_entry, show_own_rul
 from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
+from hacore.core.documents.document_catalog import list_report_keys
 from hacore.core.documents.instructions import (
     DrainNode,
     ResumeNode,
     list_instructions,
 )
-from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
     drop_services,
@@ -29,19 +29,25 @@ from hacore.core.documents.rules import (
 from hacore.core.documents.schema import (
     ADMITTED,
     COMMANDS,
+    DYNAMIC_STATS,
     MEMBERS,
     PAIR_KEY,
     RESOURCES,
     RULES,
     SETTINGS,
+    STATIC_STATS,
     STATUS,
+    UPDATE,
     FenceDevice,
     commands_of,
     dump,
+    dynamic_stats_of,
     node_names_of,
     resources_of,
     settings_of,
+    static_stats_of,
     status_of,
+    update_of,
 )
 from hacore.core.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.core.errors import RefusedError
@@ -174,20 +180,33 @@ class Draft(Configuration):
         """The writes to other documents that belong to the change."""
 
     def forget_machine(self, node: str, *, keeps_devices: bool = False) -> None:
-        """Drop the node's fence devices, drain and defects, so that no other machine with its name inherits them.
+        """Drop the node's fence devices, drain, update and reports, so that no machine with its name inherits them.
 
         Its lock, heartbeat, LRM status and registration stay, because fencing and the guard against clones need them.
         """
         # With an inherited device, fencing would switch the old machine off, and recover services that still run.
         if not keeps_devices:
             self.set_fence_devices({node: []})
-        for key in (DEFECTS_REPORT.key(node), HANGS_REPORT.key(node)):
+        for key in list_report_keys(node):
             if self.snapshot[key].revision:
                 self._cleanup[key] = None
+        if update_of(self.snapshot).node == node:
+            self._cleanup[UPDATE] = None
         pending = commands_of(self.snapshot)
         is_drain_queued = DrainNode(node) in list_instructions(pending.queue)
         if is_drain_queued or node in status_of(self.snapshot).maintenance:
             self._cleanup[COMMANDS] = dump(append(pending, ResumeNode(node), time_of_day_s()))
+
+    def forget_figures(self) -> None:
+        """Drop the sizes and the usage that operators have written for the nodes and services that are removed."""
+        for key, read_stats in ((STATIC_STATS, static_stats_of), (DYNAMIC_STATS, dynamic_stats_of)):
+            stats = read_stats(self.snapshot)
+            for node in set(self.old.nodes).difference(self.nodes):
+                stats.nodes.pop(node, None)
+            for sid in self.old.services.keys() - self.services.keys():
+                stats.services.pop(sid, None)
+            if stats != read_stats(self.snapshot):
+                self._cleanup[key] = dump(stats)
 
     def place_services(self) -> None:
         """Choose a node for each service that has none, by the new rules and settings."""

@@ -20,7 +20,7 @@ from hacore.admin.api.cluster_settings import export_settings, list_settings, me
 from hacore.admin.api.configuration import Configuration, Draft, read_valid
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import Mistakes, format_key, render_entries
-from hacore.admin.api.file_words import NODE_RULES, drop_empty_tables, drop_own_rules, mask_entry, show_rule
+from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules, mask_entry
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.api.write_path import Applied, conclude, is_outdated, warn_of_services, write_configuration
@@ -29,12 +29,13 @@ from hacore.core.documents.node_reports import sizes_of
 from hacore.core.documents.redaction import find_masks, mask_secrets
 from hacore.core.documents.rules import (
     Rule,
+    keep_nodes,
+    list_named_nodes,
     list_named_services,
 )
 from hacore.core.documents.schema import (
     SERVICE_SETTINGS,
     Resource,
-    dump,
     status_of,
 )
 from hacore.core.errors import RefusedError
@@ -65,6 +66,7 @@ class FileEditor(StoreConnection):
         """
         seen = read_valid(self)
         stored = Configuration(seen)
+        stored.rules = keep_nodes(stored.rules, stored.nodes)  # 0.3.0 has left removed nodes in the rules
         tables = _export_tables(self.directory, stored)
         if not secrets:
             tables = _mask_tables(tables)
@@ -116,6 +118,7 @@ class FileEditor(StoreConnection):
         files: list[ClusterFile] = []
 
         def merge(new: Draft) -> None:
+            new.rules = keep_nodes(new.rules, new.nodes)  # as in the export
             stored = _export_tables(self.directory, new)
             merged = merge_tables(before, after, stored)
             changed = {sid: entry for sid, entry in merged["services"].items() if entry != stored["services"].get(sid)}
@@ -148,8 +151,7 @@ def _export_tables(directory: Path, configuration: Configuration) -> dict[str, J
 
 def _list_unknown_names(configuration: Configuration, rule: Rule) -> list[str]:
     """Return the services and nodes that the rule names, and that do not exist."""
-    table = show_rule(dump(rule))
-    nodes = {node for key in NODE_RULES for node in table.get(key, ())}
+    nodes = set(list_named_nodes(rule))
     services = set(list_named_services(rule))
     return sorted(services.difference(configuration.services) | nodes.difference(configuration.nodes))
 

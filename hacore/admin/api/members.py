@@ -16,6 +16,7 @@ from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.codes import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.generation import generation_of, is_missing
+from hacore.core.documents.rules import describe_rule, keep_nodes
 from hacore.core.documents.schema import Settings, node_names_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.errors import OperationFailedError, RefusedError
@@ -69,7 +70,7 @@ class NodeEditor(StoreConnection):
         return node_names_of(read(self.store))
 
     def add_member(self, node: str) -> Membership:
-        """Add a node. It inherits no fence device, drain or defect from an earlier node with its name.
+        """Add a node. It inherits no fence device, drain, rule or report from an earlier node with its name.
 
         Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts.
         """
@@ -77,12 +78,21 @@ class NodeEditor(StoreConnection):
         def append(new: Draft) -> None:
             if node in new.nodes:
                 raise RefusedError(f"{node} is already a node of this cluster")
+            new.rules = keep_nodes(new.rules, new.nodes)
             new.nodes.append(node)
             new.forget_machine(node)
 
         draft = write_configuration(self, append)
         self._report_dropped_devices(draft, node)
+        self._report_changed_rules(draft)
         return Membership(draft.nodes, draft.warnings)
+
+    def _report_changed_rules(self, draft: Draft) -> None:
+        for id_, old in draft.old.rules.items():
+            if id_ not in draft.rules:
+                self.on_progress(f"rule {id_} was removed with its nodes; it was: {describe_rule(old)}")
+            elif draft.rules[id_] != old:
+                self.on_progress(f"rule {id_} no longer names removed nodes; it was: {describe_rule(old)}")
 
     def _report_dropped_devices(self, draft: Draft, node: str) -> None:
         if node in draft.old.settings.fencing:
@@ -93,8 +103,8 @@ class NodeEditor(StoreConnection):
     def remove_member(self, node: str) -> Membership:
         """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
 
-        The node's drain, defects and fence devices are dropped. Only a machine that a recovery or a restore has left
-        behind keeps its devices, because they show whether its power has returned.
+        The node's drain, reports and fence devices are dropped, and so is its name in rules. Only a machine that a
+        recovery or a restore has left behind keeps its devices, because they show whether its power has returned.
 
         Two nodes that remain without a witness become a pair. Raises RefusedError while services may run on the node,
         or if the removal would switch off a rule. Raises OperationFailedError if its etcd member is left.
@@ -102,13 +112,14 @@ class NodeEditor(StoreConnection):
 
         def drop(new: Draft) -> None:
             new.nodes = [other for other in new.nodes if other != node]
+            new.rules = keep_nodes(new.rules, new.nodes)
             is_lost = generation_of(new.snapshot).number > 0 and is_missing(new.snapshot, node)
             new.forget_machine(node, keeps_devices=is_lost)
 
         voters = etcd_urls_of(read(self.store))
         is_node = node in self.members()
         if is_node:
-            write_configuration(self, drop, depends_on=(agent_lock_key(node),))
+            self._report_changed_rules(write_configuration(self, drop, depends_on=(agent_lock_key(node),)))
         if voters and has_authority(self.directory):
             self._remove_vote(node, was_node=is_node)
         if not (is_node or node in voters):
@@ -145,7 +156,7 @@ class NodeEditor(StoreConnection):
         Waits to see whether the old machine writes heartbeats, and raises RefusedError if it does. If that machine is
         running but cut off, its services will run twice and may corrupt data.
 
-        If the hardware differs, the old machine's fence devices, drain and defects are dropped.
+        If the hardware differs, the old machine's fence devices, drain and reports are dropped.
         """
         self.check_member(node)
         old = machine_of(read(self.store), node)

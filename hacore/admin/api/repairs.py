@@ -22,20 +22,19 @@ from hacore.admin.explain.document_repair import (
 )
 from hacore.admin.machine.etcd_space import make_room
 from hacore.admin.machine.first_documents import check_timing_names
+from hacore.core.documents.document_catalog import Repair, find_entry
 from hacore.core.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.core.documents.redaction import mask_document, refuse_masks
 from hacore.core.documents.schema import (
     DYNAMIC_STATS,
     NOT_RUNNING_STATES,
-    PAIR_KEY,
     RESOURCES,
     SETTINGS,
     STATIC_STATS,
     STATUS,
     status_of,
 )
-from hacore.core.documents.shape import ETCD_KEY
-from hacore.core.documents.validation import DocumentFilter, type_of
+from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.locks import agent_lock_key
@@ -78,9 +77,11 @@ class Documents:
         """
         if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
             raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
-        is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/", "upgraded/", PAIR_KEY, ETCD_KEY))
+        kind = find_entry(key)
+        repair = kind.repair if kind else Repair.DELETE
+        is_deletion = not path and value is REMOVED
         seen = read_unchecked(self._store)
-        if type_of(key) is None and (path or value is not REMOVED or is_of_daemon):
+        if repair is Repair.NONE or (repair is Repair.DELETE and not is_deletion):
             raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
         refuse_masks(value, key, *path)
         if key in {STATIC_STATS, DYNAMIC_STATS} and seen[key].revision == 0 and value is not REMOVED:

@@ -78,6 +78,8 @@ def write_configuration(
         attempts.append(draft)
         edit(draft)
         draft.place_services()
+        if not is_undo:
+            draft.forget_figures()
         for key, value in draft.writes.items():
             if invalid := check_document(key, value):  # a struct, such as a rule, does not check its types
                 raise ArgumentError(f"nothing was changed, because the result is invalid: {invalid[0]}")

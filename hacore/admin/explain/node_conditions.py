@@ -22,7 +22,6 @@ from hacore.core.documents.schema import (
     PAIR_KEY,
     dump,
     format_memory,
-    is_from_this_boot,
     join_names,
     settings_of,
     update_of,
@@ -98,7 +97,7 @@ def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Condit
 def check_mounts(snapshot: Snapshot, name: str) -> Conditions:
     """Yield a warning if the node has reported a hanging mount since its boot, and that mount is not exempt by now."""
     reported = MOUNTS_REPORT.read(snapshot, name)
-    if not (reported and is_from_this_boot(snapshot, MOUNTS_REPORT.key(name), name)):
+    if not reported:
         return
     exempt = settings_of(snapshot).list_exempt_mounts()
     if hanging := [point for point in reported if point not in exempt]:

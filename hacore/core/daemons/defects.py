@@ -72,8 +72,7 @@ class StallWatch(Struct):
         earlier, self._times = self._times, {}
         writes: dict[str, JSON] = {}
         for node in nodes:
-            published = DEFECTS_REPORT.read(snapshot, node)
-            defects = dict(published)
+            defects = dict(DEFECTS_REPORT.read(snapshot, node))
             for daemon in counting:
                 if not is_stalled(snapshot, node, daemon, self._timing):
                     defects.pop(name_stall(daemon), None)
@@ -82,7 +81,7 @@ class StallWatch(Struct):
                     time.observe(now_s, holds=True)
                     if 0 < settings_of(snapshot).hang_limit_s <= time.elapsed_s:
                         defects[name_stall(daemon)] = describe_stall(daemon)
-            writes |= DEFECTS_REPORT.make_writes(node, defects, published)
+            writes |= DEFECTS_REPORT.make_writes(snapshot, node, defects)
             if (node, "lrm") in self._times and status_summary_of(snapshot).nodes.get(node) == "fence":
                 writes[mark_key(node)] = True  # the LRM may fail before it reads the mark
         return writes
@@ -126,8 +125,8 @@ class DefectReporter:
             defects.pop(HANG, None)
             defects.pop(NO_LRM, None)
 
-        writes = HANGS_REPORT.make_writes(node, hangs, HANGS_REPORT.read(snapshot, node))
-        return writes | DEFECTS_REPORT.make_writes(node, defects, published)
+        writes = HANGS_REPORT.make_writes(snapshot, node, hangs)
+        return writes | DEFECTS_REPORT.make_writes(snapshot, node, defects)
 
 
 class LrmWatch:
@@ -160,4 +159,4 @@ class LrmWatch:
             return {}
         published = DEFECTS_REPORT.read(snapshot, self._node)
         defects = published | {NO_LRM: "the part of hacore that runs services does not start there"}
-        return DEFECTS_REPORT.make_writes(self._node, defects, published)
+        return DEFECTS_REPORT.make_writes(snapshot, self._node, defects)

@@ -300,7 +300,7 @@ class Lrm(Daemon):
             self.node,
             status,
             read(snapshot, RESOURCES, resources_of),
-            read(snapshot, lrm_key(self.node), lambda documents: lrm_of(documents, self.node)),
+            self._cache.lrm(snapshot, self.node),
             read(snapshot, SETTINGS, settings_of),
             frozenset(node for node in targets if _is_guarding(snapshot, node)),
             find_ordered_starts(snapshot, status, start_orders),
@@ -543,7 +543,7 @@ class Lrm(Daemon):
         yield from checks.collect_results(self.now_s, self.read_revision)
         yield from checks.begin_runs(self.node, self.snapshot, gate.list_unchecked(), self.now_s)
         reports = checks.make_reports(gate.list_held())
-        return CHECKS_REPORT.make_writes(self.node, reports, CHECKS_REPORT.read_since_boot(self.snapshot, self.node))
+        return CHECKS_REPORT.make_writes(self.snapshot, self.node, reports)
 
     def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:
         published = COPIES_REPORT.read(self.snapshot, self.node)
@@ -551,7 +551,7 @@ class Lrm(Daemon):
         yield from self.copies.restore(published, is_of_this_boot=is_of_this_boot)
         is_fresh = self.quorate and self.public_state != "lost_agent_lock"
         yield from self.copies.run_round(self.duties, self.now_s, self._renewal_s, is_fresh=is_fresh)
-        return COPIES_REPORT.make_writes(self.node, self.copies.reports, published)
+        return COPIES_REPORT.make_writes(self.snapshot, self.node, self.copies.reports)
 
     def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:
         checks, gate = self.presence_checks, self.jobs.start_gate
@@ -560,8 +560,7 @@ class Lrm(Daemon):
             outcomes = yield from ask(FindServices(jobs))
             checks.record(outcomes, self.now_s)
             gate.record_searches(checks.answers, self.duties)
-        published = PRESENCE_REPORT.read(self.snapshot, self.node)
-        return PRESENCE_REPORT.make_writes(self.node, checks.make_report(), published)
+        return PRESENCE_REPORT.make_writes(self.snapshot, self.node, checks.make_report())
 
     @performs(protocol.CHOOSE_JOB)
     def _choose_job(self) -> None:

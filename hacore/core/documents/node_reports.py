@@ -14,7 +14,8 @@ after the data, so it survives when the service is removed or regrouped.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Generic, Literal, TypeAlias, TypeVar, cast, get_origin
+from enum import Enum
+from typing import Annotated, Generic, Literal, TypeAlias, TypeVar, cast, get_origin
 
 import msgspec
 from msgspec import Struct
@@ -36,9 +37,11 @@ from hacore.core.documents.schema import (
     Usage,
     advice_entry,
     convert,
+    drop_entries,
     dump,
     dynamic_stats_of,
     is_from_this_boot,
+    list_obsolete_services,
     lrm_of,
     node_names_of,
     parse_memory,
@@ -54,11 +57,23 @@ from hacore.core.protocol.requests import ENDED_THREAD, JSON, STATE_DISK, Health
 T = TypeVar("T")
 
 
+class Lifetime(Enum):
+    """For how long a document counts, unless its writer changes it."""
+
+    BOOT = "boot"
+    """The report is ignored once its node has booted again. It is also deleted with the node."""
+    MEMBERSHIP = "membership"
+    """The report is deleted when its node is removed, added again, or replaced by other hardware."""
+    PERMANENT = "permanent"
+    """The document never expires."""
+
+
 class NodeReport(Struct, Generic[T], frozen=True):
     """A kind of document of which each node writes its own: the prefix of its key, and the type of its content."""
 
     prefix: str
     content: type[T]
+    lifetime: Lifetime = Lifetime.MEMBERSHIP
 
     @property
     def has_entries(self) -> bool:
@@ -70,18 +85,34 @@ class NodeReport(Struct, Generic[T], frozen=True):
         return self.prefix + node
 
     def read(self, snapshot: Snapshot, node: str) -> T:
-        """Return the node's report; without a document, an empty mapping or else None. Raises DocumentError."""
-        if (value := snapshot[self.key(node)].value) is None:
+        """Return the node's report without its stale parts. Raises DocumentError.
+
+        Without a report, the result is an empty mapping, or else None.
+        """
+        return self._decode(self._leave_out_stale(snapshot, node), node)
+
+    def make_writes(self, snapshot: Snapshot, node: str, report: T) -> dict[str, JSON]:
+        """Return the write that publishes the node's report; none if it is published, and has no stale parts."""
+        stored = snapshot[self.key(node)].value
+        has_stale_parts = stored and stored != self._leave_out_stale(snapshot, node)
+        if has_stale_parts or report != self._decode(stored, node):
+            return {self.key(node): dump(report)}
+        return {}
+
+    def _leave_out_stale(self, snapshot: Snapshot, node: str) -> JSON:
+        """Return the document without the entries of removed services; None if its lifetime has ended."""
+        key = self.key(node)
+        if self.lifetime is Lifetime.BOOT and not is_from_this_boot(snapshot, key, node):
+            return None
+        value = snapshot[key].value
+        if isinstance(value, dict) and (obsolete := list_obsolete_services(snapshot, key)):
+            return drop_entries(value, obsolete)
+        return value
+
+    def _decode(self, value: JSON, node: str) -> T:
+        if value is None:
             return cast(T, {} if self.has_entries else None)
         return convert(value, self.content, self.key(node))
-
-    def read_since_boot(self, snapshot: Snapshot, node: str) -> T:
-        """The same, but a mapping from before the node's last boot counts as empty."""
-        return self.read(snapshot, node) if is_from_this_boot(snapshot, self.key(node), node) else self.content()
-
-    def make_writes(self, node: str, report: T, published: T) -> dict[str, JSON]:
-        """Return the write that publishes the node's report; none if it is published already."""
-        return {} if report == published else {self.key(node): dump(report)}
 
 
 SIGNIFICANT_SHARE = 0.05
@@ -161,28 +192,28 @@ Only ``absent`` permits the start. The reason for ``unknown`` is in the entry th
 """
 COPIES_REPORT = NodeReport("copies/", dict[str, CopyReport])
 """The second copies of other nodes' services, by service. A search that fails shows no copy."""
-CHECKS_REPORT = NodeReport[Mapping[str, CheckReport]]("checks/", dict[str, CheckReport])
+CHECKS_REPORT = NodeReport[Mapping[str, CheckReport]]("checks/", dict[str, CheckReport], Lifetime.BOOT)
 """The results of the node checks, by name."""
 DEFECTS_REPORT = NodeReport("defects/", dict[str, str])
 """Why the node cannot run services, by the part that fails. It outlasts a boot: only evidence of a repair ends it."""
 HANG = "hang"
 """The entry of that report for an overdue hang that concerns all services of the node."""
-HANGS_REPORT = NodeReport("hangs/", dict[str, bool])
+HANGS_REPORT = NodeReport("hangs/", dict[str, bool], Lifetime.BOOT)
 """What hangs on the node now, a service's job or STATE_DISK, and whether that has lasted for ``hang_limit_s``."""
-DISK_REPORT = NodeReport[str | None]("disk/", str)
+DISK_REPORT = NodeReport[str | None]("disk/", str, Lifetime.BOOT)
 """Why the disk with the node's state may refuse writes; "" if it has room."""
-MOUNTS_REPORT = NodeReport[list[str] | None]("mounts/", list[str])
+MOUNTS_REPORT = NodeReport[list[str] | None]("mounts/", list[str], Lifetime.BOOT)
 """The mount points whose servers do not answer. That is only a warning: no node is fenced for it."""
 DEVICES_REPORT = NodeReport("devices/", dict[str, list[str]])
 """By other node with a fence device that fails this node's queries: the errors of each level; "" if it has none."""
-SOFTDOG_REPORT = NodeReport[bool | None]("softdog/", bool)
+SOFTDOG_REPORT = NodeReport[bool | None]("softdog/", bool, Lifetime.BOOT)
 """Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
 AUTHORITY_REPORT = NodeReport[bool | None]("authority/", bool)
 """Whether the node has a copy of the certificate authority."""
 AddressRole: TypeAlias = Literal["own", "gateway"]
 ADDRESSES_REPORT = NodeReport("addresses/", dict[str, AddressRole])
 """The IP addresses that the node needs for itself, so that no service may take them."""
-DISK_NAMES_REPORT = NodeReport("disknames/", dict[str, dict[str, list[str]]])
+DISK_NAMES_REPORT = NodeReport("disknames/", dict[str, dict[str, list[str]]], Lifetime.BOOT)
 """By request id of a running service, and by its unstable name of a disk: that disk's stable names, the best first."""
 PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str])
 """By service: what the node lacks for a start, or why the check has had no result."""
@@ -195,26 +226,6 @@ LOST_MACHINES_REPORT = NodeReport("lost/", dict[str, LostMachine])
 """Written by the CRM: the machines that `recover` or `restore` has left behind, and that have returned unjoined."""
 TASK_REPORTS = {daemon: NodeReport(f"tasks/{daemon}/", dict[str, str]) for daemon in ("crm", "lrm")}
 """Each daemon's failing background tasks that safety needs, by their purpose: the type of the exception."""
-
-NODE_REPORTS: tuple[NodeReport[Any], ...] = (
-    PRESENCE_REPORT,
-    COPIES_REPORT,
-    CHECKS_REPORT,
-    DEFECTS_REPORT,
-    HANGS_REPORT,
-    DISK_REPORT,
-    MOUNTS_REPORT,
-    DEVICES_REPORT,
-    PREREQUISITES_REPORT,
-    SOFTDOG_REPORT,
-    AUTHORITY_REPORT,
-    ADDRESSES_REPORT,
-    DISK_NAMES_REPORT,
-    LOAD_REPORT,
-    REPLICAS_REPORT,
-    LOST_MACHINES_REPORT,
-    *TASK_REPORTS.values(),
-)
 
 
 def reports_on_new_service(snapshot: Snapshot, status: Status, sid: str) -> dict[str, str]:
@@ -388,7 +399,7 @@ def read_stable_names(snapshot: Snapshot, record: ServiceRecord | None, name: st
     """Return the stable names of the disk that a running service uses as ``name``; none if they are unknown."""
     if record is None or not record.running:
         return []
-    return DISK_NAMES_REPORT.read_since_boot(snapshot, record.node).get(record.request_id, {}).get(name, [])
+    return DISK_NAMES_REPORT.read(snapshot, record.node).get(record.request_id, {}).get(name, [])
 
 
 def describe_hang(subject: str) -> str:

@@ -169,6 +169,31 @@ def drop_services(rules: Rules, sids: Collection[str]) -> dict[str, Rule]:
     return remaining
 
 
+def list_named_nodes(rule: Rule) -> list[str]:
+    """Return all nodes that a rule names."""
+    return list(rule.nodes) if isinstance(rule, NodeAffinity | NodeAvoidance) else []
+
+
+def keep_nodes(rules: Rules, nodes: Collection[str]) -> dict[str, Rule]:
+    """Return the rules without other nodes than these, and without the rules that have no meaning then.
+
+    A rule that allows only other nodes stays as it is, because without it, its services could run anywhere.
+    """
+    remaining: dict[str, Rule] = {}
+    for id_, rule in rules.items():
+        kept = [node for node in list_named_nodes(rule) if node in nodes]
+        match rule:
+            case NodeAffinity() if kept:
+                remaining[id_] = replace(rule, nodes={node: rule.nodes[node] for node in kept})
+            case NodeAvoidance() if kept:
+                remaining[id_] = replace(rule, nodes=kept)
+            case NodeAvoidance() | NodeAffinity(strict=False) | NodeAffinity(disable=True):
+                continue
+            case _:
+                remaining[id_] = rule
+    return remaining
+
+
 def describe_rule(rule: Rule) -> str:
     """Describe a rule in one line, such as ``vm:1 prefers node1; vm:2 prefers node1``."""
     sids = rule.resources[:-1] if isinstance(rule, ResourceAffinity) else rule.resources

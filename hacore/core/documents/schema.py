@@ -1,29 +1,4 @@
-"""The documents of the cluster as typed values. Each document, and what writes it:
-
-resources       operators; the master when a service changes its node or is stopped by command
-rules           operators
-settings        operators
-stats/static    operators or provisioning tools: the sizes of nodes and services
-stats/dynamic   monitoring tools: the measured usage of nodes and services
-stats/nodes/*   each node's LRM: see hacore.core.documents.node_reports
-members         operators
-commands        operators append commands, the master removes them
-update          `hacore node update`, while it updates a node
-manager/*       the master
-lrm/<node>      that node's LRM
-presence/<node> that node's LRM, while services are new or about to be changed
-copies/<node>   that node's LRM, when it finds or stops a second copy
-checks/<node>   that node's LRM: see hacore.core.manager.node_checks
-defects/<node>  that node's daemons: see hacore.core.daemons.defects, also for hangs/*
-replica/*       see hacore.core.documents.node_reports
-timer/*         the LRM of the node that has the timer: see hacore.core.documents.timer_records
-lock/*          see hacore.core.protocol.locks
-machine/*       see hacore.core.manager.node_lifecycle, also for refused/* and upgraded/*
-timing/*        each node's main process: see hacore.core.manager.node_lifecycle
-peers/*         the CRMs: the key for their messages, and where each listens
-expiry/*        each node's CRM, for its own node
-heartbeat/*     each node's daemons, for their own node
-"""
+"""The documents of the cluster as typed values. :mod:`hacore.core.documents.document_catalog` lists them all."""
 
 # No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
 import re
@@ -428,6 +403,13 @@ class CrashLoop(Struct, frozen=True, omit_defaults=True):
         return self.detail or Reason(Cause.OTHER, "", self.first_cause)
 
 
+class ObsoleteEntries(Struct, frozen=True):
+    """The services whose entries in one revision of a node's report do not count: see hacore.core.manager.removals."""
+
+    revision: int
+    sids: list[str]
+
+
 class Status(Struct, omit_defaults=True):
     """The manager status: everything that a new master needs to continue."""
 
@@ -465,6 +447,8 @@ class Status(Struct, omit_defaults=True):
     """By service that has crashed since its last stable run."""
     spared: dict[str, str] = {}
     """By node with a defect or an overdue hang: why it is not fenced."""
+    obsolete_entries: dict[str, ObsoleteEntries] = {}
+    """By the key of the report."""
 
     def list_crashing(self) -> frozenset[str]:
         """The services that are in a crash loop."""
@@ -854,6 +838,12 @@ class DocumentCache:
         """Return the result of ``load`` for this revision of the document. Raises DocumentError."""
         return self.recall(key, snapshot[key].revision, lambda: load(snapshot))
 
+    def lrm(self, snapshot: Snapshot, node: str) -> LrmStatus:
+        """Return the result of :func:`lrm_of`."""
+        key = lrm_key(node)
+        basis = snapshot[key].revision, list_obsolete_services(snapshot, key)
+        return self.recall(key, basis, lambda: lrm_of(snapshot, node))
+
 
 def working_copy(status: Status) -> Status:
     """Return a copy of the status that may be changed. Its records are shared: replace them, do not modify them."""
@@ -899,8 +889,35 @@ def timing_or_default(snapshot: Snapshot) -> Timing:
         return Timing()
 
 
+def list_obsolete_services(snapshot: Snapshot, key: str) -> list[str]:
+    """Return the services whose entries in this report date from before a removal."""
+    # To decode the whole status for each report would be too slow.
+    match snapshot[STATUS].value:
+        case {"obsolete_entries": dict(by_key)} if key in by_key:
+            entries = convert(by_key[key], ObsoleteEntries, STATUS)
+            if entries.revision == snapshot[key].revision:
+                return entries.sids
+    return []
+
+
+def get_service_id(entry_key: str) -> str:
+    """Return the service to which an entry of a report belongs, given its id or a :func:`member_key`."""
+    return entry_key.partition("/")[0]
+
+
+def drop_entries(entries: Mapping[str, T], sids: Collection[str]) -> dict[str, T]:
+    """Return the entries of a report without those of these services."""
+    dropped = set(sids)
+    return {key: value for key, value in entries.items() if get_service_id(key) not in dropped}
+
+
 def lrm_of(snapshot: Snapshot, node: str) -> LrmStatus:
-    return parse(snapshot[lrm_key(node)], LrmStatus, lrm_key(node))
+    """Return the status of the node's LRM, without exits and problems from before a removal. Raises DocumentError."""
+    lrm = parse(snapshot[lrm_key(node)], LrmStatus, lrm_key(node))
+    if obsolete := list_obsolete_services(snapshot, lrm_key(node)):
+        lrm.exits = drop_entries(lrm.exits, obsolete)
+        lrm.problems = drop_entries(lrm.problems, obsolete)
+    return lrm
 
 
 def agent_lock_of(snapshot: Snapshot, node: str) -> Lock:

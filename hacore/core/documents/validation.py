@@ -3,7 +3,7 @@
 A document may have been edited by hand, damaged, or written by a newer version of hacore. What is invalid must affect
 as little as possible, so one entry or field is left out, not the whole document:
 
-1. An invalid entry or field counts as absent, if its absence is harmless (:data:`DOCUMENT_TYPES` lists these parts).
+1. An invalid entry or field counts as absent, if its absence is harmless (the catalogue lists these parts).
 2. A service whose configuration or record is invalid is left alone. Its record gets the state ``unreadable``: the
    master does nothing with it, the LRM of its node continues to guard it, and no worker is started for it.
 3. Without ``resources`` or ``manager/status`` nothing can be decided: masters decide nothing, and LRMs only renew their
@@ -17,52 +17,23 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from functools import lru_cache
 from typing import Any
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.node_reports import (
-    NODE_REPORTS,
-    ReplicaRecord,
-    record_key,
-)
-from hacore.core.documents.rules import Rule
+from hacore.core.documents.document_catalog import DocumentType, type_of
 from hacore.core.documents.schema import (
-    ADMITTED,
-    COMMANDS,
-    DYNAMIC_STATS,
     MEMBERS,
     RESOURCES,
-    RULES,
-    SETTINGS,
-    STATIC_STATS,
     STATUS,
     UNREADABLE,
-    UPDATE,
-    Admitted,
-    Commands,
     DocumentError,
-    DynamicStats,
-    LrmStatus,
-    Resource,
     ServiceRecord,
-    Settings,
-    StaticStats,
-    Status,
-    Update,
     dump,
-    lrm_key,
 )
-from hacore.core.documents.timer_records import TimerRecord, timer_key
-from hacore.core.protocol.locks import expiry_key
 from hacore.core.protocol.requests import ABSENT, JSON, Document, Snapshot
-from hacore.core.protocol.tables.disarm_table import DISARM
-from hacore.core.protocol.tables.node_table import NODE
-from hacore.core.protocol.tables.service_table import SERVICE
-from hacore.core.protocol.tables.worker_table import WORKER
 
 Path = tuple[str | int, ...]
 """The keys and indices that lead to a part of a document."""
@@ -79,109 +50,6 @@ class InvalidPart(Struct, frozen=True):
 
     def __str__(self) -> str:
         return f"{' '.join(map(str, (self.key, *self.path)))}: {self.reason}"
-
-
-class DocumentType(Struct, frozen=True):
-    """The type of a document, and the paths of the parts that are left out alone, innermost first. "*" is any key."""
-
-    type: Any
-    parts: tuple[str, ...] = ()
-    find_unknown_state: Callable[[Any], str] = lambda _: ""
-    """Return which state or outcome in the decoded document is unknown to this version; "" if there is none."""
-    required: bool = False
-
-
-def _find_unknown_state(status: Status) -> str:
-    for table, states, place in (
-        (SERVICE, {record.state for record in status.services.values()}, ".services[...].state"),
-        (NODE, {*status.nodes.values()}, ".nodes[...]"),
-        (DISARM, {it.state for it in [status.disarm] if it}, ".disarm.state"),
-    ):
-        if unknown := states - table.states_by_name.keys():
-            return f"state '{min(unknown)}' is unknown to this version of hacore - at `${place}`"
-    return ""
-
-
-_OUTCOMES = frozenset(state.name for state in WORKER.states if state.final) - {"busy"}
-"""The outcomes that an LRM can publish: see :class:`hacore.core.protocol.requests.Outcome`."""
-
-
-def _find_unknown_outcome(lrm: LrmStatus) -> str:
-    """Return which outcome is unknown. It counts as none, so the service is left as it is."""
-    if unknown := {*lrm.results.values()} - _OUTCOMES:
-        return f"outcome '{min(unknown)}' is unknown to this version of hacore - at `$.results[...]`"
-    return ""
-
-
-_EACH_ENTRY = ("*",)
-_NODES_AND_SERVICES = ("nodes/*", "services/*", "*")
-DOCUMENT_TYPES = {
-    RESOURCES: DocumentType(dict[str, Resource], _EACH_ENTRY, required=True),
-    ADMITTED: DocumentType(dict[str, Admitted], _EACH_ENTRY),
-    RULES: DocumentType(dict[str, Rule], _EACH_ENTRY),
-    SETTINGS: DocumentType(Settings, ("fencing/*", "*")),
-    MEMBERS: DocumentType(list[str]),
-    COMMANDS: DocumentType(Commands, ("queue/*", "*")),
-    UPDATE: DocumentType(Update),
-    STATIC_STATS: DocumentType(StaticStats, _NODES_AND_SERVICES),
-    DYNAMIC_STATS: DocumentType(DynamicStats, _NODES_AND_SERVICES),
-    # ``disarm`` and ``last_request_id`` are needed: services may run elsewhere, and no request id may be used twice.
-    STATUS: DocumentType(
-        Status,
-        (
-            "services/*",
-            "nodes/*",
-            "refusals/*",
-            "refusals",
-            "maintenance",
-            "master",
-            "imbalanced_rounds",
-            "failures",
-            "overcome_failures",
-            "held_back",
-            "required_runs",
-            "dependent_stops",
-            "replicas",
-            "crash_loops",
-            "spared",
-        ),
-        _find_unknown_state,
-        required=True,
-    ),
-}
-_TYPES_BY_PREFIX = {
-    lrm_key(""): DocumentType(
-        LrmStatus,
-        (
-            "results/*",
-            "versions/*",
-            "exits/*",
-            "problems/*",
-            "busy",
-            "cleared",
-            "start_ids",
-            "crash_loops",
-            "side_effects/*",
-            "holders",
-            "not_running",
-            "health/*",
-            "health",
-            "mode",
-            "is_stop_overdue",
-        ),
-        _find_unknown_outcome,
-    ),
-    **{it.prefix: DocumentType(it.content, _EACH_ENTRY if it.has_entries else ()) for it in NODE_REPORTS},
-    record_key(""): DocumentType(ReplicaRecord),
-    timer_key(""): DocumentType(TimerRecord),
-    expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
-}
-
-
-@lru_cache(maxsize=4096)  # called for each key of each read
-def type_of(key: str) -> DocumentType | None:
-    """Return the type of the document with this key; None if its content is not checked, or the key is unknown."""
-    return next((kind for prefix, kind in _TYPES_BY_PREFIX.items() if key.startswith(prefix)), DOCUMENT_TYPES.get(key))
 
 
 class DocumentFilter:

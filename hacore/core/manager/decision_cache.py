@@ -32,8 +32,6 @@ from hacore.core.documents.schema import (
     Status,
     T,
     convert,
-    lrm_key,
-    lrm_of,
     node_names_of,
     parse,
     settings_of,
@@ -113,9 +111,6 @@ class DecisionCache(DocumentCache):
     def resources(self, snapshot: Snapshot) -> dict[str, Resource]:
         entries = snapshot[RESOURCES].value or {}
         return self.read(snapshot, RESOURCES, lambda _: self._decode_entries(RESOURCES, entries, Resource))
-
-    def lrm(self, snapshot: Snapshot, node: str) -> LrmStatus:
-        return self.read(snapshot, lrm_key(node), lambda documents: lrm_of(documents, node))
 
     def presence(self, snapshot: Snapshot, node: str) -> dict[str, str]:
         """The node's answers about new services of other nodes."""

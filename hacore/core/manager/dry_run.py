@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, describe_doubtful_start
 from hacore.core.documents.progress import describe_stall, is_stalled
-from hacore.core.documents.rules import compile_rules, find_newly_ignored, rules_of
+from hacore.core.documents.rules import compile_rules, find_newly_ignored, keep_nodes, list_named_nodes, rules_of
 from hacore.core.documents.schema import (
     RESOURCES,
     SETTINGS,
@@ -316,7 +316,7 @@ def _answer_requests(view: RoundState, online: Collection[str], waiting: Collect
             published[lrm_key(node)] = dump(new)
         found = PRESENCE_REPORT.read(snapshot, node)
         absent = {record.request_id: "absent" for record in new_records if record.node != node}
-        published |= PRESENCE_REPORT.make_writes(node, absent | found, found)
+        published |= PRESENCE_REPORT.make_writes(snapshot, node, absent | found)
     return with_documents(snapshot, published) if published else snapshot
 
 
@@ -443,7 +443,12 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
     if agent_lock_of(snapshot, node).owner or state in HEALTHY_NODE_STATES:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
     rules, node_names = rules_of(snapshot), node_names_of(snapshot)
-    ignored = find_newly_ignored(compile_rules(rules, node_names), compile_rules(rules, {*node_names} - {node}))
+    others = set(node_names) - {node}
+    remaining = keep_nodes(rules, others)
+    for id_, rule in remaining.items():
+        if node in list_named_nodes(rule):
+            raise RefusedError(f"rule {id_} allows no other node than {node}; change it first with `hacore edit`")
+    ignored = find_newly_ignored(compile_rules(rules, node_names), compile_rules(remaining, others))
     for id_, reasons in ignored.items():
         raise RefusedError(
             f"the removal of {node} would switch off rule {id_}, because {reasons[0]}; add another node first, or "

@@ -136,7 +136,7 @@ def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> Check
         for sid in rules.companions(user):
             replicas.setdefault(sid, {}).update({name: read_current(snapshot, name) for name in names})
     defects = {node: text for node in node_names_of(snapshot) if (text := describe_defects(snapshot, node))}
-    reports = {node: CHECKS_REPORT.read_since_boot(snapshot, node) for node in node_names_of(snapshot)}
+    reports = {node: CHECKS_REPORT.read(snapshot, node) for node in node_names_of(snapshot)}
     by_check = {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
     return CheckReports(rules, by_check, replicas, defects, _read_expected_failures(snapshot, rules))
 
@@ -144,7 +144,7 @@ def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> Check
 def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
     """Return the documents to replace in a preview, in which a check passes on each node that has not reported it."""
     passing = dict.fromkeys(read_checks(snapshot).by_check, CheckReport("passing"))
-    reports = {node: CHECKS_REPORT.read_since_boot(snapshot, node) for node in node_names_of(snapshot)}
+    reports = {node: CHECKS_REPORT.read(snapshot, node) for node in node_names_of(snapshot)}
     return {
         CHECKS_REPORT.key(node): dump({**passing, **own})
         for node, own in reports.items()

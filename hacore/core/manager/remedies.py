@@ -49,7 +49,7 @@ RECURRING_FAULTS = frozenset({FAULT_PREFIX + HANG, FAULT_PREFIX + name_stall("lr
 
 def _list_overdue(snapshot: Snapshot, node: str) -> list[str]:
     """Return what has been hanging on the node for ``hang_limit_s``."""
-    return [subject for subject, is_overdue in HANGS_REPORT.read_since_boot(snapshot, node).items() if is_overdue]
+    return [subject for subject, is_overdue in HANGS_REPORT.read(snapshot, node).items() if is_overdue]
 
 
 def find_faults(snapshot: Snapshot, node: str) -> dict[str, str]:
@@ -70,7 +70,7 @@ def list_failures(snapshot: Snapshot, faults: Mapping[str, Collection[str]]) -> 
     found = [(node, kind) for node, kinds in faults.items() for kind in kinds]
     found_kinds = {kind for _, kind in found}
     if HANG in found_kinds:
-        found += [(node, HANG) for node in faults if HANGS_REPORT.read_since_boot(snapshot, node)]
+        found += [(node, HANG) for node in faults if HANGS_REPORT.read(snapshot, node)]
     for daemon in ("lrm", "crm"):
         if name_stall(daemon) in found_kinds:
             timing = timing_or_default(snapshot)

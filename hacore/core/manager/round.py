@@ -32,7 +32,7 @@ from hacore.core.documents.schema import (
     status_summary_of,
 )
 from hacore.core.documents.validation import keep_unread_parts
-from hacore.core.manager import commands, disarm_steps, nodes, services
+from hacore.core.manager import commands, disarm_steps, nodes, removals, services
 from hacore.core.manager.admission import admit
 from hacore.core.manager.commands import find_due_stops
 from hacore.core.manager.decision_cache import DecisionCache
@@ -139,6 +139,7 @@ def run_round(round_state: RoundState) -> Decision:
         round_state.forget_failures()
         round_state.count_failing_checks()
     _update_records(round_state)
+    removals.mark_obsolete_entries(round_state)
     _note_replicas(round_state)
     round_state.status.crash_loops = collect_crash_loops(round_state.status, round_state.resources, round_state.lrms)
     commands.drain(round_state)
@@ -167,6 +168,7 @@ def _update_records(round_state: RoundState) -> None:
     removed = sorted(sid for sid in records.keys() - managed if not round_state.must_keep(records[sid]))
     for sid in removed:
         del records[sid]
+    removals.forget_failures(round_state, removed)
     for sid in admit(round_state, managed - records.keys()):
         node = round_state.resources[sid].node
         round_state.add_event("service_added", sid=sid, node=node)

@@ -20,12 +20,14 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import fields, replace
 
+from hacore.core.documents.document_catalog import find_entry
 from hacore.core.documents.instructions import (
     MoveInstruction,
     NodeInstruction,
     ServiceInstruction,
     find_instruction,
 )
+from hacore.core.documents.node_reports import Lifetime
 from hacore.core.documents.redaction import MASK, hide_document, mask_secrets
 from hacore.core.documents.schema import (
     COMMANDS,
@@ -147,7 +149,14 @@ def commit_change(
 def record_change(store: Store, seen: Snapshot, writes: Mapping[str, JSON], revision: int) -> None:
     """Record what a transaction has changed in the documents ``seen``. Prints a warning if that fails."""
     base = _make_entry("changed", revision)
+    if MEMBERS in writes:  # the entry about the node stands for its deleted reports, too
+        writes = {key: value for key, value in writes.items() if not _is_report(key)}
     _record(store, [entry for key, value in writes.items() for entry in _describe(base, key, seen[key].value, value)])
+
+
+def _is_report(key: str) -> bool:
+    kind = find_entry(key)
+    return kind is not None and kind.lifetime is not Lifetime.PERMANENT
 
 
 def record_command(store: Store, text: str, node: str) -> None:

@@ -1,7 +1,7 @@
 """Collect a node's reports in the background, and publish them. Those of disk, load and prerequisites are here.
 
-A new report needs a :class:`NodeReport`, a :class:`Collector`, and an entry in the list of the LRM's host. Each report
-has its own thread and its own connection to the store, so neither the LRM nor another report waits for it.
+A new report needs a :class:`NodeReport`, a :class:`Collector`, and entries in the catalogue and the LRM's host. Each
+report has its own thread and its own connection to the store, so neither the LRM nor another report waits for it.
 """
 
 from __future__ import annotations
@@ -131,9 +131,15 @@ class ReportPublisher(Generic[T]):
         """The report that the store has confirmed."""
         self._not_before_s = 0.0
 
+    def forget_published(self) -> None:
+        """Write the next report even if it is unchanged."""
+        self._published = None
+
     def observe(self, duties: NodeDuties) -> None:
         """Begin an update if one is due. Does not wait."""
         self._duties = duties
+        if self._collector.report.key(duties.node) in duties.status.obsolete_entries:
+            self.forget_published()  # a new service with the same name may have the same entry
         if not self._collector.is_needed(duties, self._published):
             return
         may_be_early = now_s() >= self._not_before_s

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.documents.schema import MEMBERS
 from hacore.core.operations.driver import Part
 from hacore.core.protocol.requests import (
     ENDED_THREAD,
@@ -99,6 +100,7 @@ class LrmHost(DaemonHost[Lrm]):
             *list_plain_collectors(directory, home, self.config),
         ]
         self.publishers = [ReportPublisher(collector, self.connect_as_node) for collector in collectors]
+        self._nodes_revision = 0
         self.handlers |= self.peers.handlers
         self.handlers |= {
             OpenWatchdog: lambda request: self.watchdog.open(request.deadline_s),
@@ -165,8 +167,12 @@ class LrmHost(DaemonHost[Lrm]):
             self.killer.record_storage(duties)
             self.timers.observe(duties)
             self.cleanup.start_if_due(old_logs.INTERVAL_S)
+            nodes_revision = self.daemon.snapshot[MEMBERS].revision
             for publisher in self.publishers:
+                if nodes_revision != self._nodes_revision:  # `hacore node add` deletes the node's reports
+                    publisher.forget_published()
                 publisher.observe(duties)
+            self._nodes_revision = nodes_revision
 
     def has_news(self, sleep: Sleep) -> bool:
         return any(map(sleep.is_ended_by, self.workers.peek_outcomes())) or super().has_news(sleep)

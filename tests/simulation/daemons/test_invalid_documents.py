@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.documents.document_catalog import type_of
 from hacore.core.documents.schema import (
     DYNAMIC_STATS,
     MEMBERS,
@@ -24,7 +25,7 @@ from hacore.core.documents.schema import (
     STATUS,
     UPDATE,
 )
-from hacore.core.documents.validation import find_invalid_parts, type_of
+from hacore.core.documents.validation import find_invalid_parts
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, Clock, Document, EmitEvent, Request, Snapshot
 from hacore_lab.sim.node_state import SimProcess

@@ -164,12 +164,3 @@ def test_refused_replacement_drops_nothing(cluster: FakeCluster, monkeypatch: py
     with patch("time.sleep", lambda _: cluster.put(heartbeat_key("node3"), {"beat": next(beats)})):
         assert "another machine" in cluster.run_expecting(1, "node add node3 --replace --yes").stderr
     assert list_remains(cluster) == EVERYTHING
-
-
-def test_export_names_the_rule_that_has_a_removed_node(cluster: FakeCluster) -> None:
-    cluster.run_ok("add proc:web --node node1 --command 'exec sleep 9' --prefer node1,node3")
-    cluster.run_ok("node remove node3")
-    exported = cluster.run_expecting(0, "export")
-    assert "names node3, which does not exist" in exported.stderr
-    with cluster.assert_unchanged():
-        cluster.apply(exported.stdout, "--prune")

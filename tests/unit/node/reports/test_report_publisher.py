@@ -9,7 +9,7 @@ import pytest
 from hacore.admin.machine.first_documents import create
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
-from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.core.documents.schema import LrmStatus, ObsoleteEntries, Resource, Settings, Status
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
 from hacore.node.reports.collectors import Collector, PrerequisiteCollector, ReportPublisher
@@ -64,6 +64,15 @@ def test_only_a_changed_report_is_written(tmp_path: Path) -> None:
     node.update()
     assert read_documents(tmp_path, KEY)[KEY] == written
     assert node.update() == {"a": "2"}
+
+
+def test_unchanged_report_is_written_again_if_the_master_has_marked_it(tmp_path: Path) -> None:
+    node = Node(tmp_path, FakeCollector(lambda: {"a": "1"}))
+    node.update()
+    revision = read_documents(tmp_path, KEY)[KEY].revision
+    status = Status(obsolete_entries={KEY: ObsoleteEntries(revision, ["a"])})
+    node.update(NodeDuties("node1", status, {}, LrmStatus(), Settings()))
+    assert read_documents(tmp_path, KEY)[KEY].revision > revision
 
 
 def test_report_is_collected_once_per_interval(tmp_path: Path) -> None:

@@ -1,0 +1,300 @@
+"""The catalogue of the store's documents: key, type, writer and lifetime. docs/reference/documents.md shows it.
+
+The checks of documents, the removal of a node and `hacore cluster document` follow these entries. Only the reports of
+nodes expire. Safety rests on the other documents, so they outlast a boot, and the removal of their node or service.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from enum import Enum
+from functools import lru_cache
+from typing import Any
+
+from msgspec import Struct
+
+from hacore.core.documents import node_reports
+from hacore.core.documents.generation import GENERATION_KEY, Generation
+from hacore.core.documents.node_reports import Lifetime, NodeReport, ReplicaRecord, record_key
+from hacore.core.documents.progress import LastRound, mark_key, progress_key
+from hacore.core.documents.rules import Rule
+from hacore.core.documents.schema import (
+    ADMITTED,
+    COMMANDS,
+    DYNAMIC_STATS,
+    LISTENERS,
+    MEMBERS,
+    PAIR_KEY,
+    RESOURCES,
+    RULES,
+    SECRET_KEY,
+    SETTINGS,
+    STATIC_STATS,
+    STATUS,
+    UPDATE,
+    Admitted,
+    Commands,
+    DynamicStats,
+    LrmStatus,
+    Resource,
+    Settings,
+    StaticStats,
+    Status,
+    Update,
+    lrm_key,
+    machine_key,
+)
+from hacore.core.documents.shape import ETCD_KEY
+from hacore.core.documents.timer_records import TimerRecord, timer_key
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key, heartbeat_key
+from hacore.core.protocol.requests import HISTORY
+from hacore.core.protocol.tables.disarm_table import DISARM
+from hacore.core.protocol.tables.node_table import NODE
+from hacore.core.protocol.tables.service_table import SERVICE
+from hacore.core.protocol.tables.worker_table import WORKER
+
+
+class Repair(Enum):
+    """What an operator may do to a document with `hacore cluster document`."""
+
+    EDIT = "edit"
+    """Only these documents pass the filter of invalid parts. The others are checked by their readers."""
+    DELETE = "delete"
+    NONE = "none"
+
+
+class DocumentType(Struct, frozen=True):
+    """One kind of document."""
+
+    key: str
+    """A word in capitals stands for a name."""
+    type: Any
+    writer: str
+    content: str
+    repair: Repair = Repair.EDIT
+    lifetime: Lifetime = Lifetime.PERMANENT
+    parts: tuple[str, ...] = ()
+    """The paths of the parts that are left out alone if they are invalid, innermost first. "*" is any key."""
+    find_unknown_state: Callable[[Any], str] = lambda _: ""
+    """Return which state or outcome in the decoded document is unknown to this version; "" if there is none."""
+    required: bool = False
+    """Whether nothing can be decided while the document is invalid."""
+
+    def has_key(self, key: str) -> bool:
+        """Whether the document with this key is of this kind."""
+        prefix, *rest = re.split(r"[A-Z]+", self.key)
+        if not rest:
+            return key == prefix
+        return key.startswith(prefix) and key.endswith(rest[-1])
+
+
+def _find_unknown_state(status: Status) -> str:
+    for table, states, place in (
+        (SERVICE, {record.state for record in status.services.values()}, ".services[...].state"),
+        (NODE, {*status.nodes.values()}, ".nodes[...]"),
+        (DISARM, {it.state for it in [status.disarm] if it}, ".disarm.state"),
+    ):
+        if unknown := states - table.states_by_name.keys():
+            return f"state '{min(unknown)}' is unknown to this version of hacore - at `${place}`"
+    return ""
+
+
+_OUTCOMES = frozenset(state.name for state in WORKER.states if state.final) - {"busy"}
+"""The outcomes that an LRM can publish: see :class:`hacore.core.protocol.requests.Outcome`."""
+
+
+def _find_unknown_outcome(lrm: LrmStatus) -> str:
+    """Return which outcome is unknown. It counts as none, so the service is left as it is."""
+    if unknown := {*lrm.results.values()} - _OUTCOMES:
+        return f"outcome '{min(unknown)}' is unknown to this version of hacore - at `$.results[...]`"
+    return ""
+
+
+_EACH_ENTRY = ("*",)
+_NODES_AND_SERVICES = ("nodes/*", "services/*", "*")
+# ``disarm`` and ``last_request_id`` are needed: services may run elsewhere, and no request id may be used twice.
+_STATUS_PARTS = (
+    "services/*",
+    "nodes/*",
+    "refusals/*",
+    "refusals",
+    "maintenance",
+    "master",
+    "imbalanced_rounds",
+    "failures",
+    "overcome_failures",
+    "held_back",
+    "required_runs",
+    "dependent_stops",
+    "replicas",
+    "crash_loops",
+    "spared",
+    "obsolete_entries",
+)
+_LRM_PARTS = (
+    "results/*",
+    "versions/*",
+    "exits/*",
+    "problems/*",
+    "busy",
+    "cleared",
+    "start_ids",
+    "crash_loops",
+    "side_effects/*",
+    "holders",
+    "not_running",
+    "health/*",
+    "health",
+    "mode",
+    "is_stop_overdue",
+)
+_MAIN_PROCESS = "the node's main process"
+_SHAPE_COMMANDS = "`cluster create`, `node join`, `node remove`"
+
+
+def _describe_report(report: NodeReport[Any], content: str, writer: str = "the node's LRM") -> DocumentType:
+    parts = _EACH_ENTRY if report.has_entries else ()
+    return DocumentType(report.key("NODE"), report.content, writer, content, lifetime=report.lifetime, parts=parts)
+
+
+DOCUMENT_TYPES = (
+    DocumentType(
+        RESOURCES,
+        dict[str, Resource],
+        "operators; the master when it moves or stops a service",
+        "The configuration of the services.",
+        parts=_EACH_ENTRY,
+        required=True,
+    ),
+    DocumentType(RULES, dict[str, Rule], "operators", "The rules of placement and start order.", parts=_EACH_ENTRY),
+    DocumentType(SETTINGS, Settings, "operators", "Settings, timing and fence devices.", parts=("fencing/*", "*")),
+    DocumentType(MEMBERS, list[str], "operators", "The names of the nodes."),
+    DocumentType(
+        COMMANDS,
+        Commands,
+        "operators append, the master removes",
+        "Requests to the master, such as a move.",
+        parts=("queue/*", "*"),
+    ),
+    DocumentType(UPDATE, Update, "`node update`", "The update that is in progress."),
+    DocumentType(
+        STATIC_STATS, StaticStats, "operators", "Sizes that replace the reported ones.", parts=_NODES_AND_SERVICES
+    ),
+    DocumentType(
+        DYNAMIC_STATS,
+        DynamicStats,
+        "monitoring tools",
+        "Usage that replaces the reported one.",
+        parts=_NODES_AND_SERVICES,
+    ),
+    DocumentType(
+        STATUS,
+        Status,
+        "the master",
+        "The state of every node and service.",
+        parts=_STATUS_PARTS,
+        find_unknown_state=_find_unknown_state,
+        required=True,
+    ),
+    DocumentType(ADMITTED, dict[str, Admitted], "the master", "The configurations in effect.", parts=_EACH_ENTRY),
+    DocumentType(
+        lrm_key("NODE"),
+        LrmStatus,
+        "the node's LRM",
+        "Its mode, the outcome of each request, and the health and locks of its services.",
+        parts=_LRM_PARTS,
+        find_unknown_state=_find_unknown_outcome,
+    ),
+    DocumentType(MANAGER_LOCK_KEY, Lock, "the CRMs", "The master's lock, with its token.", Repair.NONE),
+    DocumentType(
+        agent_lock_key("NODE"), Lock, "the node's LRM; the master", "The node's lock, with its token.", Repair.NONE
+    ),
+    DocumentType(
+        expiry_key("NODE"),
+        dict[str, int],
+        "the node's CRM",
+        "Expired locks that do not list the master.",
+        parts=_EACH_ENTRY,
+    ),
+    DocumentType(progress_key("NODE", "crm"), LastRound, "the node's CRM", "Its last complete round.", Repair.NONE),
+    DocumentType(progress_key("NODE", "lrm"), LastRound, "the node's LRM", "Its last complete round.", Repair.NONE),
+    DocumentType(
+        mark_key("NODE"),
+        bool,
+        "the node's CRM; the master",
+        "Keeps a stalled LRM from renewing its lock while its node is marked for fencing.",
+        Repair.NONE,
+    ),
+    DocumentType(
+        heartbeat_key("NODE"),
+        dict,
+        "the node's daemons; a takeover",
+        "A sign of life. The last one announces an orderly shutdown.",
+        Repair.NONE,
+    ),
+    DocumentType(machine_key("NODE"), dict, _MAIN_PROCESS, "The machine that is this node.", Repair.NONE),
+    DocumentType("upgraded/NODE", str, _MAIN_PROCESS, "Shows that this machine does not run 0.2.0.", Repair.NONE),
+    DocumentType("refused/NODE", list, "refused machines", "The machines that tried to be this node.", Repair.DELETE),
+    DocumentType("timing/NODE", dict, _MAIN_PROCESS, "The timing that the node's daemons use.", Repair.DELETE),
+    DocumentType(SECRET_KEY, dict, "the CRMs", "The key for messages between nodes.", Repair.DELETE),
+    DocumentType(f"{LISTENERS}NODE", dict, "the node's CRM", "Where it listens for these messages.", Repair.DELETE),
+    DocumentType(ETCD_KEY, dict, _SHAPE_COMMANDS, "The machines that vote in etcd.", Repair.NONE),
+    DocumentType(
+        PAIR_KEY, bool | dict, f"{_SHAPE_COMMANDS}; a pair's nodes", "Exists while the cluster is a pair.", Repair.NONE
+    ),
+    DocumentType("peers/departure", str, "a pair's nodes", "The node that is giving up its vote.", Repair.DELETE),
+    DocumentType(
+        GENERATION_KEY,
+        Generation,
+        "`cluster recover`, `cluster restore`",
+        "Which of two stores with a common past counts.",
+        Repair.DELETE,
+    ),
+    DocumentType(record_key("NAME"), ReplicaRecord, "nodes with replicated data", "Which replicas are current."),
+    DocumentType(timer_key("ID"), TimerRecord, "the LRM that has the timer", "Its runs, so that none is repeated."),
+    DocumentType(
+        f"{HISTORY}NAME", Any, "daemons and commands", "The history. It is read only on request.", Repair.DELETE
+    ),
+    _describe_report(
+        node_reports.PRESENCE_REPORT, "Whether new services of other nodes, or changed configurations, run there."
+    ),
+    _describe_report(node_reports.COPIES_REPORT, "The second copies of services that the node has found or stopped."),
+    _describe_report(node_reports.CHECKS_REPORT, "The state of each node check."),
+    _describe_report(
+        node_reports.DEFECTS_REPORT, "Why the node cannot run services.", "the node's daemons; the master"
+    ),
+    _describe_report(node_reports.HANGS_REPORT, "What hangs on the node."),
+    _describe_report(node_reports.DISK_REPORT, "Why the disk with the node's state may refuse writes."),
+    _describe_report(node_reports.MOUNTS_REPORT, "The mounted file servers that do not answer."),
+    _describe_report(node_reports.DEVICES_REPORT, "The other nodes' fence devices that fail there."),
+    _describe_report(node_reports.PREREQUISITES_REPORT, "What the node lacks for the start of services."),
+    _describe_report(node_reports.SOFTDOG_REPORT, "Whether the node has fallen back to softdog."),
+    _describe_report(node_reports.AUTHORITY_REPORT, "Whether the node has the certificate authority."),
+    _describe_report(
+        node_reports.ADDRESSES_REPORT, "The node's own addresses and gateways, which no service may take."
+    ),
+    _describe_report(node_reports.DISK_NAMES_REPORT, "The stable names of disks that services use by an unstable one."),
+    _describe_report(node_reports.LOAD_REPORT, "The size and the usage of the node and its services."),
+    _describe_report(node_reports.REPLICAS_REPORT, "The node's view of replicated data."),
+    _describe_report(
+        node_reports.LOST_MACHINES_REPORT, "The old machines that have returned after a recovery.", "the node's CRM"
+    ),
+)
+
+
+def find_entry(key: str) -> DocumentType | None:
+    """Return the catalogue's entry for the document with this key; None if the key is unknown."""
+    return next((kind for kind in DOCUMENT_TYPES if kind.has_key(key)), None)
+
+
+@lru_cache(maxsize=4096)  # called for each key of each read
+def type_of(key: str) -> DocumentType | None:
+    """Return the entry by which the filter checks this document; None if the filter does not check it."""
+    kind = find_entry(key)
+    return kind if kind and kind.repair is Repair.EDIT else None
+
+
+def list_report_keys(node: str) -> list[str]:
+    """Return the keys of the documents that end with the node's membership, at the latest."""
+    return [kind.key.replace("NODE", node) for kind in DOCUMENT_TYPES if kind.lifetime is not Lifetime.PERMANENT]

@@ -1,0 +1,51 @@
+"""Keeps a new service or node from inheriting the reports about a removed one with the same name.
+
+An idle or offline node does not update its reports. No other writer may do that for it, because the revision of a
+report shows whether it is from the node's present boot. So the master marks the obsolete entries in its own status.
+All readers leave them out, including the node itself, whose next report therefore lacks them. That ends the mark.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from hacore.core.documents.node_reports import COPIES_REPORT, PREREQUISITES_REPORT
+from hacore.core.documents.schema import ObsoleteEntries, drop_entries, get_service_id, lrm_key
+from hacore.core.manager.round_state import RoundState
+
+
+def mark_obsolete_entries(round_state: RoundState) -> None:
+    """Update ``Status.obsolete_entries``."""
+    snapshot = round_state.snapshot
+    earlier = round_state.status.obsolete_entries
+    marks = {key: mark for key, mark in earlier.items() if mark.revision == snapshot[key].revision}
+    for key, sids in _find_obsolete(round_state):
+        if sids:
+            marked = marks[key].sids if key in marks else []
+            marks[key] = ObsoleteEntries(snapshot[key].revision, sorted(sids.union(marked)))
+    round_state.status.obsolete_entries = marks
+
+
+def _find_obsolete(round_state: RoundState) -> Iterator[tuple[str, set[str]]]:
+    """Yield the key of each report about services, and the services whose entries have become obsolete."""
+    for node in sorted(round_state.lrms):
+        lrm = round_state.lrms[node]
+        sids = {get_service_id(key) for key in (*lrm.exits, *lrm.problems)}
+        if node not in round_state.node_names:  # its other reports are deleted
+            yield lrm_key(node), sids
+            continue
+        yield lrm_key(node), _select_removed(round_state, sids)
+        for key in (COPIES_REPORT.key(node), PREREQUISITES_REPORT.key(node)):
+            yield key, _select_removed(round_state, round_state.snapshot[key].value or ())
+
+
+def _select_removed(round_state: RoundState, sids: Iterable[str]) -> set[str]:
+    # A service with an invalid configuration has only a record.
+    return {sid for sid in sids if sid not in round_state.resources and sid not in round_state.records}
+
+
+def forget_failures(round_state: RoundState, sids: Iterable[str]) -> None:
+    """Drop the failed starts and moves of those of the services that are removed."""
+    if removed := _select_removed(round_state, sids):
+        failures = {node: drop_entries(counts, removed) for node, counts in round_state.status.failures.items()}
+        round_state.status.failures = {node: counts for node, counts in failures.items() if counts}
