@@ -260,7 +260,7 @@ class JobOperations:
         yield from supervisor.change(
             stop=partial(self._stop_part, service), start=partial(self._start_part, service, ports)
         )
-        self._is_aborted = supervisor.is_aborting and not all(part.is_up for part in supervisor.parts)
+        self._is_aborted = supervisor.is_aborting and not all(part.has_completed_start for part in supervisor.parts)
 
     def _stop_part(self, service: Service, part: Part) -> None:
         self._stopped.add(part.sid)

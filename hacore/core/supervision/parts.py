@@ -97,6 +97,8 @@ class PartMachine(StateMachine):
         self._action: RunningAction | None = None
         """Its start or stop, until that has ended. The start of a unit may outlast its task."""
         self._action_began_s = -inf
+        self._was_task_aborted = False
+        """Whether the task of its last action was ended early."""
         self.event: str = ""
         """That of this step: the state that a monitor has found, or the end of an action (done, failed, refused)."""
         self.last_seen = judge(part.sid, ())
@@ -136,6 +138,12 @@ class PartMachine(StateMachine):
     def is_aborted(self) -> bool:
         """For a part that is being started: whether that must end now."""
         return self.supervisor.is_aborting and self.slow_action is not None
+
+    @property
+    def has_completed_start(self) -> bool:
+        """Whether it is up, or its start has returned by itself and lacks only the answer of a monitor."""
+        is_incomplete = self._was_task_aborted or PendingStart() in self.last_seen.observations
+        return self.is_up or (self.state == "starting" and not is_incomplete)
 
     def _is_monitor_failing(self) -> bool:
         return len(self.unclear) == MONITOR_TRIES
@@ -214,6 +222,7 @@ class PartMachine(StateMachine):
                 self.event, self.problem = failure if task.problem else "done", task.problem or self.problem
                 self.unclear, self.seen_s, self.is_answered = [], -inf, task.kind == "stop"
                 self.acted_s = self.supervisor.now_s
+                self._was_task_aborted = task.is_aborted
         before = self.state
         for _ in self.step():
             pass  # the only request is the notice of the row, which is not traced

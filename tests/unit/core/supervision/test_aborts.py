@@ -80,3 +80,12 @@ def test_start_that_is_aborted_before_its_action_needs_no_stop() -> None:
     abort_during(node, "monitor db")
     assert node.run("started").is_aborted
     assert node.calls == ["monitor db"]
+
+
+def test_start_that_stays_pending_after_its_action_is_undone() -> None:
+    node = ScriptedNode()
+    node.show_after("start db", db=[PendingStart()])
+    abort_during(node, "start db")
+    assert node.run("started").is_aborted
+    assert node.changes == "start db, stop db"
+    assert node.now_s < START_WAIT_S
