@@ -85,8 +85,10 @@ class _Admission:
     """The admissions of one decision."""
 
     def __init__(self, round_state: RoundState) -> None:
-        self.round_state, self.facts = round_state, round_state.facts
-        self.records, self.admitted = round_state.records, round_state.admitted
+        self.round_state = round_state
+        self.facts = round_state.facts
+        self.records = round_state.records
+        self.admitted = round_state.admitted
         self.held_back = {
             sid: reason
             for sid, reason in round_state.status.held_back.items()
@@ -138,7 +140,9 @@ class _Admission:
         return is_free
 
     def _admit_change(self, sid: str) -> None:
-        entry, resource, facts = self.admitted[sid], self.round_state.resources[sid], self.facts[sid]
+        entry = self.admitted[sid]
+        resource = self.round_state.resources[sid]
+        facts = self.facts[sid]
         if not facts.is_changed:
             if entry.proposal_id or (entry.version, entry.restart_version) != (
                 resource.version,
@@ -189,7 +193,9 @@ class _Admission:
         self.held_back[sid] = reason
 
     def _copy(self, sid: str) -> None:
-        resource, facts, old = self.round_state.resources[sid], self.facts[sid], self.admitted.get(sid)
+        resource = self.round_state.resources[sid]
+        facts = self.facts[sid]
+        old = self.admitted.get(sid)
         earlier = list(old.earlier_configs) if old else []
         if old and not set(facts.admitted_uses) <= {*facts.wanted_uses, *facts.earlier_uses}:
             earlier.append(old.config)

@@ -59,7 +59,8 @@ def find_due_stops(round_state: RoundState) -> frozenset[str]:
 
     Afterwards a service waits for its node as long as after a reboot, because machines take different times to boot.
     """
-    records, observations = round_state.records, round_state.observations
+    records = round_state.records
+    observations = round_state.observations
     if not round_state.status.shutdown:
         awaited = observations.departed.intersection(round_state.status.awaited_nodes)
         stopped = {sid for sid, record in records.items() if record.node in awaited and record.state == "stopped"}
@@ -270,7 +271,8 @@ def _set_shutdown(round_state: RoundState, *, is_requested: bool) -> None:
 
 def forget_awaited_nodes(round_state: RoundState) -> None:
     """Wait no longer for the nodes that have returned after a shutdown of the cluster, or are overdue."""
-    status, observations = round_state.status, round_state.observations
+    status = round_state.status
+    observations = round_state.observations
     awaited = round_state.node_names.intersection(status.awaited_nodes)
     status.awaited_nodes = sorted(awaited - observations.online - observations.overdue)
 

@@ -131,7 +131,8 @@ class DecisionCache(DocumentCache):
         """The limits of placement, the sizes, and the usage if the scheduler needs it."""
 
         def compute() -> tuple[Budget, StaticStats, DynamicStats]:
-            resources, settings = self.resources(snapshot), settings_of(snapshot)
+            resources = self.resources(snapshot)
+            settings = settings_of(snapshot)
             sizes = sizes_of(snapshot, resources)
             usage = usages_of(snapshot) if settings.scheduler == "dynamic" else DynamicStats()
             return make_budget(sizes, resources, rules, settings.memory_ratio), sizes, usage
@@ -166,7 +167,9 @@ class DecisionCache(DocumentCache):
 
     def _drop_nodes(self, snapshot: Snapshot) -> dict[str, Resource]:
         """Return the resources without their nodes, so that a move does not replace the placement."""
-        return self.intern("no nodes", {sid: replace(it, node="") for sid, it in self.resources(snapshot).items()})
+        return self.intern(
+            "no nodes", {sid: replace(resource, node="") for sid, resource in self.resources(snapshot).items()}
+        )
 
     def find_unowned(self, snapshot: Snapshot, status: Status) -> dict[str, Unowned]:
         """The services that side effects keep on their node."""

@@ -22,9 +22,11 @@ from hacore.core.manager.start_order import STOPPING_STATES
 
 def note_dependent_stops(round_state: RoundState) -> None:
     """Update the runs of required services, and the dependents that must stop. Examines no other services."""
-    status, required_by = round_state.status, round_state.rules.required_by
+    status = round_state.status
+    required_by = round_state.rules.required_by
     stops = {sid: cause for sid, cause in status.dependent_stops.items() if sid in required_by.get(cause, ())}
-    old_runs, status.required_runs = status.required_runs, {}
+    old_runs = status.required_runs
+    status.required_runs = {}
     for required in sorted(filter(status.services.__contains__, required_by)):
         for sid in _follow_run(round_state, required, old_runs.get(required)):
             stops.setdefault(sid, required)
@@ -42,15 +44,18 @@ def _follow_run(round_state: RoundState, required: str, known_start_ids: dict[st
     status = round_state.status
     record = status.services[required]
     lrm = round_state.lrm(record.node)
-    dependents = {sid: it for sid in round_state.rules.required_by[required] if (it := status.services.get(sid))}
-    adopted = [sid for sid, it in dependents.items() if it.state != "new" or it.arrived]
+    dependents = {
+        sid: status.services[sid] for sid in round_state.rules.required_by[required] if sid in status.services
+    }
+    adopted = [sid for sid, dependent in dependents.items() if dependent.state != "new" or dependent.arrived]
     if _has_ended(round_state, record) or _is_stop_planned(round_state, required):
         if known_start_ids is not None:
             return adopted
         # The rule is new, or the run was too short to be seen. A dependent that only waits for its start needs no stop.
-        return [sid for sid, it in dependents.items() if it.running or it.request_id in lrm.cleared.get(required, ())]
+        cleared = lrm.cleared.get(required, ())
+        return [sid for sid, dependent in dependents.items() if dependent.running or dependent.request_id in cleared]
     lrms = sorted(round_state.lrms.items())
-    start_ids = {node: it.start_ids[required] for node, it in lrms if required in it.start_ids}
+    start_ids = {node: report.start_ids[required] for node, report in lrms if required in report.start_ids}
     if known_start_ids is None:
         health = lrm.health.get(record.request_id, {})
         if required in round_state.resources and _has_started(round_state, record) and is_ready(health):
@@ -67,7 +72,8 @@ def _has_started(round_state: RoundState, record: ServiceRecord) -> bool:
 
 def _has_ended(round_state: RoundState, record: ServiceRecord) -> bool:
     """Whether there is evidence that the service does not run, even if its record has not followed yet."""
-    lrm, answer = round_state.lrm(record.node), round_state.get_answer(record)
+    lrm = round_state.lrm(record.node)
+    answer = round_state.get_answer(record)
     if record.request_id in lrm.holders:  # it may have been migrated live without hacore; if not, its next start shows
         return False
     if record.state == "started":
@@ -92,4 +98,5 @@ def _is_stop_planned(round_state: RoundState, sid: str) -> bool:
     wanted = round_state.admitted.get(sid) or round_state.resources.get(sid)
     if wanted is None or lrm.versions.get(sid, 0) >= wanted.restart_version or not _has_started(round_state, record):
         return False
-    return all(it.state == "passing" for it in round_state.placement.checks.of_service(sid, record.node).values())
+    checks = round_state.placement.checks.of_service(sid, record.node)
+    return all(check.state == "passing" for check in checks.values())

@@ -61,8 +61,10 @@ from hacore.core.manager.round_state import Event, NodeObservations, RoundState
 from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key
 from hacore.core.protocol.requests import JSON, Document, Snapshot
 
-MAX_DECISIONS, MAX_ROUNDS = 200, 20
-"""Limits: decisions per round, and rounds until nothing changes. Beyond them the simulation is stopped."""
+MAX_DECISIONS = 200
+"""Per round. Beyond that, the simulation is stopped."""
+MAX_ROUNDS = 20
+"""Until nothing changes. Beyond that, the simulation is stopped."""
 _ANSWERED_STATES = frozenset({"new", "started", "request_stop", "migrate", "relocate", "request_start_balance"})
 """States in which the LRM answers the request of a record."""
 
@@ -141,11 +143,13 @@ def plan(
         changed, later, converged = _run_until_idle(changed, failed_nodes, describe, after_delays=True)
         events += tuple(event for event in later if event.fields.get("sid") not in unrelated)
     after = read_state(changed)
-    records, blocked = sorted(after.records.items()), find_blocked_services(after)
+    records = sorted(after.records.items())
+    blocked = find_blocked_services(after)
     starts = sorted(_list_started(after) - _list_started(before))
     unplaced = {sid: record.node for sid, record in records if record.state in {"recovery", "fence"}}
     stranded = {sid: reason for sid, reason in _find_stranded(after, blocked).items() if sid not in stranded_before}
-    waiting, waiting_before = _find_unmet_requirements(after), _find_unmet_requirements(before)
+    waiting = _find_unmet_requirements(after)
+    waiting_before = _find_unmet_requirements(before)
     return Plan(
         events,
         unplaced,
@@ -157,12 +161,17 @@ def plan(
         waiting=dict(sorted(waiting.items() - waiting_before.items())),
         not_apart=dict(sorted(find_shared_nodes(after).items() - find_shared_nodes(before).items())),
         reasons={sid: describe_rejections(blocked.get(sid, ())) for sid in unplaced},
-        doubtful_starts={
-            sid: describe_doubtful_start(node, lack)
-            for sid, node in starts
-            if (lack := PREREQUISITES_REPORT.read(changed, node).get(sid))
-        },
+        doubtful_starts=_find_doubtful_starts(changed, starts),
     )
+
+
+def _find_doubtful_starts(snapshot: Snapshot, starts: Collection[tuple[str, str]]) -> dict[str, str]:
+    """Return the services that would start on a node which lacks something for them, and what it lacks."""
+    doubtful = {}
+    for sid, node in starts:
+        if lack := PREREQUISITES_REPORT.read(snapshot, node).get(sid):
+            doubtful[sid] = describe_doubtful_start(node, lack)
+    return doubtful
 
 
 def _find_unmet_requirements(view: RoundState) -> dict[str, str]:
@@ -179,9 +188,12 @@ def _find_unmet_requirements(view: RoundState) -> dict[str, str]:
 
 def _find_futile_recoveries(after: RoundState, events: Collection[Event]) -> dict[str, str]:
     """Return the recovered services that their new LRM would not start, and why."""
-    placement, futile = after.placement, {}
+    placement = after.placement
+    futile = {}
     recovered = {event.fields["sid"] for event in events if event.kind == "service_recovered"}
-    for sid, node in sorted(it for it in _list_started(after) if it[0] in recovered):
+    for sid, node in sorted(_list_started(after)):
+        if sid not in recovered:
+            continue
         failure = placement.checks.expected_failures.get(sid, {}).get(node)
         reason = failure.reason if failure and failure.is_certain else placement.explain_blocked_start(sid)
         if reason:
@@ -241,7 +253,8 @@ def simulate_round(
         if not writes:
             return snapshot, tuple(events)
         events += decision.events
-        snapshot, observations = with_documents(snapshot, writes), replace(observations, repeated=True)
+        snapshot = with_documents(snapshot, writes)
+        observations = replace(observations, repeated=True)
     raise RuntimeError(f"the master still writes after {MAX_DECISIONS} decisions")
 
 
@@ -253,7 +266,8 @@ def _run_until_idle(
     ``after_delays``: nodes that have failed recently are no longer avoided.
     """
     events: list[Event] = []
-    cache, snapshot = DecisionCache(), with_documents(snapshot, assume_passing(snapshot))
+    cache = DecisionCache()
+    snapshot = with_documents(snapshot, assume_passing(snapshot))
     view = read_state(snapshot, cache)
     delayed: list[Event] = []
     for _ in range(MAX_ROUNDS + 2 * len(view.rules.required_by)):  # each link of a chain stops, and starts
@@ -281,7 +295,7 @@ def _delay_starts(
     """Return the events that take effect now, and the starts that still wait. Drops obsolete starts."""
     changed_since = {event.fields["sid"] for event in new if event.kind == "service_state"}
     events = [*new, *(event for event in delayed if event.fields["sid"] not in changed_since)]
-    starts = [it for it in events if it.fields.get("to") == "started" and it.fields.get("sid") in waiting]
+    starts = [event for event in events if event.fields.get("to") == "started" and event.fields.get("sid") in waiting]
     return [event for event in events if event not in starts], starts
 
 
@@ -296,8 +310,11 @@ def _observe_nodes(view: RoundState, failed_nodes: frozenset[str]) -> NodeObserv
 def _answer_requests(view: RoundState, online: Collection[str], waiting: Collection[str]) -> Snapshot:
     """Publish what the LRMs of these nodes would: every request succeeds, their modes follow maintenance, and no new
     service runs, unless it was already found. The starts of ``waiting`` get no answer."""
-    snapshot, status = view.snapshot, view.status
-    versions = {sid: it.restart_version for sid, it in view.resources.items() if sid in view.rules.required_by}
+    snapshot = view.snapshot
+    status = view.status
+    versions = {
+        sid: resource.restart_version for sid, resource in view.resources.items() if sid in view.rules.required_by
+    }
     published: dict[str, JSON] = {}
     new_records = [record for record in view.records.values() if record.state == "new"]
     unstarted = {record.request_id for record in new_records if not record.arrived}
@@ -308,7 +325,9 @@ def _answer_requests(view: RoundState, online: Collection[str], waiting: Collect
             for sid, record in view.records.items()
             if record.node == node and record.state in _ANSWERED_STATES and sid not in waiting
         }
-        mode = old.mode if status.disarm else "maintenance" if node in status.maintenance else "active"
+        mode = old.mode
+        if not status.disarm:
+            mode = "maintenance" if node in status.maintenance else "active"
         new = LrmStatus(mode, old.generation, dict.fromkeys(request_ids, "success") | old.results, versions)
         new.not_running = sorted({*old.not_running, *(request_ids & unstarted - old.results.keys())})
         new.side_effects = old.side_effects
@@ -325,7 +344,8 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
 
     Raises RefusedError if the cluster has no nodes.
     """
-    node_names, status = node_names_of(snapshot), status_of(snapshot)
+    node_names = node_names_of(snapshot)
+    status = status_of(snapshot)
     # A service that was removed just now still has its record, and may run there.
     nodes = {sid: service.node for sid, service in services.items() if service.node}
     nodes = {sid: record.node for sid, record in status.services.items() if sid in services} | nodes
@@ -368,7 +388,8 @@ def check_change(
 
     ``locate`` returns the context in which a service is removed or compared with others. It may collect the errors.
     """
-    old, new = list_managed(resources_of(before)), list_managed(resources_of(after))
+    old = list_managed(resources_of(before))
+    new = list_managed(resources_of(after))
     for node in sorted({*node_names_of(before)} - {*node_names_of(after)}):
         check_node_can_leave(before, node)
     for sid in sorted(old.keys() - new.keys()):
@@ -409,9 +430,13 @@ def _check_side_effects(snapshot: Snapshot, sid: str) -> None:
 
 def _check_can_declare(snapshot: Snapshot, sid: str, names: Collection[str]) -> None:
     """Refuse to end a warning if no stop would check the declaration: a recovery would then need no reset."""
-    record, found = status_of(snapshot).services.get(sid), unowned_of(snapshot).values()
+    record = status_of(snapshot).services.get(sid)
+    found = unowned_of(snapshot).values()
     if record and record.state in {"request_stop", "stopped"}:
-        for name in (name for it in found if it.node == record.node for name in it.names if name in names):
+        local = [unowned for unowned in found if unowned.node == record.node]
+        declared = [name for unowned in local for name in unowned.names if name in names]
+        if declared:
+            name = declared[0]
             raise RefusedError(
                 f"{sid} is stopped without the end of {name} on {record.node}, so it could run twice; end {name} by "
                 f"hand, or run `hacore start {sid}`, and then declare it"
@@ -428,7 +453,8 @@ def _check_node_can_change(snapshot: Snapshot, sid: str, node: str) -> None:
 def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
     """Raise RefusedError while the node has services, hacore runs there, or a rule needs the node."""
     status = status_of(snapshot)
-    records, state = status.services, status.nodes.get(node)
+    records = status.services
+    state = status.nodes.get(node)
     here = {sid for sid, resource in resources_of(snapshot).items() if resource.node == node}
     here |= {sid for sid, record in records.items() if node in {record.node, record.target}}
     if here:
@@ -442,7 +468,8 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
     if agent_lock_of(snapshot, node).owner or state in HEALTHY_NODE_STATES:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
-    rules, node_names = rules_of(snapshot), node_names_of(snapshot)
+    rules = rules_of(snapshot)
+    node_names = node_names_of(snapshot)
     others = set(node_names) - {node}
     remaining = keep_nodes(rules, others)
     for id_, rule in remaining.items():

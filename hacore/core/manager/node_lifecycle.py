@@ -66,7 +66,8 @@ def refusal_reason(snapshot: Snapshot, node: str) -> str:
 
 
 def _refusal_reasons(snapshot: Snapshot, node: str) -> Iterator[str]:
-    status, node_names = status_of(snapshot), node_names_of(snapshot)
+    status = status_of(snapshot)
+    node_names = node_names_of(snapshot)
     if node not in node_names:
         yield f"{node} is not a node of this cluster: {', '.join(node_names)}"
     if other := update_of(snapshot).node:
@@ -109,8 +110,11 @@ def first_difference(before: Snapshot, snapshot: Snapshot, node: str) -> str:
 
 def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[str]:
     status = status_of(snapshot)
-    old, new = status_of(before).services, status.services
-    lrm, old_resources, resources = lrm_of(snapshot, node), resources_of(before), resources_of(snapshot)
+    old = status_of(before).services
+    new = status.services
+    lrm = lrm_of(snapshot, node)
+    old_resources = resources_of(before)
+    resources = resources_of(snapshot)
     changed = {sid for sid in old_resources if sid in resources and resources[sid].state != old_resources[sid].state}
     for sid, old_record in sorted(old.items()):
         if old_record.node != node or old_record.state in _STATES_AWAITING_NODE:
@@ -186,7 +190,8 @@ class TimingChange:
     """How far the nodes are from the configured timing. Raises TimingError if that timing is invalid."""
 
     def __init__(self, snapshot: Snapshot) -> None:
-        self._snapshot, self._status = snapshot, status_of(snapshot)
+        self._snapshot = snapshot
+        self._status = status_of(snapshot)
         self.target = Timing.from_settings(settings_of(snapshot).timing)
         self.in_use = _read_records(snapshot)
         self._frozen = self._status.find_nodes_with("freeze")
@@ -318,7 +323,9 @@ def upgraded_key(node: str) -> str:
 def list_old_nodes(snapshot: Snapshot) -> list[str]:
     """Return the nodes that have last run hacore 0.2.0. One that is off would start that version when it returns."""
     machines = {node: machine_of(snapshot, node) for node in node_names_of(snapshot)}
-    return [node for node, it in machines.items() if it and snapshot[upgraded_key(node)].value != it.instance]
+    return [
+        node for node, machine in machines.items() if machine and snapshot[upgraded_key(node)].value != machine.instance
+    ]
 
 
 def explain_old_nodes(snapshot: Snapshot) -> str:
@@ -361,7 +368,10 @@ class Registration:
     """
 
     def __init__(self, node: str, machine: MachineBoot, *, is_confirmed: bool = False, is_reload: bool = False) -> None:
-        self.node, self.machine, self._is_confirmed, self._is_reload = node, machine, is_confirmed, is_reload
+        self.node = node
+        self.machine = machine
+        self._is_confirmed = is_confirmed
+        self._is_reload = is_reload
         self._tracker = ChangeTracker()
         self._heartbeats: set[int] = set()
 
@@ -370,8 +380,11 @@ class Registration:
 
         The transaction is empty if nothing is missing. ``now_s`` must have been read after the snapshot arrived.
         """
-        key, heartbeat, lock = machine_key(self.node), heartbeat_key(self.node), agent_lock_key(self.node)
-        upgraded, instance = upgraded_key(self.node), self.machine.instance
+        key = machine_key(self.node)
+        heartbeat = heartbeat_key(self.node)
+        lock = agent_lock_key(self.node)
+        upgraded = upgraded_key(self.node)
+        instance = self.machine.instance
         if self._is_registered(snapshot):
             return Transact() if snapshot[upgraded].value == instance else Transact({}, {upgraded: instance})
         self._tracker.observe(snapshot, (key, heartbeat), now_s)
@@ -402,7 +415,8 @@ class Registration:
 
     def report_refusal(self, snapshot: Snapshot, time_of_day_s: float) -> Transact:
         """Return the transaction that records the refusal, for operators and for the machine's next attempt."""
-        key, own = refused_key(self.node), RefusedMachine(self.machine, time_of_day_s, self._has_seen_node(snapshot))
+        key = refused_key(self.node)
+        own = RefusedMachine(self.machine, time_of_day_s, self._has_seen_node(snapshot))
         refusals = [*self._other_refusals(snapshot), own][-MAX_REFUSALS:]
         return Transact({key: snapshot[key].revision}, {key: dump(refusals)})
 
@@ -422,7 +436,9 @@ class Registration:
 
     def _is_silent(self, snapshot: Snapshot, now_s: float) -> bool:
         """Whether the node counts as offline. If services may run there, that takes the lifetime of its lock."""
-        change, lock = TimingChange(snapshot), agent_lock_of(snapshot, self.node)
-        timing, may_run = change.in_use.get(self.node, change.target), may_run_services(snapshot, self.node)
+        change = TimingChange(snapshot)
+        lock = agent_lock_of(snapshot, self.node)
+        timing = change.in_use.get(self.node, change.target)
+        may_run = may_run_services(snapshot, self.node)
         silent_s = min(self._tracker.unchanged_s(key(self.node), now_s) for key in (machine_key, heartbeat_key))
         return silent_s >= (max(lock.lifetime_s, timing.lock_ttl_s) if may_run else timing.offline_s)

@@ -107,7 +107,8 @@ def _unfenced_nodes(round_state: RoundState) -> Iterator[str]:
 
 
 def _step(case: NodeStep) -> None:
-    round_state, node = case.round_state, case.node
+    round_state = case.round_state
+    node = case.node
     old = round_state.node_state(node)
     compiled = round_state.tables["node"]
     match = compiled.find(old, case)

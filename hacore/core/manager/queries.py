@@ -48,7 +48,8 @@ def read_state(
 
 def read_memory(view: RoundState) -> dict[str, tuple[int | None, int]]:
     """Return the limit of each node, and the memory of the started services on it."""
-    budget, used = view.budget, Counter[str]()
+    budget = view.budget
+    used = Counter[str]()
     for sid in budget.wanted & view.records.keys():
         if (record := view.records[sid]).state != "request_stop":
             used.update(dict.fromkeys(find_occupied(record), budget.memory[sid]))
@@ -60,7 +61,8 @@ def find_blocked_services(view: RoundState) -> dict[str, list[Rejection]]:
 
     Such a service waits for its start or its recovery, or should leave its node.
     """
-    placement, blocked = view.placement, {}
+    placement = view.placement
+    blocked = {}
     for sid, record in sorted(view.records.items()):
         is_reachable = view.node_state(record.node) in HEALTHY_NODE_STATES
         must_leave = record.state == "started" and is_reachable and not placement.can_stay(sid, record.node)
@@ -78,7 +80,9 @@ def find_blocked_services(view: RoundState) -> dict[str, list[Rejection]]:
 
 def describe_shortages(blocked: Mapping[str, list[Rejection]]) -> dict[str, str]:
     """Return those of the blocked services that cannot start or leave their node for lack of room, and why."""
-    selected = {sid: [it for it in rejections if it.filter is ROOM] for sid, rejections in blocked.items()}
+    selected = {
+        sid: [rejection for rejection in rejections if rejection.filter is ROOM] for sid, rejections in blocked.items()
+    }
     return {sid: describe_rejections(rejections) for sid, rejections in selected.items() if rejections}
 
 
@@ -105,7 +109,8 @@ def describe_held_starts(view: RoundState) -> dict[str, str]:
 def _describe_held_start(view: RoundState, sid: str) -> str:
     if not view.rules.checks_of(sid):
         return ""
-    placement, record = view.placement, view.records[sid]
+    placement = view.placement
+    record = view.records[sid]
     if record.state == "recovery":
         failure = get_reason(placement.find_rejections(sid, placement.online), NODE_CHECK)
     else:
@@ -127,7 +132,10 @@ def find_shared_nodes(view: RoundState) -> dict[str, str]:
         node = view.records[sid].node
         leaders = view.placement.find_unwanted_neighbors(sid, node)
         if others := [
-            it for leader in leaders for it in view.rules.companions(leader) if view.placement.is_running(it)
+            companion
+            for leader in leaders
+            for companion in view.rules.companions(leader)
+            if view.placement.is_running(companion)
         ]:
             shared[sid] = f"shares {node} with {', '.join(others)}, although they are kept apart if possible"
     return shared
@@ -150,7 +158,9 @@ def find_delayed_returns(view: RoundState) -> dict[str, str]:
 
 def _choose_nodes(view: RoundState, sids: Collection[str]) -> dict[str, str]:
     """Return the master's choice of a node for each of the started ``sids``."""
-    returning = {sid for sid, it in view.resources.items() if it.failback and view.placement.can_start_again(sid)}
+    returning = {
+        sid for sid, resource in view.resources.items() if resource.failback and view.placement.can_start_again(sid)
+    }
     returning -= view.placement.crashing
     return {
         sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
@@ -165,7 +175,8 @@ def find_conflicts(view: RoundState, describe: Describer) -> dict[str, str]:
     A configuration that no master has examined yet counts as admitted.
     """
     facts, names = collect_named_facts(view.snapshot, describe)
-    managed, status = list_managed(view.resources), view.status
+    managed = list_managed(view.resources)
+    status = view.status
     holders = (sid for sid, record in status.services.items() if sid in managed or record.state == UNREADABLE)
     holdings = Holdings(facts, holders)
     for sid in managed.keys() - status.held_back.keys():

@@ -96,7 +96,7 @@ def explain_sparing(
     if all(other == node or DEFECTS_REPORT.read(snapshot, other) for other in status.online_nodes()):
         return "no other node could take its services"
     overdue = _list_overdue(snapshot, node)
-    if faults.keys() == {HANG} and not any(_is_worth_reset(it, status, resources, node) for it in overdue):
+    if faults.keys() == {HANG} and not any(_is_worth_reset(resource, status, resources, node) for resource in overdue):
         return "a reset is not expected to bring a service back"
     if votes is None:
         return "it is unknown whether the store would keep its quorum"
@@ -133,7 +133,8 @@ def _explain_shared_cause(status: Status, node: str, kinds: Collection[str]) -> 
 def _is_worth_reset(subject: str, status: Status, resources: Mapping[str, Resource], node: str) -> bool:
     if ":" not in subject:  # no service, so all services of the node suffer
         return True
-    record, resource = status.services.get(subject), resources.get(subject)
+    record = status.services.get(subject)
+    resource = resources.get(subject)
     if record is None or resource is None or record.node != node:
         return False
     is_wanted = resource.state == "started" or resource.fence_if_stuck
@@ -195,12 +196,12 @@ def collect_crash_loops(
 ) -> dict[str, CrashLoop]:
     """Return ``Status.crash_loops`` with the LRMs' reports. An operator's stop ends a crash loop."""
     reported = {id_: loop for lrm in lrms.values() for id_, loop in lrm.crash_loops.items()}
-    return {
-        sid: loop
-        for sid, record in status.services.items()
-        if (loop := reported.get(record.request_id, status.crash_loops.get(sid))) and loop.crashes
-        if sid in resources and resources[sid].state == "started"
-    }
+    loops = {}
+    for sid, record in status.services.items():
+        loop = reported.get(record.request_id, status.crash_loops.get(sid))
+        if loop and loop.crashes and sid in resources and resources[sid].state == "started":
+            loops[sid] = loop
+    return loops
 
 
 def find_lasting_failures(snapshot: Snapshot) -> set[NodeFailure]:

@@ -119,7 +119,8 @@ def decide(
     A ``cache`` that is kept from round to round makes this faster; the decision is the same.
     """
     round_state = RoundState.from_snapshot(own_node, snapshot, observations, cache)
-    round_state.facts, round_state.tables = facts, {name: _compile(tables[name]) for name in _BINDINGS}
+    round_state.facts = facts
+    round_state.tables = {name: _compile(tables[name]) for name in _BINDINGS}
     return run_round(round_state)
 
 
@@ -131,7 +132,8 @@ def _compile(table: Table) -> CompiledTable[Any]:
 
 def run_round(round_state: RoundState) -> Decision:
     """Run the round on a new state that has its ``facts`` and ``tables``. Raises DocumentError."""
-    observations, round_state.status.master = round_state.observations, round_state.own_node
+    observations = round_state.observations
+    round_state.status.master = round_state.own_node
     nodes.step_all(round_state)
     if round_state.own_node not in observations.online:
         return NO_DECISION
@@ -163,7 +165,8 @@ def _update_records(round_state: RoundState) -> None:
     if round_state.status.is_disarming() or round_state.observations.repeated:
         admit(round_state, ())
         return
-    records, table = round_state.records, round_state.tables["service"].table
+    records = round_state.records
+    table = round_state.tables["service"].table
     managed = {sid for sid, resource in round_state.resources.items() if resource.state != "ignored"}
     removed = sorted(sid for sid in records.keys() - managed if not round_state.must_keep(records[sid]))
     for sid in removed:
@@ -183,7 +186,8 @@ def _update_records(round_state: RoundState) -> None:
 
 def _note_replicas(round_state: RoundState) -> None:
     """Publish the replicated data of each service. A master that lacks a driver keeps what another has published."""
-    status, facts = round_state.status, round_state.facts
+    status = round_state.status
+    facts = round_state.facts
     kept = {
         sid: names for sid, names in status.replicas.items() if sid in facts and UNKNOWN_USE in facts[sid].held_uses
     }
@@ -211,7 +215,8 @@ def _rebalance(round_state: RoundState) -> None:
     if move:
         kind = MigrateService if round_state.facts[move.sid].can_migrate else RelocateService
         instruction = kind(move.sid, move.target)
-        before, after = f"{move.before:.2f}", f"{move.after:.2f}"
+        before = f"{move.before:.2f}"
+        after = f"{move.after:.2f}"
         round_state.add_event(
             "rebalance", how=instruction.verb, sid=move.sid, target=move.target, before=before, after=after
         )
@@ -269,7 +274,8 @@ def _is_changed(key: str, stored: JSON, value: JSON) -> bool:
 
 
 def _build_decision(round_state: RoundState) -> Decision:
-    snapshot, (old_records, old_resources) = round_state.snapshot, round_state.original
+    snapshot = round_state.snapshot
+    (old_records, old_resources) = round_state.original
     status = dump(replace(round_state.status, services={}))
     if round_state.records:
         stored = snapshot[STATUS].value or {}

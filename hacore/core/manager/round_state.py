@@ -237,7 +237,8 @@ class RoundState(Struct, dict=True):
                 self.add_failure(failure.node, failure.sid)
         self.status.spared = {}
         for node in filter(at_risk.get, at_risk):
-            status, votes = self.status_for_placement(), self.observations.votes
+            status = self.status_for_placement()
+            votes = self.observations.votes
             if reason := remedies.explain_sparing(self.snapshot, status, self.resources, votes, node):
                 self.status.spared[node] = reason
             else:
@@ -246,14 +247,16 @@ class RoundState(Struct, dict=True):
             self.invalidate_nodes()
 
     def can_fence_for_failed_stop(self, node: str) -> bool:
-        status, seen = self.status_for_placement(), self.observations
+        status = self.status_for_placement()
+        seen = self.observations
         return not remedies.explain_sparing_for_stop(self.snapshot, status, seen.votes, node, seen.overcome_failures)
 
     def node_condition(self, node: str) -> NodeCondition:
         """The current condition of a node."""
         if node not in self._conditions:
             is_defective = node in self.faulty
-            state, must_fence = self.node_state(node), is_defective or node in self.fence_commands
+            state = self.node_state(node)
+            must_fence = is_defective or node in self.fence_commands
             condition = NodeCondition(
                 online=state == "online" and not must_fence,
                 in_maintenance=state == "maintenance",
@@ -284,14 +287,18 @@ class RoundState(Struct, dict=True):
         The lock alone does not show that: an LRM closes its watchdog first, and may then fail to release the lock. But
         it does not close it while a service that it has answered for is active, unless it has published its exit.
         """
-        lrm, lock = self.lrm(node), agent_lock_of(self.snapshot, node)
-        answered = (it for it in self.records.values() if it.node == node and it.request_id in lrm.results)
+        lrm = self.lrm(node)
+        lock = agent_lock_of(self.snapshot, node)
+        answered = (
+            record for record in self.records.values() if record.node == node and record.request_id in lrm.results
+        )
         has_active = any(record.state not in INACTIVE_STATES for record in answered)
         return lock.owner == node and lrm.mode in {"active", "maintenance"} and has_active
 
     def can_skip(self, sid: str) -> bool:
         """Whether a step would change nothing, because the last one changed nothing and all its inputs are the same."""
-        last, record = self._skipped_steps.get(sid), self.records[sid]
+        last = self._skipped_steps.get(sid)
+        record = self.records[sid]
         return (
             last is not None
             and last.record is record
@@ -305,7 +312,8 @@ class RoundState(Struct, dict=True):
     def add_skipped_step(self, sid: str, version_of: VersionFunction | None) -> None:
         """Record that a step changed nothing; ``version_of`` shows how far it depended on the placement."""
         if sid not in self.status.dependent_stops:
-            record, version = self.records[sid], version_of and version_of(self.placement, sid)
+            record = self.records[sid]
+            version = version_of and version_of(self.placement, sid)
             condition = self.node_condition(record.node)
             self._skipped_steps[sid] = SkippedStep(record, self.resources[sid], condition, version_of, version)
 
@@ -337,7 +345,7 @@ class RoundState(Struct, dict=True):
     def is_move_held(self, sid: str) -> bool:
         """Whether the service waits for an operator, because it or a companion could not be stopped for a move."""
         companions = filter(None, map(self.records.get, self.rules.companions(sid)))
-        is_held = any(it.is_move_held and it.node == self.records[sid].node for it in companions)
+        is_held = any(record.is_move_held and record.node == self.records[sid].node for record in companions)
         return is_held and not self.is_kept_down(sid)
 
     def is_kept_down(self, sid: str) -> bool:
@@ -354,7 +362,9 @@ class RoundState(Struct, dict=True):
 
     def can_move_live(self, sid: str) -> bool:
         """Whether the service and its companions can all move without a new start."""
-        return all(self.facts[it].can_migrate for it in self.rules.companions(sid) if it in self.facts)
+        return all(
+            self.facts[companion].can_migrate for companion in self.rules.companions(sid) if companion in self.facts
+        )
 
     def add_failure(self, node: str, sid: str = "") -> None:
         """Count a failure of the node, or of a start or move there. Placement considers it in later decisions."""

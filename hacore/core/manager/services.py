@@ -38,9 +38,11 @@ class ServiceStep:
     """One step of a service: ``old`` is its record before the step, ``new`` the record after it."""
 
     def __init__(self, round_state: RoundState, sid: str) -> None:
-        self.round_state, self.sid = round_state, sid
+        self.round_state = round_state
+        self.sid = sid
         self.old = self.new = round_state.records[sid]
-        self.resource, self.facts = round_state.resources[sid], round_state.facts[sid]
+        self.resource = round_state.resources[sid]
+        self.facts = round_state.facts[sid]
         self.condition = round_state.node_condition(self.old.node)
         self.lrm = self.condition.lrm
         self.answer = self.lrm.results.get(self.old.request_id, "")
@@ -84,7 +86,8 @@ class ServiceStep:
             return False
         if self.sid in self.round_state.restarting:
             return False
-        placement, self.version_of = self.round_state.placement, Placement.overall_version
+        placement = self.round_state.placement
+        self.version_of = Placement.overall_version
         if self.condition.in_maintenance and (others := placement.available_nodes(self.sid)):
             return not ROOM.keep(placement, self.sid, others)
         return not (self.condition.lost or ROOM.keep(placement, self.sid, frozenset({self.old.node})))
@@ -102,7 +105,8 @@ class ServiceStep:
         record = self.old
         strategy: Strategy = "best" if record.state in _UNPLACED_STATES else "stay"
         if self.answer in {"failed", "wrong_node"}:
-            strategy, record = "next", replace(record, failed_nodes=[*record.failed_nodes, record.node])
+            strategy = "next"
+            record = replace(record, failed_nodes=[*record.failed_nodes, record.node])
         is_unbound = not record.maintenance_node and self.sid not in self.round_state.rules.affected_services
         if strategy == "stay" and self.condition.online and is_unbound:
             return record.node  # a shortcut for most services in most rounds
@@ -129,7 +133,7 @@ class ServiceStep:
             # A guest may have been migrated during a disarm. A start takes it only from a node that has released it,
             # and follows it to any other. So waiting for those others would only leave it unprotected.
             if self.old.followed and self.facts.is_registered:
-                self._reports = {node: it for node, it in self._reports.items() if node in self.old.released_by}
+                self._reports = {node: report for node, report in self._reports.items() if node in self.old.released_by}
         return self._reports
 
     @property
@@ -160,7 +164,8 @@ class ServiceStep:
             return True
         if not self.old.failed_target:
             return False
-        failure, state = NodeFailure(self.old.failed_target, self.sid), self.round_state
+        failure = NodeFailure(self.old.failed_target, self.sid)
+        state = self.round_state
         if failure in state.new_failures or failure in state.observations.fresh_failures:
             return True
         is_shutting_down = self.condition.in_maintenance and not self.condition.is_maintenance_requested
@@ -283,11 +288,14 @@ def _set_new_request_id(case: ServiceStep) -> None:
 
 
 def _clear_failures(case: ServiceStep) -> None:
-    case.new.failed_nodes, case.new.failed_cycles = [], 0
+    case.new.failed_nodes = []
+    case.new.failed_cycles = 0
 
 
 def _record_running(case: ServiceStep) -> None:
-    case.new.running, case.new.has_moved, case.new.released_by = True, False, []
+    case.new.running = True
+    case.new.has_moved = False
+    case.new.released_by = []
     _clear_failures(case)
 
 
@@ -386,7 +394,8 @@ def step(round_state: RoundState, sid: str) -> Row:
 
 
 def _fire(round_state: RoundState, sid: str) -> Row:
-    compiled, case = round_state.tables["service"], ServiceStep(round_state, sid)
+    compiled = round_state.tables["service"]
+    case = ServiceStep(round_state, sid)
     old = case.old
     match = compiled.find(old.state, case)
     row = match.row

@@ -85,21 +85,22 @@ def find_awaited_stops(status: Status, sid: str, required_by: Mapping[str, Mappi
     It does not wait for one that is frozen, in error, or on an offline node.
     """
     is_unnoticed = sid in status.required_runs  # the master has not noted the dependents yet
-    return {
-        dependent: wait_s
-        for dependent, wait_s in required_by.get(sid, {}).items()
-        if (is_unnoticed or dependent in status.dependent_stops)
-        and (record := status.services.get(dependent))
-        and record.state in _AWAITED_STATES
-        and status.nodes.get(record.node) in HEALTHY_NODE_STATES
-    }
+    awaited = {}
+    for dependent, wait_s in required_by.get(sid, {}).items():
+        record = status.services.get(dependent)
+        if record is None or not (is_unnoticed or dependent in status.dependent_stops):
+            continue
+        if record.state in _AWAITED_STATES and status.nodes.get(record.node) in HEALTHY_NODE_STATES:
+            awaited[dependent] = wait_s
+    return awaited
 
 
 def describe_waits(snapshot: Snapshot) -> dict[str, str]:
     """Return for each service whose start is delayed what it waits for. Raises DocumentError."""
-    texts, rules = {}, start_orders_of(snapshot)
+    texts = {}
+    rules = start_orders_of(snapshot)
     for sid, waits_s in find_ordered_starts(snapshot, status_of(snapshot), rules).waits_s.items():
-        required = {it for rule in rules if rule.restart and sid in rule.resources for it in rule.after}
+        required = {earlier for rule in rules if rule.restart and sid in rule.resources for earlier in rule.after}
         if awaited := sorted(required & waits_s.keys()):
             texts[sid] = describe_requirement(sid, join_names(awaited))
         elif waits_s:

@@ -45,8 +45,8 @@ BUGS = {
     "a hanging node is never fenced": (DefectReporter.make_reports, "= 0 < ", "= 0 > ", "Availability", "hang"),
     "a service that fails tries no other node": (
         services.ServiceStep._choose_node,
-        'strategy, record = "next",',
-        'return "";_ =',
+        'strategy = "next"',
+        'return ""',
         "Availability",
         "start_here",
     ),

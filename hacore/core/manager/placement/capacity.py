@@ -69,7 +69,8 @@ class Loads:
 
     def sum_squares(self, source: int, decrease: int, target: int, increase: int) -> int:
         """The sum of the squared loads after a move."""
-        lost, gained = decrease * (2 * self.loads[source] - decrease), increase * (2 * self.loads[target] + increase)
+        lost = decrease * (2 * self.loads[source] - decrease)
+        gained = increase * (2 * self.loads[target] + increase)
         return self.squares - lost + gained
 
     def criteria_after_move(self, source: int, decrease: int, target: int, increase: int) -> Criteria:
@@ -90,7 +91,8 @@ def topsis_scores(cpu: Sequence[Criteria], mem: Sequence[Criteria]) -> list[floa
     """The score of each placement relative to the others, from 0 (worst) to 1 (best); all 0 if they are equal."""
     columns = (*zip(*cpu, strict=True), *zip(*mem, strict=True))
     weighted = [_normalise(weight, column) for weight, column in zip(WEIGHTS, columns, strict=False)]
-    best, worst = [*map(min, weighted)], [*map(max, weighted)]
+    best = [*map(min, weighted)]
+    worst = [*map(max, weighted)]
     if best == worst:
         return [0.0] * len(cpu)
     distances = [(dist(placement, worst), dist(placement, best)) for placement in zip(*weighted, strict=True)]
@@ -134,7 +136,8 @@ class Load:
         self.scheduler = scheduler if known >= set(self.nodes) else "basic"
         self.counts = dict.fromkeys(self.nodes, 0)
         """How many services are on each node."""
-        self._static, self._dynamic = static, dynamic
+        self._static = static
+        self._dynamic = dynamic
         self._measured = {node: _convert_usage(dynamic.nodes.get(node)) for node in self.nodes}
         self._used = dict(self._measured) if self.scheduler == "dynamic" else dict.fromkeys(self.nodes, NO_DEMAND)
         """Resources of each node that are in use, or will be."""
@@ -148,7 +151,8 @@ class Load:
         """
         self.counts[node] += times
         if self.scheduler == "static" or (self.scheduler == "dynamic" and not running):
-            used, demand = self._used[node], self._configured_demand(sid)
+            used = self._used[node]
+            demand = self._configured_demand(sid)
             self._used[node] = ResourceDemand(
                 used.cpu + times * demand.cpu, used.mem + times * demand.mem, used.unlimited + times * demand.unlimited
             )
@@ -242,14 +246,17 @@ NO_BUDGET = Budget()
 def make_budget(sizes: StaticStats, resources: Mapping[str, Resource], rules: CompiledRules, ratio: float) -> Budget:
     """Return the budget in which services may have ``ratio`` times the memory of each node."""
     sized = {sid: size.maxmem for sid, size in sizes.services.items() if size.maxmem}
-    memory, ranks = dict[str, int](), dict[str, Rank]()
+    memory = dict[str, int]()
+    ranks = dict[str, Rank]()
     priorities = _inherit_priorities(resources, rules)
-    for leader in {rules.leader_of(sid) for sid, priority in priorities.items() if priority or sid in sized}:
+    leaders = {rules.leader_of(sid) for sid, priority in priorities.items() if priority or sid in sized}
+    for leader in leaders:
         companions = {sid: sized.get(sid, 0) for sid in rules.companions(leader) if sid in resources}
         earlier = {other for sid in companions for other in rules.prerequisites.get(sid, ())} - companions.keys()
         rank = Rank(-max(priorities[sid] for sid in companions), len(earlier), -sum(companions.values()), leader)
         ranks |= dict.fromkeys(companions, rank)
-        memory |= companions if rank.negated_memory else {}
+        if rank.negated_memory:
+            memory |= companions
     limits = {node: int(size.maxmem * ratio) for node, size in sizes.nodes.items()}
     return Budget(limits, memory, frozenset(sid for sid in memory if resources[sid].state == "started"), ranks)
 
@@ -279,7 +286,10 @@ class Room:
     def __init__(
         self, budget: Budget, rules: CompiledRules, online: frozenset[str], available: Callable[[str], frozenset[str]]
     ) -> None:
-        self.budget, self._rules, self._online, self._available = budget, rules, online, available
+        self.budget = budget
+        self._rules = rules
+        self._online = online
+        self._available = available
         self.used = Counter[str]()
         self._occupied: dict[str, tuple[str, ...]] = {}
         self._waiting: dict[int, dict[str, str]] = defaultdict(dict)
@@ -290,7 +300,8 @@ class Room:
         if sid not in self.budget.memory:
             return False
         waiting = self._waiting[self.budget.rank(sid).negated_priority]
-        old, waited_on = self._occupied.get(sid, ()), waiting.pop(sid, None)
+        old = self._occupied.get(sid, ())
+        waited_on = waiting.pop(sid, None)
         # A stopped guest is new on its next node for a moment, and must not take the room of a running one.
         is_wanted = sid in self.budget.wanted
         new = self._occupied[sid] = find_occupied(record) if record and (is_wanted or record.state != "new") else ()

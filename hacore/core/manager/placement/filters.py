@@ -336,7 +336,8 @@ class Placement(Struct, dict=True):
     def set_record(self, sid: str, record: ServiceRecord | None) -> None:
         """Replace the record of a service, or remove it (None)."""
         self.records.pop(sid, None)
-        old, new = self._occupied.pop(sid, _NOWHERE), _NOWHERE
+        old = self._occupied.pop(sid, _NOWHERE)
+        new = _NOWHERE
         if record:
             self.records[sid] = record
             self._occupied[sid] = new = self._find_occupancy(sid, record)
@@ -395,7 +396,8 @@ class Placement(Struct, dict=True):
         self, sid: str, nodes: Iterable[str], *, without: Collection[NodeFilter] = (), also: Iterable[NodeFilter] = ()
     ) -> list[Rejection]:
         """Return which filters reject which of the nodes, and why. Only the first filter is named for each node."""
-        remaining, rejections = frozenset(nodes), []
+        remaining = frozenset(nodes)
+        rejections = []
         for node_filter in (*FILTERS, *also):
             passing = remaining if node_filter in without else node_filter.keep(self, sid, remaining)
             if rejected := remaining - passing:
@@ -440,7 +442,11 @@ class Placement(Struct, dict=True):
     def _find_destination(self, leader: str) -> str:
         """Return the node on which companions are, or to which one is moving. A failing one drives no service away."""
         occupants = map(self.get_occupancy, self.rules.companions(leader))
-        routes = [it.nodes for it in occupants if it.nodes and not it.is_trying and it.state not in FENCED_STATES]
+        routes = [
+            occupant.nodes
+            for occupant in occupants
+            if occupant.nodes and not occupant.is_trying and occupant.state not in FENCED_STATES
+        ]
         return max(routes, key=len)[-1] if routes else ""
 
     def keep_least_shared(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
@@ -453,7 +459,7 @@ class Placement(Struct, dict=True):
     def is_in_transit(self, sid: str) -> bool:
         """Whether the service or a companion is being moved or stopped."""
         states = {*_STATES_USING_TARGET, "request_stop"}
-        return any(self.get_occupancy(it).state in states for it in self.rules.companions(sid))
+        return any(self.get_occupancy(companion).state in states for companion in self.rules.companions(sid))
 
     def avoided_nodes(self, sid: str) -> frozenset[str]:
         """The nodes that have failed recently, or on which the service or a companion could not be started."""
@@ -503,7 +509,9 @@ class Placement(Struct, dict=True):
         """Return the services, and the running ones that stop with them, also indirectly."""
         stopped = [*sids]
         for sid in stopped:
-            stopped += [it for it in self.rules.required_by.get(sid, ()) if self.is_running(it) and it not in stopped]
+            for dependent in self.rules.required_by.get(sid, ()):
+                if self.is_running(dependent) and dependent not in stopped:
+                    stopped.append(dependent)
         return stopped
 
     def is_running(self, sid: str) -> bool:
@@ -578,8 +586,12 @@ class Placement(Struct, dict=True):
         One that is trying other nodes counts only if it starts after the service.
         """
         later = self.rules.needed_by.get(sid, ())
-        counted = (it for it in self.rules.companions(sid) if it in later or not self.get_occupancy(it).is_trying)
-        return Counter(node for it in counted if it != sid for node in self.nodes_of(it)[-1:])
+        counted = (
+            companion
+            for companion in self.rules.companions(sid)
+            if companion in later or not self.get_occupancy(companion).is_trying
+        )
+        return Counter(node for companion in counted if companion != sid for node in self.nodes_of(companion)[-1:])
 
     def would_move_companions(self, sid: str, record: ServiceRecord) -> bool:
         """Whether companions would follow a failing service: because it runs for a while, or starts after them."""

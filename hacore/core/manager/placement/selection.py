@@ -115,12 +115,13 @@ def _rank_for_leaving(
     The criteria: it prefers a target anyway; it does not prefer this node; it does not run yet; it has a lower
     priority; it has fewer companions. Otherwise the last by name leaves.
     """
-    companions, preferred = placement.rules.companions(sid), placement.keep_preferred(sid, targets | {node})
+    companions = placement.rules.companions(sid)
+    preferred = placement.keep_preferred(sid, targets | {node})
     return (
-        node not in preferred or any(placement.get_home(it) in preferred for it in companions),
+        node not in preferred or any(placement.get_home(companion) in preferred for companion in companions),
         preferred != {node},
         not any(map(placement.is_running, companions)),
-        -max(placement.resource(it).priority for it in companions),
+        -max(placement.resource(companion).priority for companion in companions),
         -len(companions),
         companions[0],
     )
@@ -197,7 +198,7 @@ def rebalance(
     if not (moves := sorted(_list_moves(placement, pinned, cpu, mem))):
         return 0, None
     if settings.rebalance_method == "bruteforce":
-        move = min(moves, key=lambda it: _find_imbalance_after(it, loads))
+        move = min(moves, key=lambda candidate: _find_imbalance_after(candidate, loads))
     else:
         move = _choose_by_topsis(moves, cpu, mem)
     after = _find_imbalance_after(move, loads)
@@ -212,7 +213,8 @@ def imbalance(loads: Loads) -> float:
 
 def _find_imbalance_after(move: Move, loads: Loads) -> float:
     """Return the imbalance after a move, without digits that are rounding errors."""
-    decrease, increase = sum(move.source_decrease), sum(move.target_increase)
+    decrease = sum(move.source_decrease)
+    increase = sum(move.target_increase)
     squares = loads.sum_squares(move.source, decrease, move.target, increase)
     deviation = _relative_deviation(len(loads.loads), loads.total - decrease + increase, squares)
     return trunc(_ROUNDING_FACTOR * deviation) / _ROUNDING_FACTOR
@@ -224,19 +226,24 @@ def _relative_deviation(count: int, total: int, squares: int) -> float:
 
 def _list_moves(placement: Placement, pinned: Set[str], cpu: Loads, mem: Loads) -> Iterator[Move]:
     """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
-    records, indices = placement.records, {node: index for index, node in enumerate(placement.load.nodes)}
+    records = placement.records
+    indices = {node: index for index, node in enumerate(placement.load.nodes)}
     # A fault may show only when the node has work again. An even load is not worth finding that out.
     suspects = {fault.node for fault in select_faults(placement.failures)}
     for leader in {*map(placement.rules.leader_of, records)}:
         bundle = [sid for sid in placement.rules.companions(leader) if sid in records]
-        sid, source = bundle[0], records[bundle[0]].node
-        is_settled = all((records[it].state, records[it].node) == ("started", source) for it in bundle)
+        sid = bundle[0]
+        source = records[bundle[0]].node
+        is_settled = all(
+            (records[companion].state, records[companion].node) == ("started", source) for companion in bundle
+        )
         if not (is_settled and source in indices and placement.can_start_again(sid) and pinned.isdisjoint(bundle)):
             continue
         equipped = _keep_without_outage(sid, placement.allowed_nodes(sid), placement)
         preferred = placement.keep_preferred(sid, placement.keep_least_shared(sid, equipped | {source}))
         preferred = APART.keep(placement, sid, ROOM.keep(placement, sid, preferred))
-        shares, index = placement.load.shares(placement.load.demand(bundle)), indices[source]
+        shares = placement.load.shares(placement.load.demand(bundle))
+        index = indices[source]
         cpu_share, mem_share = shares[index]
         # The node's load cannot decrease by more than was measured on it.
         decrease = min(cpu_share, cpu.loads[index]), min(mem_share, mem.loads[index])
@@ -247,7 +254,13 @@ def _list_moves(placement: Placement, pinned: Set[str], cpu: Loads, mem: Loads) 
 def _choose_by_topsis(moves: Sequence[Move], cpu: Loads, mem: Loads) -> Move:
     """The first of the moves after which the nodes' loads have the best TOPSIS score."""
     scores = topsis_scores(
-        [cpu.criteria_after_move(it.source, it.source_decrease[0], it.target, it.target_increase[0]) for it in moves],
-        [mem.criteria_after_move(it.source, it.source_decrease[1], it.target, it.target_increase[1]) for it in moves],
+        [
+            cpu.criteria_after_move(move.source, move.source_decrease[0], move.target, move.target_increase[0])
+            for move in moves
+        ],
+        [
+            mem.criteria_after_move(move.source, move.source_decrease[1], move.target, move.target_increase[1])
+            for move in moves
+        ],
     )
     return moves[scores.index(max(scores))]
