@@ -126,8 +126,9 @@ def format_problems(conditions: Iterable[Condition]) -> list[str]:
     for it in conditions:
         by_subject[it.subject if it.code.subject == "service" else it].append(it)
     for key, group in by_subject.items():
-        pattern = tuple(it.text.replace(key, "") for it in group) if isinstance(key, str) else key
-        alike[pattern].append(group)
+        is_shared = all(condition.about for condition in group)
+        causes = tuple((condition.code, condition.about) for condition in group)
+        alike[causes if is_shared else key].append(group)
     lines: list[str] = []
     for first, *others in alike.values():
         lines += "", *format_problem(*first)

@@ -60,9 +60,11 @@ class WarningCode(StrEnum):
         code._value_, code.subject, code.severity = value, Subject(subject), Severity(severity)
         return code
 
-    def __call__(self, subject: str, problem: str, remedy: str = "", cause: str = "", outlook: str = "") -> Condition:
+    def __call__(
+        self, subject: str, problem: str, remedy: str = "", cause: str = "", outlook: str = "", *, about: str = ""
+    ) -> Condition:
         """Return the condition with this code."""
-        return Condition(self, subject, problem, remedy, cause, outlook)
+        return Condition(self, subject, problem, remedy, cause, outlook, about=about)
 
     @property
     def is_warning(self) -> bool:
@@ -316,6 +318,9 @@ class Condition(Struct, frozen=True):
     """What hacore does next. Only this may have a countdown."""
     text: str = ""
     """All of these in one line; always derived."""
+    about: str = ""
+    """The nodes or other services in which all of the cause lies; "" if it may be particular to the subject.
+    Services with the same code and the same value here have the same problem."""
 
     def __post_init__(self) -> None:
         force_setattr(self, "text", join_texts("; ", self.reason, self.outlook, self.remedy))

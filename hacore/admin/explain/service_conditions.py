@@ -108,6 +108,7 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Co
             f"{sid} may be down",
             cause=f"{node} has stopped responding",
             outlook=f"unless {node} returns, it is fenced",
+            about=node,
         )
     elif service.observed and (failure := view.evidence[sid].failure):
         yield describe_failure(sid, f"{sid} is down on {node}", failure, view.describe_restart(sid))
@@ -136,7 +137,8 @@ def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: 
         problem, remedy = f"it is unknown whether {sid} runs", "check that in Proxmox VE"
     elif view.has_current_report(node) and any(it.state == UNOBSERVED for it in parts.values()):
         outlook, remedy = f"{node} is checking that", f"see `hacore logs {sid}`"
-    return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, outlook)
+    is_own_cause = service.state == "recovery" or view.has_current_report(node)
+    return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, outlook, about="" if is_own_cause else node)
 
 
 def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
@@ -175,9 +177,13 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Con
     advice = f"to see its rules, run `hacore status {sid}`"
     if required := view.manager.dependent_stops.get(sid):
         problem, cause = f"{sid} must stop", f"it requires {required}, which has ended or is about to"
+        about = ""
         if service.state == "stopped":
             problem, cause = describe_requirement(sid, required), ""
-        yield WarningCode.WAITS_FOR_SERVICE(sid, problem, cause=cause, outlook=f"it starts when {required} runs again")
+            about = required
+        yield WarningCode.WAITS_FOR_SERVICE(
+            sid, problem, cause=cause, outlook=f"it starts when {required} runs again", about=about
+        )
     is_stopping = (service.state in STOPPING_STATES or service.restart == "requested") and not service.busy
     if is_stopping and (waits_s := find_awaited_stops(view.manager, sid, view.rules.required_by)):
         yield WarningCode.WAITS_FOR_DEPENDENTS(
@@ -202,6 +208,7 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
             sid,
             f"{sid} waits for {node} to be fenced, because it may still run there",
             outlook="it is recovered after that",
+            about=node,
         )
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
         yield WarningCode.NO_SUITABLE_NODE(
@@ -210,12 +217,14 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
             "bring a node back, or change the rules with `hacore edit`",
             cause=_explain_rejections(view, sid) or "no allowed node is online",
             outlook="it starts as soon as a node can take it",
+            about="" if view.rejections.get(sid) else node,
         )
     elif is_stopped_for_reboot(view, sid) or (is_start_due and node in manager.awaited_nodes):
         yield WarningCode.STOPPED_FOR_REBOOT(
             sid,
             f"{sid} was stopped for a reboot of {node}",
             outlook=f"it starts elsewhere if {node} does not return in time",
+            about=node,
         )
     elif state == "freeze" and not manager.disarm:
         yield WarningCode.SERVICE_FROZEN(
@@ -223,6 +232,7 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
             f"{sid} is neither monitored nor recovered",
             _advise_thaw(view, node),
             cause=f"hacore has not finished its restart on {node}",
+            about=node,
         )
     elif state is None and service.requested != "ignored" and not service.conflict:
         yield WarningCode.SERVICE_UNPROCESSED(sid, f"{sid} has not been taken up by the cluster yet")
@@ -271,7 +281,10 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
         )
     command = f"`hacore node fence {node} --already-off`" if service.followed else add_again
     return WarningCode.WAITS_FOR_NODE(
-        sid, f"{sid} waits for {node}, where it may already run", f"if {node} is off, run {command}"
+        sid,
+        f"{sid} waits for {node}, where it may already run",
+        f"if {node} is off, run {command}",
+        about="" if service.followed else node,
     )
 
 
@@ -296,7 +309,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
     elif failure:
         yield failure
     elif service.start_order:
-        yield WarningCode.WAITS_FOR_SERVICE(sid, service.start_order, *_explain_earlier(view, sid))
+        yield _describe_start_order(view, sid, service.start_order)
     elif service.returns_to and not service.failed_move:
         yield _describe_delayed_return(view, sid, service.returns_to)
     if record and record.is_move_held:  # it may have caused a later problem, so both are shown
@@ -327,16 +340,21 @@ def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Conditio
         f"to return now, run `hacore move {sid} {node}`",
         cause,
         outlook=f"it returns when {node} has worked for up to {wait} without a failure",
+        about=node,
     )
 
 
-def _explain_earlier(view: ClusterView, sid: str) -> tuple[str, str]:
-    """Return the remedy, and the cause if it is known, for a start that waits for other services."""
+def _describe_start_order(view: ClusterView, sid: str, problem: str) -> Condition:
+    """Return the condition of a start that waits for other services."""
     earlier = sorted(filterfalse(view.is_running, view.rules.direct_prerequisites.get(sid, ())))
+    requires_all = all(sid in view.rules.required_by.get(other, ()) for other in earlier)
+    about = " ".join(earlier) if requires_all else ""  # otherwise its wait may have a limit of its own
     for other in earlier:
         if other in view.resources and (state := view.resources[other].state) != "started":
-            return f"run `hacore start {other}`", f"{other} is {REQUEST_WORDS[state]}"
-    return f"if that lasts, run `hacore why {earlier[0]}`" if earlier else "", ""
+            cause = f"{other} is {REQUEST_WORDS[state]}"
+            return WarningCode.WAITS_FOR_SERVICE(sid, problem, f"run `hacore start {other}`", cause, about=about)
+    remedy = f"if that lasts, run `hacore why {earlier[0]}`" if earlier else ""
+    return WarningCode.WAITS_FOR_SERVICE(sid, problem, remedy, about=about)
 
 
 def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Condition:
@@ -357,6 +375,7 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
         [node for node, report in service.found.items() if report == answer] for answer in ("running", "unknown", "")
     )
     problem = f"{sid} is not started on {service.node}"
+    about = ""
     if running:
         cause = f"{sid} already runs on {', '.join(running)}"
         remedy = f"stop it on {', '.join(running)}, or run `hacore remove {sid}` and add it with --node {running[0]}"
@@ -369,9 +388,10 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
     elif missing:
         cause = f"{', '.join(missing)} has not reported yet whether it runs there"
         remedy = _REPAIR_ADVICE.format(node=missing[0])
+        about = " ".join([service.node, *missing])
     else:
         return
-    yield WarningCode.MAY_RUN_ELSEWHERE(sid, problem, remedy, cause)
+    yield WarningCode.MAY_RUN_ELSEWHERE(sid, problem, remedy, cause, about=about)
     if failure:
         yield failure
 
@@ -437,7 +457,8 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Con
             is_forbidden = get_reason(view.rejections[sid], STRICT_RULE)
             fix = "change that rule with `hacore edit`" if is_forbidden else "make another node available"
             remedy = f"{fix}, or run `hacore stop {sid}`, or end the drain with `hacore node resume {node}`"
-        yield WarningCode.BLOCKS_MAINTENANCE(sid, f"{sid} has not left {node}, which is being drained", remedy, cause)
+        problem = f"{sid} has not left {node}, which is being drained"
+        yield WarningCode.BLOCKS_MAINTENANCE(sid, problem, remedy, cause, about="" if cause else node)
     if record.state in {"migrate", "relocate"} and service.last_failure and not service.problem:
         yield WarningCode.LAST_FAILURE(
             sid, f"the last operation on {sid} has failed on {node}", cause=service.last_failure

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from hacore.admin.cli.output import format_problems
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.daemons.service_report import ServiceReport
 from hacore.core.documents.rules import ResourceAffinity, Rule, StartOrder
@@ -13,7 +14,7 @@ from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Start, Stop
 from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.checked_cluster import GIB, CheckedCluster
-from tests.simulation.daemons.simulated_cluster import together, violates
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, together, violates
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -256,3 +257,16 @@ def test_service_leaves_its_node_at_its_own_crash_limit(crash_limit: int, crashe
         cluster.crash(APP)
         cluster.wait_for_running(APP)
     assert cluster.is_running_elsewhere(APP, "n1")
+
+
+def test_status_joins_only_services_that_wait_for_the_same_one() -> None:
+    cluster = SimulatedCluster("ct:other")
+    databases = {"ct:shop": "ct:shop-db", "ct:till": "ct:shop-db", "ct:wiki": "ct:wiki-db"}
+    cluster.set_rules(**{sid: StartOrder([sid], [database], restart=True) for sid, database in databases.items()})
+    for sid, database in databases.items():
+        cluster.configure(database, Resource("n1", "stopped"))
+        cluster.configure(sid, Resource("n1"))
+    cluster.run(20)
+    shown = "\n".join(format_problems(cluster.read_status().warnings))
+    assert "`hacore start ct:wiki-db`" in shown
+    assert "The same holds for ct:till." in shown
