@@ -50,15 +50,15 @@ Exit codes: 0 all services survive; 1 one does not; 2 usage error.
 """
 
 EFFECTS = {
-    "started": "{sid} would run on {node}",
-    "migrate": "{sid} would move live from {node} to {target}",
-    "relocate": "{sid} would move from {node} to {target}",
-    "request_stop": "{sid} would stop on {node}",
-    "freeze": "{sid} would be left alone on {node}",
-    "error": "{sid} would be FAILED on {node}",
-    "service_recovered": "{sid} would fail over from {node} to {target}",
-    "fence_done": "{node} would be fenced",
-    "command_refused": "The request would be refused: {reason}",
+    "started": "{sid} {would} run on {node}",
+    "migrate": "{sid} {would} move live from {node} to {target}",
+    "relocate": "{sid} {would} move from {node} to {target}",
+    "request_stop": "{sid} {would} stop on {node}",
+    "freeze": "{sid} {would} be left alone on {node}",
+    "error": "{sid} {would} be FAILED on {node}",
+    "service_recovered": "{sid} {would} fail over from {node} to {target}",
+    "fence_done": "{node} {would} be fenced",
+    "command_refused": "The request {would} be refused: {reason}",
 }
 """By the new state of a service, or else by the event."""
 _ENDING_SIGNALS = signal.SIGTERM, signal.SIGHUP
@@ -225,16 +225,15 @@ def dump_plan(result: Plan) -> JSON:
 
 def format_plan(result: Plan, restarts: Iterable[str] = (), *, is_preview: bool = True) -> list[str]:
     """Return one sentence per effect. Without ``is_preview``, the change has been made, and its effects will follow."""
+    would = "would" if is_preview else "will"
     events = [it for it in result.events if it.kind != "service_recovered" or it.fields["sid"] not in result.waiting]
     effects = [
-        *(f"{sid} would restart" for sid in restarts),
-        *filter(None, (_describe_event(event.kind, event.fields) for event in events)),
-        *(f"{sid} would have no node: {result.reasons[sid]}" for sid in result.unplaced),
+        *(f"{sid} {would} restart" for sid in restarts),
+        *filter(None, (_describe_event(event.kind, {**event.fields, "would": would}) for event in events)),
+        *(f"{sid} {would} have no node: {result.reasons[sid]}" for sid in result.unplaced),
     ]
     if not result.converged:
-        effects.append("Services would keep moving, because no placement is stable")
-    if not is_preview:
-        effects = [text.replace(" would ", " will ", 1) for text in effects]
+        effects.append(f"Services {would} keep moving, because no placement is stable")
     effects += (f"{sid} {reason}" for sid, reason in {**result.waiting, **result.stranded}.items())
     warnings = [
         *result.warnings,

@@ -125,7 +125,7 @@ def _explain_stranded(view: ClusterView, node: str) -> str:
     for sid in sorted(lost, key=lambda sid: (budget.rank(sid), sid)):
         if not (target := choose_node("best", sid, records[sid], placement)):
             reason = describe_rejections(placement.find_rejections(sid, placement.online))
-            return reason if sid in reason else f"no other node could take {sid}; {reason}".removesuffix("; ")
+            return f"no other node could take {sid}; {reason}"
         if not view.can_work(target):
             return f"{sid} would go to {target}, which cannot start it"
         placement.set_record(sid, ServiceRecord("started", target, "", running=True))
