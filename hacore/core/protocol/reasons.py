@@ -26,6 +26,24 @@ class Cause(StrEnum):
     """The subject has ended, or was found not to work. Its own output may show why."""
     UNHEALTHY = "unhealthy"
     """The subject has failed its health check."""
+    REQUESTED = "requested"
+    """An operator has requested the stop or the move."""
+    CLUSTER_SHUTDOWN = "cluster_shutdown"
+    """The whole cluster is shut down."""
+    REQUIRED_ENDS = "required_ends"
+    """The service requires the subject, which stops or restarts."""
+    START_FAILED = "start_failed"
+    """The subject is a node on which the start has failed."""
+    NODE_DRAINED = "node_drained"
+    """The subject is a node that is being drained."""
+    NODE_RESUMED = "node_resumed"
+    """The subject is a node whose drain has ended."""
+    NODE_CHECK_FAILED = "node_check_failed"
+    """The subject is a check that the service's node has failed."""
+    RULE = "rule"
+    """The subject is a rule of placement."""
+    REBALANCED = "rebalanced"
+    """The master evens out the load."""
 
     @classmethod
     def _missing_(cls, _value: object) -> Cause:
@@ -38,7 +56,7 @@ class Reason(Immutable, omit_defaults=True):
 
     code: Cause
     subject: str
-    """The service, the part of a group or the check that the cause lies in; "" if the reason names none."""
+    """The service, part of a group, node, check or rule that the cause lies in; "" if the reason names none."""
     text: str
     """What is wrong, as a clause without a leading subject, such as ``exited with status 1``."""
     output: str = ""

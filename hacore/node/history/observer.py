@@ -25,6 +25,7 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import machine_of
 from hacore.core.manager.remedies import find_faults
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import (
     JSON,
     Committed,
@@ -42,6 +43,7 @@ from hacore.node.history.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES
 MAX_SERVICES = 100
 """How many services with the same decision share an entry."""
 SILENCE, BY_OPERATOR = "stopped answering", "an operator requested it"
+_REQUESTED = Reason(Cause.REQUESTED, "", BY_OPERATOR)
 """The causes that readers of the history recognise."""
 
 
@@ -99,7 +101,7 @@ class MasterTransaction(Struct, frozen=True):
                 fencing_causes[node] = cause
             moved_to = new["node"] if new["node"] != node else ""
             if moved_to or change.states[1:]:
-                cause = _explain_stop(change, snapshot, after) or _explain_move(change, new, snapshot)
+                cause = "; ".join(reason.text for reason in _explain_change(change, snapshot, after))
                 entry = change.make_entry(base, "service_state", node, {"moved_to": moved_to, "cause": cause})
                 alike.setdefault(msgspec.json.encode(entry), (entry, []))[1].append(change.subject)
         for change in _list_changes(self.rows, TABLES["node"]):
@@ -109,6 +111,13 @@ class MasterTransaction(Struct, frozen=True):
             yield from (
                 replace(entry, services=sids[at : at + MAX_SERVICES]) for at in range(0, len(sids), MAX_SERVICES)
             )
+
+    def explain(self, sid: str) -> list[Reason]:
+        """Return the reasons that the entries give for the stop or the move of a service."""
+        for change in _list_changes(self.rows, TABLES["service"]):
+            if change.subject == sid:
+                return _explain_change(change, DocumentFilter().apply(self.seen), valid_value(STATUS, self.status))
+        return []
 
 
 def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fencing_causes: dict[str, str]) -> Entry:
@@ -136,58 +145,67 @@ def _explain_fencing(change: SubjectChange, node: str, snapshot: Snapshot) -> st
     return "because an operator requested it" if is_requested else ""
 
 
-def _explain_stop(change: SubjectChange, snapshot: Snapshot, status: JSON) -> str:
-    """Return why the master, which has written ``status``, stops a started service; "" if it does not."""
-    if change.states[:2] != ["started", "request_stop"]:
-        return ""
+def _explain_change(change: SubjectChange, snapshot: Snapshot, status: JSON) -> list[Reason]:
+    """Return why the master, which has written ``status``, stops or moves a service. Each text is a whole clause."""
+    if change.states[:2] == ["started", "request_stop"]:
+        return [_explain_stop(change, snapshot, status)]
+    return _explain_move(change, status["services"][change.subject], snapshot)
+
+
+def _explain_stop(change: SubjectChange, snapshot: Snapshot, status: JSON) -> Reason:
+    """Return why the master stops a started service."""
     if (snapshot[RESOURCES].value or {}).get(change.subject, {}).get("state", "started") != "started":
-        return BY_OPERATOR
+        return _REQUESTED
     if is_shutdown_requested(snapshot):
-        return "the cluster was shut down"
+        return Reason(Cause.CLUSTER_SHUTDOWN, "", "the cluster was shut down")
     required = status.get("dependent_stops", {}).get(change.subject)
-    return f"it stops and restarts with {required}" if required else BY_OPERATOR
+    return Reason(Cause.REQUIRED_ENDS, required, f"it stops and restarts with {required}") if required else _REQUESTED
 
 
-def _explain_move(change: SubjectChange, record: JSON, snapshot: Snapshot) -> str:
-    """Return why the master begins to move a service; "" if it does not, or if only the rows show why."""
+def _explain_move(change: SubjectChange, record: JSON, snapshot: Snapshot) -> list[Reason]:
+    """Return why the master begins to move a service; nothing if it does not, or if only the rows show why."""
     sid, source, (row, facts) = change.subject, record["node"], change.rows[-1]
     if not (target := record.get("target")) or row.target not in MOVING_STATES - {"fence"}:
-        return ""
+        return []
     if "MIGRATE_REQUESTED" in facts or "RELOCATE_REQUESTED" in facts:
-        return _explain_command(sid, target, snapshot)
+        return [_explain_command(sid, target, snapshot)]
     if "START_FAILED" in facts:
         reason = find_last_reason(snapshot, sid, source)
-        return f"its start failed on {source}: {reason}" if reason else f"its start failed on {source}"
+        text = f"its start failed on {source}: {reason}" if reason else f"its start failed on {source}"
+        return [Reason(Cause.START_FAILED, source, text)]
     if "IN_MAINTENANCE" in facts:
-        return f"{source} was drained"
-    return "; ".join(_list_placement_reasons(sid, source, target, snapshot))
+        return [Reason(Cause.NODE_DRAINED, source, f"{source} was drained")]
+    return list(_list_placement_reasons(sid, source, target, snapshot))
 
 
-def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
+def _explain_command(sid: str, target: str, snapshot: Snapshot) -> Reason:
     queued = list_instructions(commands_of(snapshot).queue)
     rules = compile_rules(rules_of(snapshot), node_names_of(snapshot))
     named = [move.sid for move in queued if isinstance(move, MoveInstruction) and move.node == target]
     if not (moved := [other for other in named if other in rules.companions(sid)]):
-        return "hacore evened out the load"
-    return BY_OPERATOR if sid in moved else f"an operator moved {moved[-1]}, with which it must stay"
+        return Reason(Cause.REBALANCED, "", "hacore evened out the load")
+    if sid in moved:
+        return _REQUESTED
+    return Reason(Cause.REQUESTED, "", f"an operator moved {moved[-1]}, with which it must stay")
 
 
-def _list_placement_reasons(sid: str, source: str, target: str, snapshot: Snapshot) -> Iterator[str]:
+def _list_placement_reasons(sid: str, source: str, target: str, snapshot: Snapshot) -> Iterator[Reason]:
     """Yield why placement may prefer ``target`` for a service or a companion: a check, a maintenance, or rules."""
     rules, records = compile_rules(rules_of(snapshot), node_names_of(snapshot)), status_of(snapshot).services
     if failed := read_checks(snapshot, rules).find_failed(sid, source):
-        yield from (report.describe(name, source) for name, report in failed.items())
+        for name, report in failed.items():
+            yield Reason(Cause.NODE_CHECK_FAILED, name, report.describe(name, source))
         return
     companions = dict.fromkeys((sid, *sorted(rules.companions(sid))))
     for it in companions:
         if it in records and records[it].maintenance_node == target:
-            yield f"{target} was resumed after a drain, and {it} returns"
+            yield Reason(Cause.NODE_RESUMED, target, f"{target} was resumed after a drain, and {it} returns")
             if it == sid:
                 return
     for name, rule in rules_of(snapshot).items():
         named = [it for it in companions if it in rule.resources]
         if named and not (rule.disable or isinstance(rule, StartOrder | NodeCheck)):
-            yield f"{named[0]} {describe_effect(named[0], rule)} (rule {name})"
+            yield Reason(Cause.RULE, name, f"{named[0]} {describe_effect(named[0], rule)} (rule {name})")
 
 
 KILL_EVENTS = ("services_killed", "reset_needed", "kill_failed")

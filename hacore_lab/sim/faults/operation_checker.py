@@ -59,6 +59,7 @@ from hacore.core.documents.validation import DocumentFilter
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.protocol.properties import AVAILABILITY, CALM, DEPENDENTS_FOLLOW, TRUTH, PropertyDeclaration
+from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import (
     HANG_NOTICE,
     STATE_DISK,
@@ -228,12 +229,12 @@ class DependencyWatch(Struct):
             if pair in bound_s or (record.running and records[sid].running and self.operator.is_running(*pair)):
                 self._bound_s[pair] = bound_s.get(pair, self.sim.now)
 
-    def explain_stop(self, before: Snapshot, sid: str) -> list[str]:
-        """Return the reasons for the stop of a dependent, in the words of the history. Each justifies one stop."""
+    def explain_stop(self, before: Snapshot, sid: str) -> list[tuple[Cause, str]]:
+        """Return the reasons for the stop of a dependent, as codes with subjects. Each justifies one stop."""
         since_s = self._stopped_s.get(sid, 0.0)
         self._stopped_s[sid] = self.sim.now
         return [
-            f"it stops and restarts with {required}"
+            (Cause.REQUIRED_ENDS, required)
             for dependent, required in WrittenRules(before).list_dependencies()
             if dependent == sid and self._interrupted_s.get(required, 0.0) > since_s
         ]
@@ -580,14 +581,16 @@ class OperationChecker(TruthChecker):
             reasons += self._dependencies.explain_stop(decision.seen, sid)
         if not reasons:
             self.fail(CALM, f"{change} without a reason")
-        if state != "request_stop" and "an operator" not in reasons:
+        if state != "request_stop" and (Cause.REQUESTED, "") not in reasons:
             is_drain = state == "relocate" and node in status.maintenance
             self.disturbances.record_move(
                 sid, is_failing_drain=is_drain and bool(self.find_symptoms(node, sid, "stop"))
             )
         entries = decision.describe(Entry(0, status.master, ""), {}, DocumentFilter())
-        history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in entries if sid in entry.services)
-        if not any(reason in history for reason in reasons):
+        recorded = [entry for entry in entries if sid in entry.services and entry.cause]
+        history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in recorded)
+        given = {(reason.code, reason.subject) for reason in decision.explain(sid)}
+        if not recorded or given.isdisjoint(reasons):
             self.fail(CALM, f"{change} for one of {reasons}, but the history has '{history}'")
 
     def _follow_stop(self, decision: MasterTransaction, sid: str, old_state: str, new_state: str) -> None:
@@ -641,8 +644,8 @@ def _is_in_conflict(view: ClusterView, sid: str) -> bool:
     return "device" in view.resources[sid].config and view.resources[sid].config in configs
 
 
-def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
-    """Yield each command, fault or rule that justifies the stop or move in ``status``, in the words of the history."""
+def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[tuple[Cause, str]]:
+    """Yield each command, fault or rule that justifies the stop or move in ``status``, as a code with a subject."""
     previous = status_of(before)
     resources = resources_of(before)
     rules = WrittenRules(before)
@@ -654,30 +657,30 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
     companions = rules.find_companions(sid)
     if new.state == "request_stop":
         if sid in _find_commanded(before, StopService) or resources[sid].state != "started":
-            yield "an operator"
+            yield Cause.REQUESTED, ""
         if status.shutdown:
-            yield "the cluster was shut down"
+            yield Cause.CLUSTER_SHUTDOWN, ""
         return
     if target in status.maintenance:
         return  # it would have to leave again
     if not _find_commanded(before, MigrateService, RelocateService).isdisjoint(companions):
-        yield "an operator"
+        yield Cause.REQUESTED, ""
     if source in {*previous.maintenance, *status.maintenance} or lrm.mode in {"maintenance", "shutdown"}:
-        yield f"{source} was drained"
+        yield Cause.NODE_DRAINED, source
     if lrm.results.get(old.request_id) in {"failed", "wrong_node"}:
-        yield f"failed on {source}"
-    yield from (f"the check {name}" for name in read_checks(before).find_failed(sid, source))
+        yield Cause.START_FAILED, source
+    yield from ((Cause.NODE_CHECK_FAILED, name) for name in read_checks(before).find_failed(sid, source))
     rule_ids = list(rules.find_broken(sid, source, previous, status))
     can_resume = all(it in resources and resources[it].state == "started" for it in rules.list_prerequisites(sid))
     if can_resume and sid not in PREREQUISITES_REPORT.read(before, target):  # only then may it seek a better place
         if settings_of(before).rebalance and resources[sid].rebalance:
-            yield "evened out the load"
+            yield Cause.REBALANCED, ""
         if any(it in companions and record.maintenance_node == target for it, record in previous.services.items()):
-            yield f"{target} was resumed after a drain"
+            yield Cause.NODE_RESUMED, target
         if resources[sid].failback:
             rule_ids += rules.find_preferring(sid, source, target)
             rule_ids += rules.find_separating(sid, source, previous, status)
-    yield from (f"(rule {id_})" for id_ in rule_ids)
+    yield from ((Cause.RULE, id_) for id_ in rule_ids)
 
 
 def _find_commanded(snapshot: Snapshot, *kinds: type[ServiceInstruction]) -> set[str]:

@@ -5,7 +5,6 @@ While faults happen, a statement may be wrong for a few monitor intervals. After
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -14,6 +13,7 @@ from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.admin.explain.vocabulary import ServiceState
 from hacore.admin.explain.why import Answer, explain
 from hacore.core.documents.node_reports import HANGS_REPORT
 from hacore.core.documents.schema import NOT_RUNNING_STATES
@@ -135,7 +135,7 @@ class TruthChecker(RealState):
         yield from (untruth.text for untruth in self._find_wrong_states(view))
         for sid, _ in self._list_observable(view):
             answer = explain(view, ClusterHistory(), sid)
-            if not self._is_true_answer(sid, answer):
+            if not self._is_true_answer(view, sid, answer):
                 yield f"`why` answers '{answer.text}', but {sid} runs on {self.find_nodes(sid)}"
         for metric, labels, value in list_state_samples(view):
             if not self._is_true_sample(metric, labels, value):
@@ -185,14 +185,15 @@ class TruthChecker(RealState):
             if member.id not in running and not list_warnings(view, sid):
                 yield Untruth(sid, f"{member.id} of {sid} is down without a warning", patience=3)
 
-    def _is_true_answer(self, sid: str, answer: Answer) -> bool:
+    def _is_true_answer(self, view: ClusterView, sid: str, answer: Answer) -> bool:
         """Whether an answer of ``why`` gives a reason, or else the place of a service that is as requested."""
         nodes = self.find_nodes(sid)
         resource = self.resources.get(sid)
         if answer.obstacles or resource is None or resource.state == "ignored":
             return True
-        opening = answer.text.partition(". ")[0]
-        return re.findall(r" on ([\w-]+)", opening) == nodes and bool(nodes) == (resource.state == "started")
+        placeless = ServiceState.STOPPED, ServiceState.WAITING, ServiceState.MOVING, ServiceState.UNMANAGED
+        shown = [] if answer.state in placeless else [view.services[sid].node]
+        return shown == nodes and bool(nodes) == (resource.state == "started")
 
     def _is_true_sample(self, metric: str, labels: Sequence[str], value: float) -> bool:
         match metric, *labels:

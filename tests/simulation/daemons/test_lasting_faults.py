@@ -18,6 +18,7 @@ from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, StartOrder
 from hacore.core.documents.schema import Resource, admitted_of, lrm_of
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import STATE_DISK
 from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE
 from hacore.core.protocol.tables.part_table import HAS_FAILED, PART, SEEN_RUNNING
@@ -646,10 +647,13 @@ def test_stop_of_a_member_that_works_violates_calm() -> None:
 
 
 def test_wrong_reason_in_the_history_violates_calm(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.node.history.observer._explain_move", lambda *_: "an operator requested it")
+    monkeypatch.setattr(
+        "hacore.node.history.observer._explain_move",
+        lambda *_: [Reason(Cause.REQUESTED, "", "an operator requested it")],
+    )
     cluster = CheckedCluster()
     cluster.run(2)
-    with violates(r"Calm: .*n3 was drained.* but the history has"):
+    with violates(r"Calm: .*node_drained.*n3.* but the history has"):
         cluster.give("enable-node-maintenance n3")
 
 
