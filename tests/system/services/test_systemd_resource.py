@@ -24,6 +24,13 @@ from pathlib import Path
 from hacore_lab.testing import ServiceCalls
 ServiceCalls(Path("/run/hacore"), "node1").start("proc:web", {"command": ["sleep", "1000"]})
 """
+SHOW_OUTPUT = """
+from pathlib import Path
+from hacore.core.operations.driver import Part
+from hacore.services.last_output import read_last_output
+from hacore.services.unit import SystemdDriver
+print(read_last_output(SystemdDriver(Path("/run/hacore"), "node1"), Part("unit:it", {})))
+"""
 CLIENT = "[Service]\nExecStart=/bin/sleep 1001\n[Unit]\nAfter=it.service\n"
 LEAVE_BEHIND = "Type=forking\nKillMode=process\nExecStart=/bin/sh -c 'sleep 1000 & sleep 1000 &'"
 
@@ -94,6 +101,17 @@ def test_killed_unit_is_down_and_failed_start_is_explained(machine: UnitMachine)
         with fails(r"^unit:it: it.service exited right after its start \(exit-code\); see `journalctl"):
             machine.start_service()
         assert not machine.is_running()
+
+
+def test_last_output_is_that_of_the_program_and_not_of_systemd(machine: UnitMachine) -> None:
+    machine.write_unit("journal.service", "Type=notify\nExecStart=/lib/systemd/systemd-journald")
+    machine.run_shell("mkdir -p /run/systemd/journal /run/log/journal; systemctl start journal")
+    machine.start_unit("StandardOutput=journal\nExecStart=/bin/sh -c 'seq 5; exec sleep 1000'")
+    machine.wait_until("journalctl --unit it --output cat | grep -x 5")
+    machine.run_shell("systemctl kill --signal KILL it.service")
+    machine.wait_for_state("it", "failed")
+    output = machine.run_shell(f"PYTHONPATH={ROOT} {sys.executable} -Bc '{SHOW_OUTPUT}'; systemctl stop journal")
+    assert output.split() == ["3", "4", "5"]
 
 
 def test_starting_unit_counts_as_running(machine: UnitMachine) -> None:
