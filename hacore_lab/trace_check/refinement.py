@@ -64,6 +64,7 @@ ROWS_OUTSIDE_SPEC = (
 WORKER_ROWS_OUTSIDE_SPEC = {
     *("worker.begin.move", "worker.begin.found_down", "worker.begin.restart", "worker.begin.repair"),
     *("worker.begin.clean_up", "worker.begin.clean_up_to_move", "worker.begin.flush", "worker.begin.flush_to_move"),
+    *("worker.begin.hold_repair", "worker.begin.hold_start"),
     *("worker.starting.retry", "worker.starting.failed", "worker.starting.undo"),
 }
 

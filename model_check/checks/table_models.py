@@ -11,7 +11,7 @@ from model_check.checks.proof import summarise_proof
 from model_check.checks.safety import explore_model
 from model_check.language.expr import Expr
 from model_check.language.model import Context, Model
-from model_check.models import multiplexer, parts, pmxcfs, pmxcfs_processes, replica, second_copy, takeover
+from model_check.models import job_gate, multiplexer, parts, pmxcfs, pmxcfs_processes, replica, second_copy, takeover
 from model_check.proof.induction import Prover
 from model_check.report.outcome import Check, Figure
 
@@ -57,6 +57,12 @@ WATCHDOG_MODEL = SeparateModel(
         ),
     },
 )
+GATE_MODEL = SeparateModel(
+    "gate",
+    lambda tables: job_gate.build_gate_model(tables["gate"]),
+    "A service has one job at a time, and each kind of start waits for the same obstacles",
+    {},
+)
 PART_MODEL = SeparateModel(
     "parts",
     lambda tables: parts.build_part_model(tables["part"]),
@@ -85,7 +91,7 @@ TAKEOVER_MODEL = SeparateModel(
     takeover.auxiliary_invariants,
     "any number of takeovers and returns",
 )
-TABLE_MODELS = (WATCHDOG_MODEL, PART_MODEL, COPY_MODEL, REPLICA_MODEL, TAKEOVER_MODEL)
+TABLE_MODELS = (WATCHDOG_MODEL, GATE_MODEL, PART_MODEL, COPY_MODEL, REPLICA_MODEL, TAKEOVER_MODEL)
 
 _PMXCFS_SIZE: dict[str, Figure] = {"clients": pmxcfs.CLIENT.size, "writes": pmxcfs.HEAD.size - 1}
 PMXCFS_MODEL = SeparateModel(

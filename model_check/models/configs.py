@@ -430,6 +430,8 @@ DEFAULT_CONFIGS = (
         reaches=("move",),
         new_rows=(
             "worker.begin.repair",
+            "worker.begin.hold_repair",
+            "worker.begin.hold_start",
             "worker.begin.clean_up",
             "worker.begin.clean_up_to_move",
             "worker.begin.flush",

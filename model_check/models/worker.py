@@ -56,6 +56,8 @@ def _list_facts(c: Cluster, job: Expr, runs: Expr) -> dict[Fact, Truth]:
         protocol.BROKEN: unknown_if(may_break),
         protocol.UNFLUSHED: unknown_if(may_break),
         protocol.REPAIRABLE: unknown_if(may_break & runs),
+        protocol.MEMBER_FAILED: unknown_if(may_break),
+        protocol.START_WITHHELD: unknown_if(may_break),
         protocol.BUSY: unknown_if(may_be_locked),
         protocol.OPERATION_RUNS: unknown_if(may_be_locked),
         protocol.URGENT: ThreeValued(halts, halts & ~may_be_locked),  # any lock may be a package upgrade
@@ -88,7 +90,7 @@ def end_worker(c: Cluster, target: str, n: Expr, s: Expr) -> str:
 
     Returns the worker's next state.
     """
-    if target not in (*OUTCOMES, "retry", "busy"):
+    if target not in (*OUTCOMES, "retry", "busy", "held"):
         return target
     halt = c.worker_job[n, s] == "halt"
     unknown_before = (c.outcome[n, s] == "unknown") | (c.published_outcome[s] == "unknown")

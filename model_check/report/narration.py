@@ -25,6 +25,7 @@ ACTORS = {
     "crm": "CRM {m}",
     "worker": "A worker on node {n}",
     "part": "The supervisor of part {p}",
+    "gate": "The LRM",
     "copy": "The LRM",
     "replica": "Run {p} of the replica table",
     "takeover": "The takeover daemon of node {n}",
@@ -99,6 +100,8 @@ CONSEQUENCES = {
         "node, so the service can run twice."
     ),
     properties.NO_LATE_WRITE.name: "The pending write can overwrite data that the service has synced on its next node.",
+    properties.ONE_JOB_PER_SERVICE.name: "A start can overtake a stop, so a service that counts as stopped can run.",
+    properties.NO_EARLY_START.name: "The service starts without what it needs, or fails repeatedly without a pause.",
     properties.ONE_MASTER.name: "Two masters can overwrite each other's decisions, and start a service on two nodes.",
     properties.ONE_PLACE.name: "No record shows this copy, so it is not stopped before the service starts elsewhere.",
     properties.FROZEN_UNTOUCHED.name: "A service can be started or stopped while its node is being updated.",

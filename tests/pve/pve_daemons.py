@@ -15,6 +15,7 @@ from msgspec import field, structs
 from msgspec.structs import replace
 
 from hacore.core.daemons.crm import Crm
+from hacore.core.daemons.gate import Gate
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.state_machine import Evaluators, performs
 from hacore.core.daemons.watchdog_mux import WatchdogMux
@@ -58,6 +59,7 @@ from hacore.core.protocol.requests import (
 from hacore.core.protocol.table import Action, CompiledTable, Fact
 from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED
 from hacore.core.protocol.tables.crm_table import WRITE_CHANGES
+from hacore.core.protocol.tables.gate_table import GATE
 from hacore.core.protocol.tables.lrm_table import POLICY_FREEZE, POLICY_MIGRATE
 from hacore.core.protocol.tables.service_table import ASSIGN_FOUND_NODE, RECORD_FAILED_MOVE
 from hacore.core.protocol.tables.watchdog_table import ACCEPT
@@ -324,6 +326,7 @@ class PveLrm(Lrm):
 
     table = PVE_TABLES["lrm"]
     wake_on = ()
+    gate = Gate(GATE.replace_rows({"gate.due.failed_stop": ()}))
     job_facts = Lrm.job_facts | {substitution.ANY_JOB_READY, substitution.STOP_UNTRIED}
 
     evaluators: ClassVar[Evaluators[Any]] = {
@@ -340,7 +343,7 @@ class PveLrm(Lrm):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.jobs.is_stop_paused = lambda *_: False  # type: ignore[method-assign]
+        self.jobs.gate = self.gate
 
     def postpones_shutdown(self) -> bool:
         return False

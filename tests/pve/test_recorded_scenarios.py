@@ -74,6 +74,7 @@ UNREACHABLE_ROWS = {
         "worker.begin.pinned",
         *(row.id for row in PVE_TABLES["worker"].rows if {"sending", "busy"} & {row.state, row.target}),
     ),
+    "as in Proxmox VE HA, no restart is paused": ("worker.begin.hold_repair", "worker.begin.hold_start"),
     "no record stays in state new": ("worker.begin.guard",),
 }
 """Rows that no scenario can fire in the lockstep simulator, by the reason."""

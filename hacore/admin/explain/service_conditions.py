@@ -52,7 +52,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
         loop = view.manager.crash_loops[sid]
         outlook = f"it counts as stable after a run of {find_stable_run_s(loop, view.timing):g} s"
         if loop.is_down:
-            outlook = f"it is started again after a pause of {find_restart_pause_s(loop, view.timing):g} s"
+            outlook = f"it is started again after a pause of {find_restart_pause_s(loop.crashes, view.timing):g} s"
         failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.explain(), outlook)
         yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)

@@ -77,12 +77,12 @@ class NodeDuties(Struct, frozen=True, dict=True):
         """By service: those that stop and restart with it."""
         return index_requirements(self.start_orders)
 
-    def awaits_dependents(self, job: Job, waited_s: float) -> bool:
-        """Whether the job would stop its service too early. One with a lock goes ahead, to find the end of the lock."""
+    def find_earlier_stops(self, job: Job) -> Mapping[str, float]:
+        """Return the services that stop before the job stops its own, each with the longest wait in seconds."""
         is_planned_stop = job.restart or job.state in STOPPING_STATES
-        if not is_planned_stop or job.sid in self.lrm_status.busy:
-            return False
-        return waited_s < max(find_awaited_stops(self.status, job.sid, self.required_by).values(), default=0.0)
+        if not is_planned_stop or job.sid in self.lrm_status.busy:  # the job must find the end of the lock
+            return {}
+        return find_awaited_stops(self.status, job.sid, self.required_by)
 
     @cached_property
     def resources(self) -> Mapping[str, Resource]:

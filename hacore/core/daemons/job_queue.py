@@ -1,20 +1,22 @@
-"""The LRM's jobs: which one is next, which are running, and which must pause after a failure."""
+"""The LRM's jobs: which are due, and in which order those that pass the gate get a worker."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from math import inf
 
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, Pool, is_check, needs_monitoring
+from hacore.core.daemons.gate import Gate, GateTurn
+from hacore.core.daemons.local_checks import NodeChecks
 from hacore.core.daemons.local_service import LocalService, LocalServices
 from hacore.core.daemons.shutdown import ShutdownStops
-from hacore.core.daemons.start_gate import NodeChecks, StartGate
 from hacore.core.documents.checks import is_ready
-from hacore.core.documents.schema import ServiceRecord
-from hacore.core.manager import remedies
-from hacore.core.protocol.durations import Timing, start_pause_s
+from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
+from hacore.core.protocol.table import Table
+from hacore.core.protocol.tables.gate_table import GATE
 
 MIN_BATCH_SIZE = 5
 """The fewest jobs that one step chooses together. It spawns only those that come before the next renewal is due."""
@@ -25,16 +27,18 @@ SLOW_JOB_S = 10.0
 class JobQueue:
     """Selects the jobs of one LRM: for the master's requests, for the shutdown, and for the upkeep without a master."""
 
-    def __init__(self, services: LocalServices, timing: Timing) -> None:
+    def __init__(self, services: LocalServices, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         self.services = services
         self.timing = timing
         self.node_checks = NodeChecks()
-        self.start_gate = StartGate(self.node_checks, services)
+        self.gate = Gate((tables or {}).get(GATE.name, GATE))
         self.stops = ShutdownStops(services)
+        self._held: list[GateTurn] = []
+        """The turns of the last selection whose jobs are held."""
         self.waiting: list[Job] = []
         """The due jobs for which a worker is free: untried services first, then by waiting time and priority."""
         self._ready: list[Job] = []
-        """Those of them for which it is not too early."""
+        """Those of them that have passed the gate."""
         self.upkeep_job: Job | None = None
         """Starts a service of this node again if it has crashed, without a request of the master."""
         self.chosen_job: Job | None = None
@@ -68,7 +72,7 @@ class JobQueue:
         self.outcomes = ()
         for service in self.services.values():
             service.record_kill()
-        self.start_gate = StartGate(self.node_checks, self.services)
+        self._held = []
 
     def _list_recent(self, now_s: float) -> list[Job]:
         """Return the running jobs that are not slow. Live moves count as slow, because they may take an hour."""
@@ -105,30 +109,20 @@ class JobQueue:
         free = duties.count_free_workers(self.services.running.values())
 
         def can_begin(job: Job) -> bool:
-            is_blocked = self._is_blocked(self.services[job.sid], job.request_id, now_s, now_s)
-            return free[duties.find_pool(job)] > 0 and not is_blocked
+            service = self.services[job.sid]
+            record = duties.status.services[job.sid]
+            turn = GateTurn(service, record, duties, self.node_checks, now_s, now_s, Purpose.SHUTDOWN, job)
+            return free[duties.find_pool(job)] > 0 and self.gate.would_pass(turn)
 
         self.stops.select(duties, can_begin)
 
-    def select_upkeep(self, duties: NodeDuties, now_s: float) -> None:
+    def select_upkeep(self, duties: NodeDuties, now_s: float, round_start_s: float) -> None:
         """Select the service whose check is most overdue, of those that were started when the status was last read."""
-        due = [
-            (service.checked_s, sid)
-            for sid, record in duties.local_records
-            if record.state == "started"
-            and (service := self.services[sid]).is_kept
-            and sid in duties.resources
-            and self.node_checks.are_passing(sid)
-            and not self._is_blocked(service, Purpose.UPKEEP.make_request_id(sid), now_s, now_s)
-            and not self._is_restart_paused(service, duties, now_s)
-            and now_s - service.checked_s >= self.timing.monitor_s
-        ]
+        turns = self._run_turns(Purpose.UPKEEP, duties, now_s, round_start_s)
+        ready = [turn for turn in turns if turn.service.state == "ready"]
         self.upkeep_job = None
-        if due and len(self._list_recent(now_s)) < MAX_PROBES:
-            _, sid = min(due)
-            job = duties.make_job(sid, duties.status.services[sid], executed=False, tries=0)
-            request_id = Purpose.UPKEEP.make_request_id(sid)
-            self.upkeep_job = job and replace(job, request_id=request_id)
+        if ready and len(self._list_recent(now_s)) < MAX_PROBES:
+            self.upkeep_job = min(ready, key=lambda turn: turn.service.checked_s).job
 
     def end_upkeep(self) -> None:
         """Start no service without a request any more: unguarded, this node may lose any of them."""
@@ -136,32 +130,29 @@ class JobQueue:
             service.is_kept = False
 
     def select_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> None:
-        """Put the due jobs in order, and select those for which it is not too early."""
-        self.start_gate.searches.clear()
-        self.start_gate.checked.clear()
-        jobs = []
-        early = set()
+        """Take the services through the gate, and put their jobs in order."""
+        turns = self._run_turns(Purpose.REQUEST, duties, now_s, round_start_s)
+        self._held = [turn for turn in turns if turn.service.state == "held"]
+        self.waiting = self._rank([turn.job for turn in turns], duties, now_s)
+        self._ready = [job for job in self.waiting if self.services[job.sid].state == "ready"]
+
+    def _run_turns(self, purpose: Purpose, duties: NodeDuties, now_s: float, round_start_s: float) -> list[GateTurn]:
+        """Give a turn to each service with news, and return the turns whose jobs are ready or held."""
+        add_due_job = self._add_upkeep if purpose is Purpose.UPKEEP else self._add_requested_job
+        turns = []
         for sid, record in duties.local_records:
             service = self.services[sid]
-            if (job := self._make_due_job(service, record, duties, now_s, round_start_s)) is None:
-                service.due_request = None
+            if service.job and service.state == "working":
                 continue
-            if service.due_request != record.request_id:
-                service.due_request = record.request_id
-                service.due_since_s = now_s
-            waited_s = now_s - service.due_since_s
-            awaits_target = duties.is_too_early(record)
-            if awaits_target and (record.cancellation or waited_s >= self.timing.lock_ttl_s):
-                job = replace(job, is_target_overdue=True)
-                awaits_target = False
-            if self.start_gate.must_wait(job, duties, waited_s):
-                early.add(sid)
-                service.is_kept = False
-            elif awaits_target or duties.awaits_dependents(job, waited_s) or self._is_paused(job, duties, now_s):
-                early.add(sid)
-            jobs.append(job)
-        self.waiting = self._rank(jobs, duties, now_s)
-        self._ready = [job for job in self.waiting if job.sid not in early]
+            turn = GateTurn(service, record, duties, self.node_checks, now_s, round_start_s, purpose, None)
+            if not service.job:
+                add_due_job(turn)
+                if turn.due_job is None and service.state == "settled":
+                    continue
+            self.gate.run_turn(turn)
+            if service.state in {"ready", "held"}:
+                turns.append(turn)
+        return turns
 
     def _rank(self, jobs: list[Job], duties: NodeDuties, now_s: float) -> list[Job]:
         """Return the jobs for which a worker is free, in their order. A pool whose jobs are all slow has one more."""
@@ -183,71 +174,87 @@ class JobQueue:
             ranked.append((has_failed, turn, -duties.resource_or_default(job.sid).priority, job.sid, job))
         return [entry[-1] for entry in sorted(ranked)]
 
-    def _make_due_job(
-        self, service: LocalService, record: ServiceRecord, duties: NodeDuties, now_s: float, round_start_s: float
-    ) -> Job | None:
-        """Return the job for a request without an answer, or for a check that is due."""
-        if record.state == "started" and service.shutdown_stop.is_attempted:  # during the drain after a failed stop
-            return None
-        report = service.report
-        outcome = report.get_result(record.request_id, duties)
-        runs = (record.state, outcome) == ("started", "success")
-        restart = runs and self._is_restart_due(service, duties)
-        is_awaited = runs and report.is_awaited(duties) and is_ready(report.get_health(record.request_id, duties))
-        is_check_due = needs_monitoring(record.state, outcome) and service.is_check_due(duties, round_start_s)
-        is_due = not outcome or restart or is_awaited or is_check_due
-        if not is_due or self._is_blocked(service, record.request_id, now_s, round_start_s):
-            return None
-        tries = service.failed_starts.count_for(record.request_id)
-        job = duties.make_job(service.sid, record, executed=outcome != "", tries=tries, restart=restart)
-        return job and self._add_limits(job, service, duties, now_s)
+    # ------------------------------------------------------------------------------------------------- due jobs
 
-    def _add_limits(self, job: Job, service: LocalService, duties: NodeDuties, now_s: float) -> Job:
-        """Return the job with the consequences of one more crash."""
+    def _add_requested_job(self, turn: GateTurn) -> None:
+        """Add the job for a request without an answer, or for a check, repair or restart that is due."""
+        service = turn.service
+        record = turn.record
+        duties = turn.duties
+        if record.state == "started" and service.shutdown_stop.is_attempted:  # during the drain after a failed stop
+            return
+        report = service.report
+        result = report.get_result(record.request_id, duties)
+        restart = False
+        if result:
+            if not needs_monitoring(record.state, result):
+                return
+            runs = record.state == "started" and result == "success"
+            restart = runs and self._is_restart_due(service, duties)
+            is_awaited = runs and report.is_awaited(duties) and is_ready(report.get_health(record.request_id, duties))
+            turn.is_check_due = not restart and (is_awaited or service.is_check_due(duties, turn.round_start_s))
+            if not (restart or turn.is_check_due or service.is_start_due):
+                return
+        tries = service.failed_starts.count_for(record.request_id)
+        if job := duties.make_job(service.sid, record, executed=result != "", tries=tries, restart=restart):
+            service.record_due(record.request_id, turn.now_s)
+            turn.due_job = self._add_limits(job, turn)
+
+    def _add_upkeep(self, turn: GateTurn) -> None:
+        """Add the job that checks a kept service without the store, and restarts it."""
+        service = turn.service
+        if turn.record.state != "started" or not service.is_kept:
+            return
+        turn.is_check_due = turn.now_s - service.checked_s >= self.timing.monitor_s
+        is_due = turn.is_check_due or service.is_start_due
+        if is_due and (job := turn.duties.make_job(service.sid, turn.record, executed=False, tries=0)):
+            service.record_due(job.request_id, turn.now_s)
+            turn.due_job = replace(job, request_id=Purpose.UPKEEP.make_request_id(service.sid))
+
+    def _add_limits(self, job: Job, turn: GateTurn) -> Job:
+        """Return the job with the consequences of one more crash, or of a live move that has waited too long."""
+        service = turn.service
+        if turn.duties.is_too_early(turn.record):
+            is_overdue = turn.record.cancellation != "" or turn.waited_s >= self.timing.lock_ttl_s
+            return replace(job, is_target_overdue=is_overdue)
         if job.state == "watch" and not service.is_watched:
             return replace(job, is_exit_expected=True)
-        is_at_limit = (service.report.get_crash_loop(duties).crashes + 1) % service.get_crash_limit(duties) == 0
-        is_paused = job.state == "watch" and not job.restart and self._is_restart_paused(service, duties, now_s)
-        return replace(job, crash_looping=is_at_limit, is_repair_paused=is_paused and not is_at_limit)
+        loop = service.report.get_crash_loop(turn.duties)
+        if not loop.is_down and (loop.crashes + 1) % service.get_crash_limit(turn.duties) == 0:
+            return replace(job, crash_looping=True)
+        return job
 
     def _is_restart_due(self, service: LocalService, duties: NodeDuties) -> bool:
         """Whether an operator has requested a restart since the service was started, and a start could follow."""
-        is_outdated = service.report.get_version(duties) < duties.resource_or_default(service.sid).restart_version
-        return is_outdated and self.node_checks.are_passing(service.sid)
+        wanted = duties.resource_or_default(service.sid).restart_version
+        is_outdated = wanted > 0 and service.report.get_version(duties) < wanted
+        return is_outdated and not self.node_checks.find_failing(service.sid)
 
-    # --------------------------------------------------------------------------------------------------- pauses
+    # ---------------------------------------------------------------------------------- what held starts wait for
 
-    def is_stop_paused(self, service: LocalService, request_id: str, now_s: float) -> bool:
-        stops = service.failed_stops
-        return now_s < stops.last_s + start_pause_s(self.timing, stops.count_for(request_id))
+    def list_searches(self) -> list[Job]:
+        """Return the requested starts that wait for a search."""
+        return [turn.job for turn in self._held if turn.job.state == "started" and turn.find_search()]
 
-    def _is_blocked(self, service: LocalService, request_id: str, now_s: float, round_start_s: float) -> bool:
-        """Whether the service is busy, or the request must not be repeated yet."""
-        return (
-            service.job is not None
-            or service.is_copy_stopping
-            or self.is_stop_paused(service, request_id, now_s)
-            or (service.locked_request == request_id and round_start_s - service.checked_s < self.timing.monitor_s)
-            or (service.failed_starts.count_for(request_id) > 0 and service.checked_s >= round_start_s)
-        )
+    def record_searches(self, answers: Mapping[str, str], duties: NodeDuties) -> None:
+        """Keep the answers for this node's current requests."""
+        for sid, record in duties.local_records:
+            if answer := answers.get(record.request_id):
+                self.services[sid].searched_request = record.request_id
+                self.services[sid].was_found_running = answer == "running"
 
-    def _is_paused(self, job: Job, duties: NodeDuties, now_s: float) -> bool:
-        """Whether the pause after a crash, or after failed starts or stops on any node, still lasts."""
-        service = self.services[job.sid]
-        record = duties.status.services[job.sid]
-        failures = job.tries + record.failed_stops
-        if job.state == "started":
-            failures += record.failed_cycles
-            loop = service.report.get_crash_loop(duties)
-            if loop.is_down and now_s - service.due_since_s < remedies.find_restart_pause_s(loop, self.timing):
-                return True
-        began_s = service.failed_starts.last_s if job.tries else service.due_since_s
-        return now_s - began_s < start_pause_s(self.timing, failures)
+    def list_unchecked(self) -> list[Job]:
+        """Return the requested starts that need node checks, and still wait for these or for their search."""
+        return [turn.job for turn in self._held if turn.is_unchecked()]
 
-    def _is_restart_paused(self, service: LocalService, duties: NodeDuties, now_s: float) -> bool:
-        """Whether the pause since the last start still lasts, for a job that would find a crash and start at once."""
-        pause_s = remedies.find_restart_pause_s(service.report.get_crash_loop(duties), self.timing)
-        return service.run_began_s is not None and now_s - service.run_began_s < pause_s
+    def list_down(self) -> list[str]:
+        """Return the services that a node check keeps down while it does not pass.
+
+        One whose search has failed counts, too. That is not repeated, so the service would wait without any warning.
+        """
+        sids = {turn.job.sid for turn in self._held if turn.is_unchecked() and turn.is_searched()}
+        sids.update(sid for sid, service in self.services.items() if service.is_start_due)
+        return sorted(sids)
 
     # ---------------------------------------------------------------------------------------- starting workers
 
@@ -272,10 +279,12 @@ class JobQueue:
             self.services[self.starting.sid].forget_job()
             self.starting = None
 
-    def start(self, job: Job, round_start_s: float, *, is_shutdown: bool = False) -> Job:
+    def start(self, job: Job, duties: NodeDuties, round_start_s: float, *, is_shutdown: bool = False) -> Job:
         """Mark the job as running, and return it as its worker must get it."""
         if is_shutdown and job.state not in {"started", "watch", "stopped"}:
             job = replace(job, is_urgent=True)
+        if not job.is_start_withheld:  # only now, because that write would otherwise delay the job
+            self.services[job.sid].report.record_wait(None, duties)
         self.starting = job
         self.services.begin_job(job, round_start_s)
         return job

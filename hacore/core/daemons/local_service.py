@@ -16,6 +16,7 @@ from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Job, Outcome, Purpose
+from hacore.core.protocol.tables.gate_table import GATE
 
 MAX_EARLY_CHECKS = 2
 """Per service and ``monitor_s``. Otherwise a crash loop, or false notices, would keep the LRM and the store busy."""
@@ -27,7 +28,7 @@ def is_retried(state: str, code: str) -> bool:
     After a live move with an unknown outcome, the service may run on either node, so the master must get no answer.
     For a new service, it waits for a success, so one failed probe would keep that service down for good.
     """
-    return code in {"retry", "busy"} or (code == "unknown" and state in {"migrate", "new"})
+    return code in {"retry", "busy", "held"} or (code == "unknown" and state in {"migrate", "new"})
 
 
 class FailedAttempts(Struct, frozen=True):
@@ -65,6 +66,8 @@ class LocalService(Struct):
     sid: str
     timing: Timing
     report: ServiceReport
+    state: str = GATE.initial
+    """In the gate table, as of the last selection of jobs."""
 
     job: Job | None = None
     """The job that has a worker. A service has at most one at a time."""
@@ -77,8 +80,10 @@ class LocalService(Struct):
     this ``kept``."""
 
     due_request: str | None = None
-    """The request id of the job that waits for a worker."""
+    """The request id of the record whose job waits. A check with a withheld start does not end that wait."""
     due_since_s: float = inf
+    is_start_due: bool = False
+    """Whether the last job has left it down without an answer, so that the master will request no start."""
     searched_request: str | None = None
     """The request id of the start before which the service was searched for."""
     was_found_running: bool = False
@@ -98,6 +103,8 @@ class LocalService(Struct):
     """Whether an exit is a crash: this LRM has handled the service, and has not stopped it or found it locked."""
     run_began_s: float | None = None
     """When it was last started here, or found to have crashed."""
+    crashed_s: float | None = None
+    """When its last crash was found here, until it is started again or stopped."""
     failed_starts: FailedAttempts = NO_FAILURES
     """Since the last answer for the master. They include the other jobs that :func:`is_retried` repeats."""
     failed_stops: FailedAttempts = NO_FAILURES
@@ -109,6 +116,10 @@ class LocalService(Struct):
     def get_crash_limit(self, duties: NodeDuties) -> int:
         return duties.resource_or_default(self.sid).crash_limit or self.timing.crash_limit
 
+    def is_exit_new(self, loop: CrashLoop) -> bool:
+        """Whether an exit that a job finds now is another crash, because the service is not known to be down."""
+        return self.is_watched and not loop.is_down and not self.failed_starts.count
+
     def is_check_due(self, duties: NodeDuties, now_s: float) -> bool:
         interval_s = self.timing.monitor_s
         if self.is_self_reporting:
@@ -118,6 +129,12 @@ class LocalService(Struct):
         return now_s - self.checked_s >= interval_s
 
     # -------------------------------------------------------------------------------------------------- workers
+
+    def record_due(self, request_id: str, now_s: float) -> None:
+        """Begin the wait of a due job, unless it has begun already."""
+        if request_id != self.due_request:
+            self.due_request = request_id
+            self.due_since_s = now_s
 
     def begin_job(self, job: Job, round_start_s: float) -> None:
         """Record that a worker begins, after which the service may run again."""
@@ -140,7 +157,9 @@ class LocalService(Struct):
         """Forget the worker and all evidence, because the LRM kills the service."""
         self.forget_job()
         self.is_kept = False
+        self.is_start_due = False
         self.is_watched = False
+        self.crashed_s = None
         self.run_began_s = None
         self.confirmed_until_s = -inf
         self.searched_request = None
@@ -164,6 +183,9 @@ class LocalService(Struct):
         if job is None or job.request_id != outcome.request_id:
             return  # an exception has interrupted the spawn of its worker, or the recording of an earlier outcome
         self.job = None
+        self.is_start_due = outcome.code == "held"
+        if not self.is_start_due:
+            self.due_request = None
         self._record_evidence(job, outcome, now_s)
         self.report.record_outcome(job, outcome, duties, now_s)
         self._record_obstacle(outcome, now_s)
@@ -171,12 +193,13 @@ class LocalService(Struct):
         self._settle_request(job, outcome, duties, now_s)
 
     def _record_evidence(self, job: Job, outcome: Outcome, now_s: float) -> None:
-        """Count the service as running until its next check is overdue, if the job has found it running."""
+        """Let the outcome count until the next check is overdue, if it shows which parts of the service run."""
         if not (outcome.is_self_reporting and is_ready(outcome.health)):  # no notice ends the pause of a repair
             self.is_self_reporting = False
         self.confirmed_until_s = -inf
         runs = not outcome.busy.is_paused if outcome.busy else outcome.code == "success"
-        if runs and job.wants_running:
+        shows_failed_part = outcome.code == "held" and not is_ready(outcome.health)
+        if (runs or shows_failed_part) and job.wants_running:
             interval_s = self.timing.search_s if self.is_self_reporting else self.timing.monitor_s
             # The evidence expires because a node that could start no thread once showed its dead service as running.
             self.confirmed_until_s = now_s + interval_s + self.timing.overdue_s
@@ -190,7 +213,7 @@ class LocalService(Struct):
 
     def _record_run(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
         """Count an unexpected exit if the job has found one."""
-        has_crashed = self.is_watched and _has_found_exit(job, outcome)
+        has_crashed = _has_found_exit(job, outcome) and self.is_exit_new(self.report.get_crash_loop(duties))
         if has_crashed:
             self.report.count_exit(outcome.failed_member)
         is_own_stop = job.state in {"relocate", "request_stop"}  # even a stop that fails may end a part
@@ -200,6 +223,7 @@ class LocalService(Struct):
             self._follow_crash_loop(outcome, duties, now_s, has_crashed=has_crashed)
         else:
             self.run_began_s = None
+            self.crashed_s = None
 
     def _follow_crash_loop(self, outcome: Outcome, duties: NodeDuties, now_s: float, *, has_crashed: bool) -> None:
         """Add a crash to those in a row, or end their count after a stable run."""
@@ -208,23 +232,28 @@ class LocalService(Struct):
         run_s = 0.0 if self.run_began_s is None else now_s - self.run_began_s
         # Without the time that its health check needs, a service that is slow to fail would seem stable each time.
         working_s = run_s - outcome.detection_s
-        if has_crashed or outcome.started or self.run_began_s is None:
+        if has_crashed or outcome.started or loop.is_down or self.run_began_s is None:
             self.run_began_s = now_s
         if has_crashed:
             part = outcome.failed_member or self.sid
             cause = outcome.problem.explain() if outcome.problem else Reason(Cause.FAILED, part, "it has exited")
             loop = remedies.add_crash(loop, cause, run_s, self.get_crash_limit(duties))
-            loop = replace(loop, is_down=not runs)
+            loop = replace(loop, is_down=not (runs or outcome.started))
+            self.crashed_s = now_s
         elif outcome.started or (runs and loop.is_down):
             loop = replace(loop, is_down=False)
         elif runs and is_ready(outcome.health) and working_s >= remedies.find_stable_run_s(loop, self.timing):
             loop = CrashLoop()
+        if not loop.is_down:
+            self.crashed_s = None
         self.report.record_crash_loop(loop, duties)
 
     def _settle_request(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
         """Answer the job's request, or note that it must be executed again."""
         stop = self.shutdown_stop
         purpose = job.purpose
+        if outcome.code == "held":
+            return
         if outcome.code == "busy":
             if not outcome.busy:  # the worker has only cleared the way for a stop
                 stop.is_attempted = False
@@ -233,7 +262,7 @@ class LocalService(Struct):
                 stop.is_attempted = False
                 stop.has_failed = True
         elif purpose is Purpose.UPKEEP:
-            return
+            self._settle_upkeep(outcome, duties, now_s)
         elif purpose is Purpose.SHUTDOWN:
             if outcome.code == "success":
                 stop.is_done = True
@@ -245,12 +274,22 @@ class LocalService(Struct):
             self.failed_starts = NO_FAILURES
             self.report.record_result(job, outcome, duties)
 
+    def _settle_upkeep(self, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
+        """Count a failed start as one of the master's last request."""
+        record = duties.status.services.get(self.sid)
+        if outcome.code == "success":
+            self.failed_starts = NO_FAILURES
+        elif record and outcome.code in {"retry", "failed"}:
+            self.failed_starts = self.failed_starts.add(record.request_id, now_s)
+            self.is_start_due = True
+
 
 def _has_found_exit(job: Job, outcome: Outcome) -> bool:
     """Whether the job has found that its service, or a member, has ended without a request."""
-    was_restored = outcome.started and job.purpose is Purpose.UPKEEP
+    if outcome.code == "held" or (outcome.started and job.purpose is Purpose.UPKEEP):
+        return True
     if outcome.code == "success":
-        return was_restored or outcome.failed_member != ""
+        return outcome.failed_member != ""
     is_intended = job.restart or outcome.holder or (outcome.is_aborted and not outcome.failed_member)
     return job.state == "watch" and outcome.code in {"down", "failed"} and not is_intended
 

@@ -145,7 +145,7 @@ class Lrm(Daemon):
         self.defects = DefectReporter(timing)
         self.shutdown = LrmShutdown(node, timing)
         self.services = LocalServices(timing)
-        self.jobs = JobQueue(self.services, timing)
+        self.jobs = JobQueue(self.services, timing, tables)
         self.presence_checks = PresenceChecks(timing.monitor_s)
         self.copies = SecondCopies(tables, self.services, timing.search_s)
         self._reported_exception = ""
@@ -240,7 +240,7 @@ class Lrm(Daemon):
         self.now_s = yield from ask(Clock())
         self.round.retry_s = min(self.round_start_s + self.timing.round_s / 2, self.deadline.kill_at_s)
         if protocol.UPKEEP_READY in facts:
-            self.jobs.select_upkeep(self.duties, self.now_s)
+            self.jobs.select_upkeep(self.duties, self.now_s, self.round_start_s)
 
     def _record_outcomes(self) -> None:
         self.copies.note_outcomes(self.jobs.outcomes, self.duties)
@@ -527,7 +527,7 @@ class Lrm(Daemon):
         return self.services.list_unconfirmed(self.duties, self.now_s)
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
-        unchecked = self.jobs.start_gate.list_unchecked()
+        unchecked = self.jobs.list_unchecked()
         reports = yield from self._check_presence()
         reports |= yield from self._check_copies()
         reports |= yield from self._run_node_checks()
@@ -535,14 +535,14 @@ class Lrm(Daemon):
             reports |= self.defects.make_reports(
                 self.snapshot, self.duties, self.now_s, can_open_watchdog=self.deadline.can_open()
             )
-        self.round.is_start_cleared = self.jobs.start_gate.list_unchecked() != unchecked
+        self.round.is_start_cleared = self.jobs.list_unchecked() != unchecked
         return reports
 
     def _run_node_checks(self) -> RequestGenerator[dict[str, JSON]]:
-        checks, gate = self.jobs.node_checks, self.jobs.start_gate
+        checks = self.jobs.node_checks
         yield from checks.collect_results(self.now_s, self.read_revision)
-        yield from checks.begin_runs(self.node, self.snapshot, gate.list_unchecked(), self.now_s)
-        reports = checks.make_reports(gate.list_held())
+        yield from checks.begin_runs(self.node, self.snapshot, self.jobs.list_unchecked(), self.now_s)
+        reports = checks.make_reports(self.jobs.list_down())
         return CHECKS_REPORT.make_writes(self.snapshot, self.node, reports)
 
     def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:
@@ -554,12 +554,12 @@ class Lrm(Daemon):
         return COPIES_REPORT.make_writes(self.snapshot, self.node, self.copies.reports)
 
     def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:
-        checks, gate = self.presence_checks, self.jobs.start_gate
-        searches = [*self.duties.services_to_find, *gate.searches]
+        checks = self.presence_checks
+        searches = [*self.duties.services_to_find, *self.jobs.list_searches()]
         if jobs := checks.select(searches, self.services.running, self.duties, self.now_s):
             outcomes = yield from ask(FindServices(jobs))
             checks.record(outcomes, self.now_s)
-            gate.record_searches(checks.answers, self.duties)
+            self.jobs.record_searches(checks.answers, self.duties)
         return PRESENCE_REPORT.make_writes(self.snapshot, self.node, checks.make_report())
 
     @performs(protocol.CHOOSE_JOB)
@@ -588,7 +588,7 @@ class Lrm(Daemon):
         self.jobs.chosen_job, self.jobs.further_jobs = None, []
         is_shutdown = self.is_shutting_down or self.duties.status.shutdown
         for job in jobs:
-            yield Spawn(self.jobs.start(job, self.round_start_s, is_shutdown=is_shutdown))
+            yield Spawn(self.jobs.start(job, self.duties, self.round_start_s, is_shutdown=is_shutdown))
             self.jobs.starting = None
             # On a busy node, 32 spawns have taken 3.8 s, which cost it its lock. The next round selects the rest again.
             if job is jobs[-1] or self._is_renewal_due((yield from ask(Clock()))):

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.checks import is_ready
-from hacore.core.documents.schema import CrashLoop, LrmStatus, member_key
+from hacore.core.documents.schema import CrashLoop, LrmStatus, Wait, member_key
 from hacore.core.protocol.requests import Busy, Health, Job, Outcome, Problem, Purpose
 
 _NO_CRASHES = CrashLoop()
@@ -24,11 +24,12 @@ class RequestAnswer(Struct):
     is_not_running: bool = False
     health: Mapping[str, Health] | None = None
     crash_loop: CrashLoop | None = None
+    wait: Wait | UnsetType | None = UNSET
 
     @property
     def has_news(self) -> bool:
         """Whether a write is due. The other fields change together with a result."""
-        return self.result != "" or self.health is not None or self.crash_loop is not None
+        return self.result != "" or self.health is not None or self.crash_loop is not None or self.wait is not UNSET
 
 
 _NO_ANSWER = RequestAnswer()
@@ -76,6 +77,10 @@ class ServiceReport(Struct):
     def get_health(self, request_id: str, duties: NodeDuties) -> Mapping[str, Health]:
         health = self.answers.get(request_id, _NO_ANSWER).health
         return duties.lrm_status.health.get(request_id, {}) if health is None else health
+
+    def get_wait(self, request_id: str, duties: NodeDuties) -> Wait | None:
+        wait = self.answers.get(request_id, _NO_ANSWER).wait
+        return duties.lrm_status.waits.get(request_id) if wait is UNSET else wait
 
     def get_crash_loop(self, duties: NodeDuties) -> CrashLoop:
         """Return the service's crashes in a row, including those on its earlier nodes."""
@@ -137,7 +142,7 @@ class ServiceReport(Struct):
         """Keep the version that was started, and that a required service or a member of it has begun a new run."""
         if outcome.code == "success" and (outcome.started or job.state == "new"):
             self.version = job.version
-        if self.sid in duties.required_by and (outcome.started or outcome.failed_member):
+        if self.sid in duties.required_by and (outcome.started or outcome.failed_member) and outcome.code != "held":
             self.start_id = f"{outcome.request_id} at {now_s:.3f}"
 
     def record_result(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
@@ -162,6 +167,11 @@ class ServiceReport(Struct):
         record = duties.status.services.get(self.sid)
         if record and loop != self.get_crash_loop(duties):
             self.edit_answer(record.request_id).crash_loop = loop
+
+    def record_wait(self, wait: Wait | None, duties: NodeDuties) -> None:
+        record = duties.status.services.get(self.sid)
+        if record and wait != self.get_wait(record.request_id, duties):
+            self.edit_answer(record.request_id).wait = wait
 
     def count_exit(self, part: str) -> None:
         """Count an unexpected exit of the service, and of this part of a group unless that is ""."""
@@ -217,6 +227,8 @@ class ServiceReport(Struct):
             status.busy[self.sid] = busy
         if health := self.get_health(request_id, duties):
             status.health[request_id] = dict(health)
+        if wait := self.get_wait(request_id, duties):
+            status.waits[request_id] = wait
 
 
 def list_reported(duties: NodeDuties) -> set[str]:

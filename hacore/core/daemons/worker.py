@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import ClassVar
 
-from msgspec.structs import replace
-
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.requests import (
     JSON,
@@ -79,6 +77,8 @@ class Worker(StateMachine):
             last_state = self.state
             yield from self.step()
         yield from self._report_end(last_state)
+        if self.state == "held":
+            self.failed_member = self.failed_member or self.observation.failed_member
         job = self.job
         busy = None if self.unlocked else self.observation.busy
         is_absent = job.state == "new" and self.observation.state == "stopped"
@@ -129,10 +129,7 @@ class Worker(StateMachine):
         return self.job.crash_looping and not (self.state == "begin" and is_routine_repair)
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        found = self.observation = yield from ask(Probe(self.job.sid, self.job.config))
-        if self.job.is_repair_paused and self.state == "begin" and found.is_repairable and found.failed_member:
-            # The other members keep running. The states of the parts show the failure until a later job repairs it.
-            self.observation = replace(found, state="running", is_repairable=False)
+        self.observation = yield from ask(Probe(self.job.sid, self.job.config))
 
     evaluators: ClassVar[Evaluators[Worker]] = {
         protocol.IN_ERROR: lambda worker: worker.job.state == "error",
@@ -148,6 +145,8 @@ class Worker(StateMachine):
         protocol.RETRIES_LEFT: lambda worker: worker.job.retries_left > 0,
         protocol.RESTART_DUE: lambda worker: worker.job.restart,
         protocol.CRASH_LOOPING: _is_crash_looping,
+        protocol.START_WITHHELD: lambda worker: worker.job.is_start_withheld,
+        protocol.MEMBER_FAILED: lambda worker: worker.observation.failed_member,
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
         protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,

@@ -176,9 +176,9 @@ def add_crash(loop: CrashLoop, cause: Reason, run_s: float, limit: int) -> Crash
     return CrashLoop(loop.crashes + 1, loop.first_cause, longest_run_s, is_looping=True, detail=loop.detail)
 
 
-def find_restart_pause_s(loop: CrashLoop, timing: Timing) -> float:
-    """Return the pause before the start after the last crash: none after the first, then 1, 2, 4 ... s."""
-    return start_pause_s(timing, max(loop.crashes - 1, 0))
+def find_restart_pause_s(crashes: int, timing: Timing) -> float:
+    """Return the pause before the start after this many crashes in a row: none after the first, then 1, 2, 4 ... s."""
+    return start_pause_s(timing, max(crashes - 1, 0))
 
 
 def find_stable_run_s(loop: CrashLoop, timing: Timing) -> float:

@@ -1,6 +1,6 @@
 """Start order: which services a requested start still waits for.
 
-The LRM delays the job of such a start. The protocol allows any job to be late, so no table has a row for start order.
+The LRM delays the job of such a start. The protocol allows any job to be late, so only the gate table has such a row.
 
 The master's record is no evidence that a service runs: after a power failure it is still "running" until the node has
 booted and checked, or is fenced. So the LRM of the earlier service checks that service for each start that waits, and

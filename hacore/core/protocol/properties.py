@@ -66,6 +66,12 @@ ONLY_COPIES_STOPPED = PropertyDeclaration(
 STOP_EXCLUDES_WORKERS = PropertyDeclaration(
     "StopExcludesWorkers", "While a second copy is being stopped, its node has no worker for that service."
 )
+ONE_JOB_PER_SERVICE = PropertyDeclaration(
+    "OneJobPerService", "A service gets no job while it has a worker, or while a second copy of it is being stopped."
+)
+NO_EARLY_START = PropertyDeclaration(
+    "NoEarlyStart", "No request, repair or upkeep may start a service while a pause or another obstacle holds for it."
+)
 ENDED_ONLY_IF_ALL_PARTS = PropertyDeclaration(
     "EndedOnlyIfAllParts", "A service is reported as ended only if none of its parts runs, or is being started."
 )

@@ -285,7 +285,10 @@ class Purpose(Enum):
     @classmethod
     def from_request_id(cls, request_id: str) -> Purpose:
         """Return the purpose of the job with this id. An id of the master has no space."""
-        return next((it for it in cls if request_id.startswith(f"{it.value} ")), cls.REQUEST)
+        word, space, _ = request_id.partition(" ")
+        if not space:
+            return cls.REQUEST
+        return next((purpose for purpose in cls if purpose.value == word), cls.REQUEST)
 
 
 class Job(Immutable, omit_defaults=True):
@@ -309,8 +312,8 @@ class Job(Immutable, omit_defaults=True):
     """Whether an operator has requested a restart since the service was started here."""
     crash_looping: bool = False
     """Whether the service has exited so often lately that one more unexpected exit counts as a failed start."""
-    is_repair_paused: bool = False
-    """Whether a failed member stays down for now, because the pause of its group's crash loop still lasts."""
+    is_start_withheld: bool = False
+    """See the worker's fact START_WITHHELD."""
     is_exit_expected: bool = False
     """Whether the service may have been ended on purpose since its last check, as by a shutdown of its node."""
     shared_storage: bool = True

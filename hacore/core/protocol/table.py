@@ -372,7 +372,7 @@ class CompiledTable(Generic[T]):
     def __init__(
         self,
         table: Table,
-        evaluators: Mapping[Fact, Callable[[T], bool]],
+        evaluators: Mapping[Fact, Callable[[T], object]],
         actions: Mapping[Action, Callable[[T], None]] = {},
     ) -> None:
         self.table, self.actions = table, actions
@@ -410,7 +410,7 @@ def build_tree(rows: Iterable[Row]) -> Branch:
     return first((_simplify(row.guard), row) for row in rows)
 
 
-def compile_to_function(tree: Branch, evaluators: Mapping[Fact, Callable[[T], bool]]) -> Callable[[T], Match | None]:
+def compile_to_function(tree: Branch, evaluators: Mapping[Fact, Callable[[T], object]]) -> Callable[[T], Match | None]:
     """Compile the tree into one Python function: ``found1 if FACT1(subject) else found2 if ...``."""
     names: dict[str, object] = {}
 

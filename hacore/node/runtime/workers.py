@@ -222,7 +222,7 @@ class Workers(LocalHost):
         if operations.failure:
             self._problems[job.sid] = replace(make_problem(operations.failure), is_cleanup=is_cleanup)
         supervisor = self.supervision.services.get(job.sid)
-        if supervisor and outcome.code in {"success", "unknown"} and job.wants_running:
+        if supervisor and outcome.code in {"success", "unknown", "held"} and job.wants_running:
             with suppress(OSError, RuntimeError):  # the regular checks remain
                 self._exits.watch(job.sid, [pid for it in supervisor.parts for pid in it.last_seen.list_main_pids()])
                 outcome = replace(outcome, is_self_reporting=supervisor.is_self_reporting)

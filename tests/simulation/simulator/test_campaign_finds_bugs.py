@@ -80,7 +80,7 @@ BUGS = {
     ),
     "a crash loop never slows down": (
         remedies.find_restart_pause_s,
-        "loop.crashes - 1",
+        "crashes - 1",
         "0",
         "Calm",
         "crash_loop_apart",

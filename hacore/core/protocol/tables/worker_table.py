@@ -27,6 +27,9 @@ A service is *busy* while something outside hacore has locked it, such as a back
 again. The outcome ``busy`` is no answer: the LRM does not publish it, and executes the request again later. So the
 master knows no such state, and the service stays guarded. An upgrade of its package is such a lock, too, but
 is never aborted: that would leave the package broken.
+
+The outcome ``held`` is no answer either. The worker has found a crash, but the gate table has withheld its start. The
+LRM records that crash, and a later job restarts the service or its member.
 """
 
 ASSIGNED_HERE = local_fact(
@@ -53,13 +56,17 @@ RESTART_DUE = local_fact("RESTART_DUE", "An operator has requested a restart of 
 CRASH_LOOPING = local_fact(
     "CRASH_LOOPING", "With one more unexpected exit, the service has exited another crash_limit times in a row."
 )
+START_WITHHELD = local_fact(
+    "START_WITHHELD", "The job is a check or an upkeep, and the gate table does not let it restart what has crashed."
+)
+MEMBER_FAILED = device_fact("MEMBER_FAILED", "A member of the group has failed, and does not merely await its start.")
 STOP_DONE = local_fact("STOP_DONE", "The stop or the flush was reported to have succeeded.")
 UNFLUSHED = device_fact("UNFLUSHED", "A stop here has left out the flush, and no flush has followed.")
 RUNNING = device_fact("RUNNING", "Something of the service may run on this node: it is running or broken.")
 BROKEN = device_fact("BROKEN", "The service has failed or exited here, and no stop has succeeded since.")
 REPAIRABLE = device_fact(
     "REPAIRABLE",
-    "Some members of a group must start or restart, others may run, and no change or pause forbids that repair.",
+    "Some members of a group must start or restart, others may run, and no change forbids that repair.",
 )
 BUSY = device_fact("BUSY", "An operation outside hacore, such as a backup, has locked the service.")
 OPERATION_RUNS = device_fact("OPERATION_RUNS", "The operation that has locked the service still runs.")
@@ -89,6 +96,7 @@ ABORT_OPERATION = service_action("ABORT_OPERATION", "End the operation that has 
 REMOVE_LOCK = service_action("REMOVE_LOCK", "Remove the lock that an interrupted operation has left.")
 
 MUST_WAIT = BUSY & ~URGENT
+NEEDS_REPAIR = (WANT_RUNNING | WANT_MONITORED) & BROKEN & REPAIRABLE & ~CRASH_LOOPING & ~RESTART_DUE
 RUNS_AS_WANTED = (WANT_RUNNING | WANT_MONITORED) & RUNNING & ~BROKEN & ~RESTART_DUE
 
 WORKER = Table(
@@ -112,6 +120,7 @@ WORKER = Table(
                 "success": "The service is as requested.",
                 "retry": "The start failed; it is retried here before the failure is reported to the master.",
                 "busy": "The service is locked outside hacore; the request is executed again later.",
+                "held": "The service or a member has crashed, and a later job restarts it.",
                 "failed": "The start failed, and no retries are left; or the service keeps exiting; "
                 "or its data could not be moved.",
                 "stuck": "The service could not be stopped or moved.",
@@ -165,8 +174,14 @@ WORKER = Table(
         ),
         state_row("worker.begin.found_down", WANT_MONITORED & ~RUNNING, "down"),
         state_row(
+            "worker.begin.hold_repair",
+            NEEDS_REPAIR & MEMBER_FAILED & START_WITHHELD,
+            "held",
+            why="the other members keep running",
+        ),
+        state_row(
             "worker.begin.repair",
-            (WANT_RUNNING | WANT_MONITORED) & REPAIRABLE & ~CRASH_LOOPING & ~RESTART_DUE,
+            NEEDS_REPAIR,
             "repairing",
             RESTART_MEMBERS,
             why="the members before the failed one are left alone",
@@ -186,6 +201,7 @@ WORKER = Table(
             why="only a service that has been reported as started is restarted",
         ),
         state_row("worker.begin.running", (WANT_RUNNING | WANT_MONITORED) & RUNNING, "success"),
+        state_row("worker.begin.hold_start", WANT_RUNNING & START_WITHHELD, "held"),
         state_row("worker.begin.start", WANT_RUNNING, "starting", START_SERVICE),
         state_row("worker.begin.stop", WANT_STOPPED & RUNNING, "stopping", STOP_SERVICE),
         state_row("worker.begin.arrived", AT_TARGET, "success"),
@@ -250,6 +266,7 @@ WORKER = Table(
             "unknown",
             why="the service may run well, as while its container engine is unreachable",
         ),
+        state_row("worker.cleaning.hold_start", WANT_RUNNING & START_WITHHELD, "held"),
         state_row("worker.cleaning.start", WANT_RUNNING, "starting", START_SERVICE),
         state_row("worker.cleaning.send", DATA_TO_SEND, "sending", SEND_DATA),
         state_row("worker.cleaning.hand_over", WANT_MOVED, "success", why="the target starts the service"),

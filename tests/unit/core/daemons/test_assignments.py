@@ -292,20 +292,19 @@ def make_duties_with_dependents(lrm_status: LrmStatus) -> NodeDuties:
 
 
 @pytest.mark.parametrize(("state", "restart"), [("request_stop", False), ("relocate", False), ("watch", True)])
-def test_planned_stop_awaits_dependents_up_to_the_longest_timeout(state: str, restart: bool) -> None:
+def test_planned_stop_awaits_dependents_up_to_their_timeouts(state: str, restart: bool) -> None:
     duties, job = make_duties_with_dependents(LrmStatus()), Job("7", "proc:0", state, {}, restart=restart)
-    assert duties.awaits_dependents(job, 19.5)
-    assert not duties.awaits_dependents(job, 20)
-    assert not duties.awaits_dependents(replace(job, sid="proc:1"), 0)
+    assert duties.find_earlier_stops(job) == {"proc:1": 10, "proc:2": 20}
+    assert not duties.find_earlier_stops(replace(job, sid="proc:1"))
 
 
 def test_check_awaits_no_dependents() -> None:
-    assert not make_duties_with_dependents(LrmStatus()).awaits_dependents(Job("7", "proc:0", "watch", {}), 0)
+    assert not make_duties_with_dependents(LrmStatus()).find_earlier_stops(Job("7", "proc:0", "watch", {}))
 
 
 def test_stop_of_a_locked_service_awaits_no_dependents() -> None:
     duties = make_duties_with_dependents(LrmStatus(busy={"proc:0": Busy("backup")}))
-    assert not duties.awaits_dependents(Job("7", "proc:0", "request_stop", {}), 0)
+    assert not duties.find_earlier_stops(Job("7", "proc:0", "request_stop", {}))
 
 
 # ----------------------------------------------------------------------------------------------------- side effects

@@ -73,7 +73,7 @@ class QueueHarness:
         self.next_sid()
         self.queue.select_stop(self.duties, self.now_s)
         job = self.queue.stops.next_job if stop else self.queue.ready_job
-        return self.queue.start(job, self.now_s).request_id if job else ""
+        return self.queue.start(job, self.duties, self.now_s).request_id if job else ""
 
     def wait_for_job(self) -> float:
         """Let whole seconds pass until a job is due, and return how many."""
@@ -660,9 +660,23 @@ def test_check_without_a_worker_is_due_again_at_once(node: QueueHarness) -> None
 def test_upkeep_pauses_in_a_crash_loop(node: QueueHarness) -> None:
     node.run()
     node.crash_loops["proc:a"] = CrashLoop(9)
-    for waited_s, is_due in ((MONITOR_S, False), (Timing().max_start_pause_s, True)):
-        node.queue.select_upkeep(node.duties, node.now_s + waited_s)
-        assert bool(node.queue.upkeep_job) == is_due
+
+    def select_after(waited_s: float) -> Job | None:
+        node.wait(waited_s)
+        node.queue.select_upkeep(node.duties, node.now_s, node.now_s)
+        return node.queue.upkeep_job
+
+    for waited_s in (1000, Timing().max_start_pause_s - 2):  # the first check finds the crash
+        check = select_after(waited_s)
+        assert check
+        assert check.is_start_withheld
+        node.queue.start(check, node.duties, node.now_s)
+        node.end("held")
+    assert select_after(1) is None
+    start = select_after(1)
+    assert start
+    assert not start.is_start_withheld
+    assert node.make_status().exits == {"proc:a": 1}
 
 
 @pytest.mark.parametrize(

@@ -857,7 +857,9 @@ def test_upkeep_waits_for_a_new_node_check(lrm: LrmBench) -> None:
     lrm.run_jobs()
     lrm.put(RULES, GATEWAY_RULES)
     lrm.read()
-    assert not lrm.finds(UPKEEP_READY, at_s=110)
+    assert lrm.finds(UPKEEP_READY, at_s=110)
+    lrm.perform(CHOOSE_UPKEEP, SPAWN_WORKER)
+    assert lrm.get_first(Spawn).job.is_start_withheld
 
 
 # ------------------------------------------------------------------------------------------------- rare sequences

@@ -115,7 +115,11 @@ TO_N2, FAILED_MOVE = {"target": "n2"}, ("move_started", "move_failed")
 URGENT, RESTART = {"is_urgent": True}, {"restart": True}
 START, STOP, MIGRATE, FLUSH, REPAIR, UNDO = (Start,), (Stop,), (Migrate,), (Flush,), (RestartMembers,), (Start, Stop)
 ENDED, EXITED, REPAIRED = ("service_stopped",), ("service_exited",), ("member_failed",)
+WITHHELD = {"is_start_withheld": True}
 CASES = [
+    WorkerCase("begin.hold_repair", "watch", "held", MEMBER_FAILED, WITHHELD),
+    WorkerCase("begin.hold_start", "started", "held", job=WITHHELD),
+    WorkerCase("cleaning.hold_start", "started", "held", BROKEN, WITHHELD, STOP),
     WorkerCase("begin.busy", "request_stop", "busy", LOCKED | {"upgrading": True}, URGENT),
     WorkerCase("stopping.busy", "request_stop", "busy", RUNS | UPGRADE_BEGINS, URGENT, STOP, STOPPED[:1]),
     WorkerCase("repairing.busy", "watch", "busy", MEMBER_FAILED | UPGRADE_BEGINS, {}, REPAIR,
@@ -227,7 +231,7 @@ def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
         tuple(type(each) for each in asked if not isinstance(each, CanMigrate | RowFired | EmitEvent | Probe))
         == case.requests
     )
-    member = "proc:db" if "member_failed" in case.events else ""
+    member = "proc:db" if "member_failed" in case.events or case.row == "begin.hold_repair" else ""
     expected = Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
     assert replace(outcome, busy=None) == replace(expected, is_absent=case.state == "new" and not case.service)
     assert tuple(each.event for each in select(asked, EmitEvent)) == case.events
@@ -370,8 +374,8 @@ def test_failed_stop_of_a_waiting_group_is_not_reported_as_a_stop() -> None:
 @pytest.mark.parametrize("failed_member", ["proc:db", ""])
 def test_only_the_repair_of_a_failed_member_is_paused(failed_member: str) -> None:
     found = Observation("broken", failed_member, is_repairable=True)
-    outcome, asked = run_probed("watch", found, Observation("running"), is_repair_paused=True)
-    assert (outcome.code, outcome.failed_member) == ("success", "")
+    outcome, asked = run_probed("watch", found, Observation("running"), is_start_withheld=True)
+    assert (outcome.code, outcome.failed_member) == ("held" if failed_member else "success", failed_member)
     assert bool(select(asked, RestartMembers)) == (not failed_member)
 
 
@@ -379,5 +383,5 @@ def test_only_the_repair_of_a_failed_member_is_paused(failed_member: str) -> Non
 def test_pause_hides_no_failure_that_a_repair_cannot_end(is_repair_tried: bool) -> None:
     waiting = [Observation("broken", is_repairable=True)] if is_repair_tried else []
     failed = Observation("broken", "proc:db", is_repairable=is_repair_tried)
-    outcome, _ = run_probed("watch", *waiting, failed, succeeds=True, is_repair_paused=True)
+    outcome, _ = run_probed("watch", *waiting, failed, succeeds=True, is_start_withheld=True)
     assert outcome.code == "down"

@@ -108,7 +108,7 @@ def test_pauses_of_a_crash_loop_grow_and_its_first_cause_stays() -> None:
     loop, pauses_s = CrashLoop(), []
     for number in range(9):
         loop = add_crash(loop, Reason(Cause.FAILED, "", f"cause {number}"), run_s=2, limit=3)
-        pauses_s.append(find_restart_pause_s(loop, Timing()))
+        pauses_s.append(find_restart_pause_s(loop.crashes, Timing()))
         assert (loop.first_cause, loop.is_looping) == ("cause 0", number > 0)
     assert pauses_s == [0, 1, 2, 4, 8, 16, 32, 60, 60]
 

@@ -1,7 +1,4 @@
-"""Why an LRM delays a start: for node checks, which it runs and reports, and for the start order.
-
-The master's parts are :mod:`hacore.core.manager.node_checks` and :mod:`hacore.core.manager.start_order`.
-"""
+"""The node checks that an LRM runs and reports. The master's part is :mod:`hacore.core.manager.node_checks`."""
 
 from __future__ import annotations
 
@@ -12,8 +9,6 @@ from math import inf
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.local_service import LocalServices
 from hacore.core.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult
 from hacore.core.documents.rules import NO_RULES, CompiledRules
 from hacore.core.documents.schema import RULES, CheckReport, dump
@@ -70,7 +65,8 @@ class LocalCheck:
         """By other node: how many runs in a row have not passed while that node reported the check as passing."""
 
     def begin(self, questions: Questions, passing_peers: list[str], now_s: float) -> None:
-        self.questions, self._passing_peers = questions, passing_peers
+        self.questions = questions
+        self._passing_peers = passing_peers
         self.is_running = True
         self.is_regular = now_s >= self.due_s
         if self.is_regular:
@@ -120,14 +116,17 @@ class NodeChecks:
             local.counter.check = rules.checks[name]
             local.due_s = min(local.due_s, now_s + local.counter.check.interval_s)
 
-    def are_passing(self, sid: str) -> bool:
-        """Whether the last run of each check that the service needs has passed."""
-        return all(self.checks[name].report.state == "passing" for name in self.rules.checks_of(sid))
+    def find_failing(self, sid: str) -> str:
+        """Return a check that the service needs, and whose last run has not passed; "" if there is none."""
+        for name in self.rules.checks_of(sid):
+            if self.checks[name].report.state != "passing":
+                return name
+        return ""
 
     def has_cleared(self, job: Job) -> bool:
         """Whether each check has passed since this start was requested: the service may have failed with its mount."""
-        start = _identify_start(job)
-        return all(self.checks[name].cleared.get(job.sid) == start for name in self.rules.checks_of(job.sid))
+        names = self.rules.checks_of(job.sid)
+        return not names or all(self.checks[name].cleared.get(job.sid) == _identify_start(job) for name in names)
 
     def collect_results(self, now_s: float, revision: int) -> RequestGenerator[None]:
         """Record the runs that have ended, and report each change once."""
@@ -171,61 +170,3 @@ class NodeChecks:
             else local.report
             for name, local in self.checks.items()
         }
-
-
-class StartGate(Struct):
-    """Delays the starts of this node's services.
-
-    A start is also requested for a service that runs already, as after a restart of the LRM or a live move. Such a
-    service must be monitored at once, so each service is searched for before it waits. That happens only once, because
-    a search must not run at the same time as a start.
-    """
-
-    checks: NodeChecks
-    _services: LocalServices
-    checked: list[Job] = []
-    """The requested starts that need node checks."""
-    searches: list[Job] = []
-    """The searches that delayed starts wait for."""
-
-    def must_wait(self, job: Job, duties: NodeDuties, waited_s: float) -> bool:
-        """Whether the job is delayed; adds to ``searches`` if it needs one. Retries wait only for node checks."""
-        waits_s = None if job.tries else duties.ordered_starts.waits_s.get(job.sid)
-        has_checks = bool(self.checks.rules.checks_of(job.sid))
-        if job.state != "started" or (waits_s is None and not has_checks):
-            return False
-        if has_checks:
-            self.checked.append(job)
-        if not job.tries and not self._is_searched(job):
-            self.searches.append(job)
-            return True
-        is_early = waited_s < max((waits_s or {}).values(), default=0.0) or not self.checks.has_cleared(job)
-        return is_early and not self._runs(job)
-
-    def _runs(self, job: Job) -> bool:
-        return not job.tries and self._is_searched(job) and self._services[job.sid].was_found_running
-
-    def _is_searched(self, job: Job) -> bool:
-        return self._services[job.sid].searched_request == job.request_id
-
-    def list_unchecked(self) -> list[Job]:
-        """The starts that still wait for their search, or for node checks."""
-        searched = {job.sid for job in self.searches}
-        return [
-            job for job in self.checked if job.sid in searched or not (self._runs(job) or self.checks.has_cleared(job))
-        ]
-
-    def list_held(self) -> list[str]:
-        """The services that wait for node checks, and that their search has not found running.
-
-        A search that has failed counts, too. It is not repeated, so the service would wait without any warning.
-        """
-        return [job.sid for job in self.list_unchecked() if job.tries or self._is_searched(job)]
-
-    def record_searches(self, answers: Mapping[str, str], duties: NodeDuties) -> None:
-        """Keep the answers for this node's current requests."""
-        for sid, record in duties.local_records:
-            if answer := answers.get(record.request_id):
-                self._services[sid].searched_request = record.request_id
-                self._services[sid].was_found_running = answer == "running"
-        self.searches = [job for job in self.searches if job.request_id not in answers]
