@@ -10,11 +10,12 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.checks import UNMONITORED
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS, Wait, dump
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.manager.node_lifecycle import timing_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import WHOLE, Document, Snapshot
 from tests.unit.admin.cli.fake_cluster import NODES, make_report, resource
 
@@ -59,6 +60,12 @@ class Example(Struct, frozen=True):
 
     def list_conditions(self) -> list[Condition]:
         return list(find_conditions(self.build_view()))
+
+
+def report_pause(cause: Cause, pause_s: float) -> dict[str, Any]:
+    """Return the fields by which an LRM reports a pause of proc:web, whether or not its request is answered."""
+    wait = dump(Wait(Reason(cause, WEB, "it has failed"), pause_s))
+    return {"waits": {"1": wait, "2": wait}}
 
 
 def in_state(state: str, documents: Mapping[str, Any] = {}, **changes: Any) -> Example:

@@ -15,7 +15,7 @@ pytestmark = [needs("bash", "curl"), pytest.mark.slow, pytest.mark.timed, pytest
 def normalise(lines: list[str]) -> list[str]:
     """Return the words without their numbers, because times and the choice among equal nodes differ between runs."""
     text = re.sub(r"\d[\d.]*", "N", " ".join(" ".join(lines).split()))
-    return text.replace("attempt now", "attempt in N s").split()
+    return text.replace("attempt follows", "attempt in N s").split()
 
 
 def test_output_is_that_on_the_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -45,6 +45,7 @@ from hacore.core.documents.schema import (
     Resource,
     ServiceRecord,
     Status,
+    Wait,
     is_from_this_boot,
     join_names,
     lrm_key,
@@ -233,6 +234,8 @@ class ServiceStatus(Struct, frozen=True):
     """For a new service, by other node: whether the service runs there; "" until the node reports."""
     action: ActionStatus | None = None
     """The slow start or stop that its node is running."""
+    wait: Wait | None = None
+    """Why its node holds its next start, stop or move back."""
 
 
 class SecondCopy(Struct, frozen=True):
@@ -554,6 +557,7 @@ class ClusterView(Struct, frozen=True, dict=True):
                 returns_to=returns.get(sid),
                 failed_move=move_problem if sid in returns and record.failed_target else None,
                 start_order=waits.get(sid),
+                wait=self.get_wait(sid),
                 busy=lrm.busy.get(sid),
                 shortage=get_reason(self.rejections.get(sid, ()), ROOM) or None,
                 node_check=None if replica_wait else held.get(sid),
@@ -682,7 +686,7 @@ class ClusterView(Struct, frozen=True, dict=True):
                     problems[sid] = replace(failure, cause=f"the check of {sid} fails on {node}: {failure.cause}")
             elif stop := self.describe_failing_stop(sid, record):
                 problems[sid] = stop
-            elif problem := find_problem(lrms, record, sid, self.timing):
+            elif problem := find_problem(lrms, record, sid):
                 problems[sid] = _describe_problem(self, sid, problem, record)
             elif record.state in {"request_stop", "stopped"}:  # the record keeps its failed nodes
                 continue
@@ -703,7 +707,24 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     def describe_restart(self, sid: str) -> str:
         """Return the outlook of a service that is down; "" if the warning of its crash loop states the pause."""
-        return "" if self.is_crashing(sid) and self.manager.crash_loops[sid].is_down else "it is started again"
+        return "" if self.is_crashing(sid) and self.manager.crash_loops[sid].is_down else self.describe_pause(sid)
+
+    def describe_pause(self, sid: str) -> str:
+        """Return that the service is started again, and after which pause, if its node has reported one."""
+        pause_s = self.get_pause_s(sid, Cause.CRASH_PAUSE)
+        return f"it is started again after a pause of {pause_s:g} s" if pause_s else "it is started again"
+
+    def get_wait(self, sid: str) -> Wait | None:
+        """Return why the service's node holds its next job back; None without a current report of that."""
+        record = self.manager.services.get(sid)
+        if record is None or not self.has_current_report(record.node):
+            return None
+        return self.lrms[record.node].waits.get(record.request_id)
+
+    def get_pause_s(self, sid: str, cause: Cause) -> float:
+        """Return the length of the pause for which the service waits, if it has this cause; otherwise 0."""
+        wait = self.get_wait(sid)
+        return wait.pause_s if wait and wait.reason.code is cause else 0.0
 
     def describe_failing_stop(self, sid: str, record: ServiceRecord) -> Condition | None:
         """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
@@ -848,16 +869,20 @@ def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, reco
     reason = problem.reason
     if problem.is_cleanup:
         return view.describe_stuck(sid, f"{sid} has failed on {node}, cannot be stopped", reason)
-    if problem.next_attempt_at_s is None:
+    if problem.failed_at_s is None:
         return describe_failure(
             sid, f"{sid} cannot be monitored on {node}", reason, "it is left alone, and checked again"
         )
     if not problem.has_start_failed:
         return describe_failure(sid, f"{sid} has failed on {node}", reason, view.describe_restart(sid))
     nodes = [] if record.failed_cycles else [*record.failed_nodes, node]
-    wait_s = problem.next_attempt_at_s - view.time_of_day_s
-    outlook = f"another attempt in {wait_s:.0f} s" if wait_s >= 1 else "another attempt now"
-    if wait_s < 1 and view.is_crashing(sid):
+    pause_s = view.get_pause_s(sid, Cause.RETRY_PAUSE)
+    left_s = problem.failed_at_s + pause_s - view.time_of_day_s
+    if pause_s and left_s >= 1:
+        outlook = f"another attempt in {left_s:.0f} s"
+    elif view.is_crashing(sid):
         outlook = ""  # a pause may come first, which the warning of the crash loop states
+    else:
+        outlook = "another attempt follows"
     failure = describe_failure(sid, view.describe_attempts(sid, nodes), reason, outlook)
     return failure if {*nodes} == {node} else replace(failure, cause=f"on {node}, {failure.cause}")

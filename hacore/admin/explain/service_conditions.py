@@ -22,10 +22,10 @@ from hacore.core.documents.node_reports import (
     read_stable_names,
     sizes_of,
 )
-from hacore.core.documents.schema import UNREADABLE, ServiceRecord, join_names
+from hacore.core.documents.schema import UNREADABLE, ServiceRecord, Wait, join_names
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
-from hacore.core.manager.remedies import explain_sparing_for_stop, find_restart_pause_s, find_stable_run_s
+from hacore.core.manager.remedies import explain_sparing_for_stop, find_stable_run_s
 from hacore.core.manager.start_order import STOPPING_STATES, describe_requirement, find_awaited_stops
 from hacore.core.protocol.reasons import Cause, Reason
 
@@ -52,7 +52,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
         loop = view.manager.crash_loops[sid]
         outlook = f"it counts as stable after a run of {find_stable_run_s(loop, view.timing):g} s"
         if loop.is_down:
-            outlook = f"it is started again after a pause of {find_restart_pause_s(loop.crashes, view.timing):g} s"
+            outlook = view.describe_pause(sid)
         failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.explain(), outlook)
         yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)
@@ -310,6 +310,8 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
         yield failure
     elif service.start_order:
         yield _describe_start_order(view, sid, service.start_order)
+    elif service.wait and not (service.node_check or service.observed == "down" or view.is_crashing(sid)):
+        yield _describe_wait(sid, service.node, service.wait)
     elif service.returns_to and not service.failed_move:
         yield _describe_delayed_return(view, sid, service.returns_to)
     if record and record.is_move_held:  # it may have caused a later problem, so both are shown
@@ -328,6 +330,11 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
         yield WarningCode.RESTART_NEEDED(
             sid, f"{sid} still runs with its old configuration", f"run `hacore restart {sid}`"
         )
+
+
+def _describe_wait(sid: str, node: str, wait: Wait) -> Condition:
+    outlook = f"it continues after a pause of {wait.pause_s:g} s" if wait.pause_s else ""
+    return WarningCode.STEP_PENDING(sid, f"{sid} waits on {node}", cause=wait.reason.describe(sid), outlook=outlook)
 
 
 def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Condition:

@@ -50,7 +50,6 @@ from hacore.core.documents.schema import (
     settings_of,
     static_stats_of,
 )
-from hacore.core.protocol.durations import Timing, start_pause_s
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import ENDED_THREAD, JSON, STATE_DISK, Health, Snapshot
 
@@ -355,17 +354,15 @@ class ServiceProblem(Struct, frozen=True):
 
     node: str
     reason: Reason
-    next_attempt_at_s: float | None
-    """The time of day of the next start; None if the service was running and cannot be monitored."""
+    failed_at_s: float | None
+    """The time of day of the failure; None if the service was running and cannot be monitored."""
     is_cleanup: bool = False
     """Whether the service is broken and could not be stopped."""
     has_start_failed: bool = True
     """False if the service has failed while it ran, and no start has failed since."""
 
 
-def find_problem(
-    lrms: Mapping[str, LrmStatus], record: ServiceRecord, sid: str, timing: Timing
-) -> ServiceProblem | None:
+def find_problem(lrms: Mapping[str, LrmStatus], record: ServiceRecord, sid: str) -> ServiceProblem | None:
     """Return the last problem of a service that should run, None if there is none. ``lrms`` is by node."""
     if record.state != "started" and not (record.state == "relocate" and record.node in record.failed_nodes):
         return None
@@ -377,10 +374,7 @@ def find_problem(
         return None
     node, last = max(problems.items(), key=lambda item: item[1].at_s)
     tries = last.tries if node == record.node else 0
-    next_attempt_at_s = last.at_s + start_pause_s(timing, record.failed_cycles + tries)
-    return ServiceProblem(
-        node, last.explain(), next_attempt_at_s, has_start_failed=tries > 0 or record.has_failed_starts
-    )
+    return ServiceProblem(node, last.explain(), last.at_s, has_start_failed=tries > 0 or record.has_failed_starts)
 
 
 def describe_defects(snapshot: Snapshot, node: str) -> str:

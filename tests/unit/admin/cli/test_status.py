@@ -114,6 +114,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
     assert report["commands"] == [{"id": 9, "text": "stop proc:a 10"}]
     assert report["services"]["proc:b"] == {
         "shortage": None,
+        "wait": None,
         "observed": None,
         "followed": False,
         "members": [],

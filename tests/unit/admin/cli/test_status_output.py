@@ -33,6 +33,7 @@ from tests.support.condition_examples import (
     Example,
     in_state,
     make_rule,
+    report_pause,
     with_health,
     with_members,
 )
@@ -67,6 +68,7 @@ def report_crashes(reason: Reason, **more: bool) -> dict[str, Any]:
 
 
 NOT_FOUND = report_problem(Reason(Cause.OTHER, "", "/usr/bin/ngnix: not found (exit code 127)"))
+PAUSED = report_pause(Cause.RETRY_PAUSE, 4)
 FAILED_EVERYWHERE = {**UNANSWERED, "failed_cycles": 3}
 
 
@@ -100,7 +102,7 @@ NO_USER = report_problem(
 EXIT = Reason(Cause.OTHER, WEB, "exited right after its start", "bad option; use -p")
 CRASHING = in_state(
     "started",
-    lrm=report_problem(EXIT),
+    lrm=report_problem(EXIT) | report_pause(Cause.CRASH_PAUSE, 2),
     status=report_crashes(EXIT, is_down=True),
 )
 NO_SECRET = {
@@ -129,8 +131,8 @@ DETAILS = ("status", f"status {WEB}", "status --check")
 SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "all is well": (with_others(GROUP, DB), *DETAILS, "status --verbose", f"status {WEB} --check", "status proc:wbe"),
     "a long name": (with_others(Example(), LONG), "status"),
-    "the command is misspelt": (with_others(Example(record=FAILED_EVERYWHERE, lrm=NOT_FOUND), DB), *DETAILS),
-    "the user does not exist": (Example(record=FAILED_EVERYWHERE, lrm=NO_USER), f"status {WEB}"),
+    "the command is misspelt": (with_others(Example(record=FAILED_EVERYWHERE, lrm=NOT_FOUND | PAUSED), DB), *DETAILS),
+    "the user does not exist": (Example(record=FAILED_EVERYWHERE, lrm=NO_USER | PAUSED), f"status {WEB}"),
     "it keeps crashing": (CRASHING, f"status {WEB}"),
     "it has crashed on each node": (
         replace(CRASHING, record={**CRASHING.record, "failed_nodes": ["node3", "node2"]}),
@@ -176,7 +178,7 @@ def shown(monkeypatch: pytest.MonkeyPatch) -> list[Example]:
         return replace(view, votes=Votes(3, {node: 1 for node in NODES if view.is_online(node)}))
 
     def read_history(_: object) -> ClusterHistory:
-        return ClusterHistory([*HISTORY, FAILED_START] if examples[-1].lrm == NOT_FOUND else HISTORY)
+        return ClusterHistory([*HISTORY, FAILED_START] if examples[-1].lrm == NOT_FOUND | PAUSED else HISTORY)
 
     monkeypatch.setattr(status_reader.StatusReader, "read_view", read_view)
     monkeypatch.setattr("hacore.admin.cli.status_commands.read_history", read_history)

@@ -20,6 +20,7 @@ from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
 from hacore.core.documents.schema import RESOURCES, RULES, UPDATE
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
+from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import Document, Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.proxmox.backend import CorosyncError
@@ -45,6 +46,7 @@ from tests.support.condition_examples import (
     in_state,
     make_etcd,
     make_rule,
+    report_pause,
     with_copy,
     with_members,
     with_replica,
@@ -112,9 +114,11 @@ def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None
     assert explain(view, ClusterHistory(), WEB).obstacles
 
 
-def after_failure(tries: int = 0, result: str = "", **record: object) -> Example:
+def after_failure(tries: int = 0, result: str = "", pause_s: float = 0, **record: object) -> Example:
     """An operation has failed on node1, which may have answered the master's request with ``result``."""
     lrm = {"results": {"1": result} if result else {}, "problems": {WEB: {**PROBLEM, "tries": tries}}}
+    if pause_s:
+        lrm |= report_pause(Cause.RETRY_PAUSE, pause_s)
     return Example(record={"running": False, **record}, lrm=lrm)
 
 
@@ -131,9 +135,15 @@ def with_departure(is_switched_off: bool) -> Example:
 FAILING_STOP = {"problems": {WEB: {**PROBLEM, "is_for_shutdown": True}}}
 WARNINGS = [
     (after_failure(), "has failed on node1: no space left; it is started again"),
-    (after_failure(tries=9), "could not be started on node1: no space left; another attempt in "),
-    (after_failure(failed_nodes=["node2"]), "started on node2 and node1: on node1, no space left; another attempt now"),
-    (after_failure(failed_cycles=9), "could not be started on any node: on node1, no space left; another attempt in "),
+    (after_failure(tries=9, pause_s=60), "could not be started on node1: no space left; another attempt in "),
+    (
+        after_failure(failed_nodes=["node2"]),
+        "started on node2 and node1: on node1, no space left; another attempt follows",
+    ),
+    (
+        after_failure(failed_cycles=9, pause_s=60),
+        "could not be started on any node: on node1, no space left; another attempt in ",
+    ),
     (after_failure(result="unknown", running=True), "cannot be monitored on node1: no space left; it is left alone"),
     (after_failure(state="relocate", target="node2", failed_nodes=["node1"]), "on node1: no space left"),
     (after_failure(node="node2", failed_nodes=["node1"]), "on node1: no space left"),
