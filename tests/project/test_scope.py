@@ -17,8 +17,8 @@ from hacore.core.operations.driver import ServiceDriver
 
 SCOPE = {
     "commands": 60,
-    "options": 318,
-    "settings of a service": 12,
+    "options": 320,
+    "settings of a service": 13,
     "settings of the cluster, with its timing": 18,
     "codes": 112,
     "methods that a driver must have": 6,

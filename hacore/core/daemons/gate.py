@@ -104,7 +104,8 @@ class GateTurn(Struct):
             began_s = self.now_s
         else:
             return None
-        pause_s = find_restart_pause_s(crashes, service.timing)
+        delay_s = self.duties.resource_or_default(service.sid).restart_delay_s
+        pause_s = max(delay_s, find_restart_pause_s(crashes, service.timing))
         return self._find_pause(Cause.CRASH_PAUSE, "it has crashed", began_s, pause_s)
 
     def find_retry_pause(self) -> Wait | None:

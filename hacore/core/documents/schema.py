@@ -219,6 +219,9 @@ class ServiceConfig(Struct):
     priority: Annotated[int, Setting("If not all services fit, higher ones come first; 0 if unset.")] = 0
     rebalance: Annotated[bool, Setting("Allow moves that even out the load.")] = True
     crash_limit: Annotated[int, Setting("Try another node at each Nth crash in a row; 3 if unset or 0.", minimum=0)] = 0
+    restart_delay_s: Annotated[
+        float, Setting("Wait at least this long before the start after a crash.", minimum=0, level=1)
+    ] = 0.0
     config: dict[str, Any] = {}
     """The settings of the service's type."""
     health: dict[str, Any] = {}

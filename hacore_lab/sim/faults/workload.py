@@ -53,6 +53,7 @@ from hacore_lab.sim.simulator import Simulator
 SETTING_VALUES: Mapping[str, Sequence[Any]] = {
     "max_restart": (0, 3),
     "crash_limit": (1, 2, 5),
+    "restart_delay_s": (0.0, 5.0),
     "comment": ("a note",),
     "memory": ("", "2G", "4G", "6G"),
     "cpus": (1.0, 4.0),

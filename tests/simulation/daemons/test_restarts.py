@@ -5,6 +5,7 @@ from itertools import pairwise
 import pytest
 
 from hacore.core.documents.schema import Resource
+from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import Start
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
@@ -76,3 +77,40 @@ def test_each_pause_counts_from_the_crash(kind: str) -> None:
     cluster.regain_store()
     cluster.run(10)
     assert cluster.show(cluster.sid).exits == 6
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_restart_delay_holds_for_each_kind_of_restart(kind: str) -> None:
+    cluster = RestartCluster(kind, restart_delay_s=60)
+    assert 60 <= cluster.measure_restart_s() < 60 + 2 * cluster.timing.monitor_s
+
+
+@pytest.mark.parametrize("kind", ["request", "repair"])
+def test_status_shows_the_pause_until_it_ends(kind: str) -> None:
+    cluster = RestartCluster(kind, restart_delay_s=60)
+    cluster.crash(cluster.sid, cluster.part)
+    for _ in range(5):
+        cluster.run(11)
+        shown = cluster.show(cluster.sid)
+        assert shown.wait
+        assert (shown.running, shown.wait.reason.code, shown.wait.pause_s) == (False, Cause.CRASH_PAUSE, 60)
+        assert all(part.state == "running" for part in shown.members[:-1])
+    cluster.run(20)
+    shown = cluster.show(cluster.sid)
+    assert (shown.running, shown.wait, shown.exits) == (True, None, 1)
+
+
+@pytest.mark.parametrize("kind", ["request", "repair"])
+def test_stop_and_start_end_the_delay(kind: str) -> None:
+    cluster = RestartCluster(kind, restart_delay_s=600)
+    cluster.crash(cluster.sid, cluster.part)
+    cluster.run(10)
+    cluster.stop(cluster.sid)
+    cluster.request(cluster.sid, "started")
+    cluster.wait_for_running(cluster.sid)
+
+
+def test_failover_has_no_delay() -> None:
+    cluster = RestartCluster("request", restart_delay_s=600)
+    cluster.power_off("n2")
+    cluster.wait_for_recovery(cluster.sid, "n2", 60)
