@@ -10,7 +10,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.checks import UNMONITORED
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS, Wait, dump
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS, JobWait, dump
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.manager.node_lifecycle import timing_key
@@ -64,7 +64,7 @@ class Example(Struct, frozen=True):
 
 def report_pause(cause: Cause, pause_s: float) -> dict[str, Any]:
     """Return the fields by which an LRM reports a pause of proc:web, whether or not its request is answered."""
-    wait = dump(Wait(Reason(cause, WEB, "it has failed"), pause_s))
+    wait = dump(JobWait(Reason(cause, WEB, "it has failed"), pause_s))
     return {"waits": {"1": wait, "2": wait}}
 
 

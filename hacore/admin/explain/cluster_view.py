@@ -41,11 +41,11 @@ from hacore.core.documents.schema import (
     SETTINGS,
     UNREADABLE,
     Command,
+    JobWait,
     LrmStatus,
     Resource,
     ServiceRecord,
     Status,
-    Wait,
     is_from_this_boot,
     join_names,
     lrm_key,
@@ -234,7 +234,7 @@ class ServiceStatus(Struct, frozen=True):
     """For a new service, by other node: whether the service runs there; "" until the node reports."""
     action: ActionStatus | None = None
     """The slow start or stop that its node is running."""
-    wait: Wait | None = None
+    wait: JobWait | None = None
     """Why its node holds its next start, stop or move back."""
 
 
@@ -714,7 +714,7 @@ class ClusterView(Struct, frozen=True, dict=True):
         pause_s = self.get_pause_s(sid, Cause.CRASH_PAUSE)
         return f"it is started again after a pause of {pause_s:g} s" if pause_s else "it is started again"
 
-    def get_wait(self, sid: str) -> Wait | None:
+    def get_wait(self, sid: str) -> JobWait | None:
         """Return why the service's node holds its next job back; None without a current report of that."""
         record = self.manager.services.get(sid)
         if record is None or not self.has_current_report(record.node):

@@ -22,7 +22,7 @@ from hacore.core.documents.node_reports import (
     read_stable_names,
     sizes_of,
 )
-from hacore.core.documents.schema import UNREADABLE, ServiceRecord, Wait, join_names
+from hacore.core.documents.schema import UNREADABLE, JobWait, ServiceRecord, join_names
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_stable_run_s
@@ -332,7 +332,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
         )
 
 
-def _describe_wait(sid: str, node: str, wait: Wait) -> Condition:
+def _describe_wait(sid: str, node: str, wait: JobWait) -> Condition:
     outlook = f"it continues after a pause of {wait.pause_s:g} s" if wait.pause_s else ""
     return WarningCode.STEP_PENDING(sid, f"{sid} waits on {node}", cause=wait.reason.describe(sid), outlook=outlook)
 

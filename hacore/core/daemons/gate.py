@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.local_checks import NodeChecks
 from hacore.core.daemons.local_service import LocalService
-from hacore.core.documents.schema import ServiceRecord, Wait
+from hacore.core.documents.schema import JobWait, ServiceRecord
 from hacore.core.manager.remedies import find_restart_pause_s
 from hacore.core.protocol.durations import start_pause_s
 from hacore.core.protocol.reasons import Cause, Reason
@@ -38,7 +38,7 @@ class GateTurn(Struct):
     """See the fact CHECK_DUE."""
     row: Row | None = None
     """The row that has fired last."""
-    wait: Wait | None = None
+    wait: JobWait | None = None
 
     @property
     def job(self) -> Job:
@@ -80,19 +80,19 @@ class GateTurn(Struct):
 
     # ------------------------------------------------------------------- obstacles: each returns why the job waits
 
-    def find_second_copy(self) -> Wait | None:
+    def find_second_copy(self) -> JobWait | None:
         if not self.service.is_copy_stopping:
             return None
-        return Wait(Reason(Cause.SECOND_COPY, self.service.sid, "a second copy is being stopped"))
+        return JobWait(Reason(Cause.SECOND_COPY, self.service.sid, "a second copy is being stopped"))
 
-    def find_stop_pause(self) -> Wait | None:
+    def find_stop_pause(self) -> JobWait | None:
         stops = self.service.failed_stops
         if not stops.count or stops.request_id != self.job.request_id:
             return None
         pause_s = start_pause_s(self.service.timing, stops.count)
         return self._find_pause(Cause.STOP_PAUSE, "its stop has failed", stops.last_s, pause_s)
 
-    def find_crash_pause(self) -> Wait | None:
+    def find_crash_pause(self) -> JobWait | None:
         service = self.service
         loop = service.report.get_crash_loop(self.duties)
         if loop.is_down:
@@ -108,7 +108,7 @@ class GateTurn(Struct):
         pause_s = max(delay_s, find_restart_pause_s(crashes, service.timing))
         return self._find_pause(Cause.CRASH_PAUSE, "it has crashed", began_s, pause_s)
 
-    def find_retry_pause(self) -> Wait | None:
+    def find_retry_pause(self) -> JobWait | None:
         service = self.service
         tries = service.failed_starts.count_for(self.record.request_id)
         failures = tries + self.record.failed_stops
@@ -120,46 +120,46 @@ class GateTurn(Struct):
         pause_s = start_pause_s(service.timing, failures)
         return self._find_pause(Cause.RETRY_PAUSE, "the last attempt has failed", began_s, pause_s)
 
-    def _find_pause(self, code: Cause, text: str, began_s: float, pause_s: float) -> Wait | None:
+    def _find_pause(self, code: Cause, text: str, began_s: float, pause_s: float) -> JobWait | None:
         if self.now_s - began_s >= pause_s:
             return None
-        return Wait(Reason(code, self.service.sid, text), pause_s)
+        return JobWait(Reason(code, self.service.sid, text), pause_s)
 
-    def find_search(self) -> Wait | None:
+    def find_search(self) -> JobWait | None:
         sid = self.service.sid
         may_wait = sid in self.duties.ordered_starts.waits_s or self.checks.rules.checks_of(sid)
         if not may_wait or self.is_searched():
             return None
-        return Wait(Reason(Cause.AWAITS_SEARCH, sid, "it is not known yet whether it runs already"))
+        return JobWait(Reason(Cause.AWAITS_SEARCH, sid, "it is not known yet whether it runs already"))
 
-    def find_earlier_service(self) -> Wait | None:
+    def find_earlier_service(self) -> JobWait | None:
         limits_s = self.duties.ordered_starts.waits_s.get(self.service.sid)
         if not limits_s or self.job.tries:
             return None
         return self._find_awaited(Cause.AWAITS_START, "it must start first", limits_s)
 
-    def find_dependent(self) -> Wait | None:
+    def find_dependent(self) -> JobWait | None:
         return self._find_awaited(Cause.AWAITS_STOP, "it must stop first", self.duties.find_earlier_stops(self.job))
 
-    def _find_awaited(self, code: Cause, text: str, limits_s: Mapping[str, float]) -> Wait | None:
+    def _find_awaited(self, code: Cause, text: str, limits_s: Mapping[str, float]) -> JobWait | None:
         for other, limit_s in limits_s.items():
             if self.waited_s < limit_s:
-                return Wait(Reason(code, other, text))
+                return JobWait(Reason(code, other, text))
         return None
 
-    def find_failing_check(self) -> Wait | None:
+    def find_failing_check(self) -> JobWait | None:
         name = self.checks.find_failing(self.service.sid)
-        return Wait(Reason(Cause.AWAITS_CHECK, name, "this check does not pass")) if name else None
+        return JobWait(Reason(Cause.AWAITS_CHECK, name, "this check does not pass")) if name else None
 
-    def find_pending_check(self) -> Wait | None:
+    def find_pending_check(self) -> JobWait | None:
         if self.checks.has_cleared(self.job):
             return None
-        return Wait(Reason(Cause.AWAITS_CHECK, self.service.sid, "its node checks must pass once more"))
+        return JobWait(Reason(Cause.AWAITS_CHECK, self.service.sid, "its node checks must pass once more"))
 
-    def find_target(self) -> Wait | None:
+    def find_target(self) -> JobWait | None:
         if not self.duties.is_too_early(self.record) or self.job.is_target_overdue:
             return None
-        return Wait(Reason(Cause.AWAITS_TARGET, self.record.target, "it is not ready to take the service"))
+        return JobWait(Reason(Cause.AWAITS_TARGET, self.record.target, "it is not ready to take the service"))
 
     # --------------------------------------------------------------------------------------------------- actions
 
@@ -183,7 +183,7 @@ class GateTurn(Struct):
         self.due_job = replace(self.job, is_start_withheld=True)
 
 
-_OBSTACLES: dict[Fact, Callable[[GateTurn], Wait | None]] = {
+_OBSTACLES: dict[Fact, Callable[[GateTurn], JobWait | None]] = {
     protocol.COPY_STOPPING: GateTurn.find_second_copy,
     protocol.STOP_PAUSE: GateTurn.find_stop_pause,
     protocol.AWAITS_SEARCH: GateTurn.find_search,

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.checks import is_ready
-from hacore.core.documents.schema import CrashLoop, LrmStatus, Wait, member_key
+from hacore.core.documents.schema import CrashLoop, JobWait, LrmStatus, member_key
 from hacore.core.protocol.requests import Busy, Health, Job, Outcome, Problem, Purpose
 
 _NO_CRASHES = CrashLoop()
@@ -24,7 +24,7 @@ class RequestAnswer(Struct):
     is_not_running: bool = False
     health: Mapping[str, Health] | None = None
     crash_loop: CrashLoop | None = None
-    wait: Wait | UnsetType | None = UNSET
+    wait: JobWait | UnsetType | None = UNSET
 
     @property
     def has_news(self) -> bool:
@@ -78,7 +78,7 @@ class ServiceReport(Struct):
         health = self.answers.get(request_id, _NO_ANSWER).health
         return duties.lrm_status.health.get(request_id, {}) if health is None else health
 
-    def get_wait(self, request_id: str, duties: NodeDuties) -> Wait | None:
+    def get_wait(self, request_id: str, duties: NodeDuties) -> JobWait | None:
         wait = self.answers.get(request_id, _NO_ANSWER).wait
         return duties.lrm_status.waits.get(request_id) if wait is UNSET else wait
 
@@ -168,7 +168,7 @@ class ServiceReport(Struct):
         if record and loop != self.get_crash_loop(duties):
             self.edit_answer(record.request_id).crash_loop = loop
 
-    def record_wait(self, wait: Wait | None, duties: NodeDuties) -> None:
+    def record_wait(self, wait: JobWait | None, duties: NodeDuties) -> None:
         record = duties.status.services.get(self.sid)
         if record and wait != self.get_wait(record.request_id, duties):
             self.edit_answer(record.request_id).wait = wait

@@ -140,6 +140,7 @@ _LRM_PARTS = (
     "busy",
     "cleared",
     "start_ids",
+    "waits",
     "crash_loops",
     "side_effects/*",
     "holders",

@@ -482,7 +482,7 @@ class Status(Struct, omit_defaults=True):
         return frozenset(NodeFailure(node, sid) for node, counts in self.failures.items() for sid in counts)
 
 
-class Wait(Struct, frozen=True, omit_defaults=True):
+class JobWait(Struct, frozen=True, omit_defaults=True):
     """Why the next job of a service does not begin: the reason from a row of the gate table."""
 
     reason: Reason
@@ -522,7 +522,7 @@ class LrmStatus(Struct):
     """By service: what has appeared on this node during its starts. See hacore.core.documents.unowned."""
     crash_loops: dict[str, CrashLoop] = {}
     """By request id: a change of the service's entry in ``Status.crash_loops``."""
-    waits: dict[str, Wait] = {}
+    waits: dict[str, JobWait] = {}
     """By request id, for operators. An LRM of release 0.3.0 reports none."""
 
     def is_paused(self, sid: str) -> bool:
