@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from enum import Enum, auto
+from enum import IntEnum, auto
 from functools import cached_property
 
 from msgspec import Struct, field
@@ -34,7 +34,7 @@ MAX_CHECKS = 256
 _STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})
 
 
-class Pool(Enum):
+class Pool(IntEnum):
     """A kind of job. Each has its own limit of workers, so that none starves another."""
 
     CHECKS = auto()
@@ -140,8 +140,10 @@ class NodeDuties(Struct, frozen=True, dict=True):
         return select_unowned(self.node, appeared, self.status.services, self.resources)
 
     def _list_unrelated(self, sid: str) -> tuple[str, ...]:
-        declared = (name for name in self.lrm_status.side_effects.get(sid, ()) if name in self._declared)
-        return *self.resource_or_default(sid).dismissed, *declared
+        unrelated = tuple(self.resource_or_default(sid).dismissed)
+        if appeared := self.lrm_status.side_effects.get(sid):
+            unrelated += tuple(name for name in appeared if name in self._declared)
+        return unrelated
 
     def is_fence_requested(self) -> bool:
         return self.status.nodes.get(self.node) == "fence" or any(
@@ -223,7 +225,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
         if is_check(job):
             return Pool.CHECKS
         resource = self.resources.get(job.sid)
-        if job.state == "migrate" or (resource and parse_memory(resource.memory or "0")):
+        if job.state == "migrate" or (resource and resource.memory and parse_memory(resource.memory)):
             return Pool.HEAVY
         return Pool.LIGHT if job.sid.partition(":")[0] in self._light_types else Pool.HEAVY
 

@@ -65,7 +65,7 @@ class GateTurn(Struct):
 
     def is_unchecked(self) -> bool:
         """Whether the job is a requested start that needs node checks, and waits for them or for its search."""
-        if self.job.state != "started" or not self.checks.rules.checks_of(self.service.sid):
+        if self.job.state != "started" or not self.checks.list_needed(self.service.sid):
             return False
         return not self.is_searched() or (self.may_start() and not self.checks.has_cleared(self.job))
 
@@ -127,7 +127,7 @@ class GateTurn(Struct):
 
     def find_search(self) -> JobWait | None:
         sid = self.service.sid
-        may_wait = sid in self.duties.ordered_starts.waits_s or self.checks.rules.checks_of(sid)
+        may_wait = sid in self.duties.ordered_starts.waits_s or self.checks.list_needed(sid)
         if not may_wait or self.is_searched():
             return None
         return JobWait(Reason(Cause.AWAITS_SEARCH, sid, "it is not known yet whether it runs already"))
@@ -139,6 +139,8 @@ class GateTurn(Struct):
         return self._find_awaited(Cause.AWAITS_START, "it must start first", limits_s)
 
     def find_dependent(self) -> JobWait | None:
+        if self.service.sid not in self.duties.required_by:
+            return None
         return self._find_awaited(Cause.AWAITS_STOP, "it must stop first", self.duties.find_earlier_stops(self.job))
 
     def _find_awaited(self, code: Cause, text: str, limits_s: Mapping[str, float]) -> JobWait | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from math import inf
 
 from msgspec import Struct
@@ -116,16 +116,20 @@ class NodeChecks:
             local.counter.check = rules.checks[name]
             local.due_s = min(local.due_s, now_s + local.counter.check.interval_s)
 
+    def list_needed(self, sid: str) -> Collection[str]:
+        """Return the names of the checks that must pass before the service starts."""
+        return self.rules.checks_of(sid) if self.checks else ()
+
     def find_failing(self, sid: str) -> str:
         """Return a check that the service needs, and whose last run has not passed; "" if there is none."""
-        for name in self.rules.checks_of(sid):
+        for name in self.list_needed(sid):
             if self.checks[name].report.state != "passing":
                 return name
         return ""
 
     def has_cleared(self, job: Job) -> bool:
         """Whether each check has passed since this start was requested: the service may have failed with its mount."""
-        names = self.rules.checks_of(job.sid)
+        names = self.list_needed(job.sid)
         return not names or all(self.checks[name].cleared.get(job.sid) == _identify_start(job) for name in names)
 
     def collect_results(self, now_s: float, revision: int) -> RequestGenerator[None]:

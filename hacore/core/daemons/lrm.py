@@ -247,7 +247,8 @@ class Lrm(Daemon):
         self.jobs.record_outcomes(self.jobs.outcomes, self.duties, self.now_s)
         if not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node):
             self.services.record_boot(self.jobs.outcomes, self.duties)
-        self.jobs.stops.report(self.duties)
+        if self.is_shutting_down:
+            self.jobs.stops.report(self.duties)
         self.jobs.outcomes = ()
 
     def run_round(self) -> RequestGenerator[Sleep | None]:

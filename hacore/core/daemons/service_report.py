@@ -58,11 +58,9 @@ class ServiceReport(Struct):
     @property
     def has_news(self) -> bool:
         """Whether a write is due. A version changes together with a result, and an obsolete problem can wait."""
-        for answer in self.answers.values():
-            if answer.has_news:
-                return True
-        entries = (self.problem, self.busy, self.cleared, self.start_id, self.side_effects)
-        return entries.count(UNSET) < len(entries) or bool(self.exits)
+        if self.exits or (self.answers and any(answer.has_news for answer in self.answers.values())):
+            return True
+        return not (self.problem is self.busy is self.cleared is self.start_id is self.side_effects is UNSET)
 
     def edit_answer(self, request_id: str) -> RequestAnswer:
         """Return the unpublished answer to a request, for a change."""
@@ -214,7 +212,7 @@ class ServiceReport(Struct):
             status.results[request_id] = result
             if holder := answer.holder or published.holders.get(request_id):
                 status.holders[request_id] = holder
-            if answer.is_not_running or request_id in published.not_running:
+            if answer.is_not_running:
                 status.not_running.append(request_id)
 
     def _add_local_entries(self, status: LrmStatus, request_id: str, duties: NodeDuties) -> None:
@@ -250,6 +248,6 @@ def merge_reports(mode: str, generation: int, reports: Iterable[ServiceReport], 
         report.add_to(status, duties)
         for key in report.exits:
             exits[key] += 1
-    status.not_running.sort()
+    status.not_running = sorted(status.results.keys() & {*status.not_running, *duties.lrm_status.not_running})
     status.exits = {key: count for key, count in sorted(exits.items()) if key.partition("/")[0] in duties.resources}
     return status
