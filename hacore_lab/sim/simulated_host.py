@@ -320,7 +320,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
     def observe(self, sid: str, config: Config) -> Observations:
         service = _find_service(sid, config)
         if service in self._services.unresponsive:
-            return _NO_ANSWER
+            raise ServiceError("its manager does not answer", sid)
         if self._is_hidden(service):
             return (Report("stopped"),)
         if symptom := self._services.faults.find_symptom(self.node, service, sid, "monitor"):

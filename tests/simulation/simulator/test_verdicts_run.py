@@ -24,7 +24,6 @@ from tests.simulation.tracing import untraced
 from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules
 
 NOT_CALLED = {
-    "driver.observe_error": "it words the error of a driver; simulated monitors return that observation themselves",
     "units.*stop*": "it follows the phases of systemd's stop, and a simulated stop has none",
     "units.is_abandoned": "the same",
     "units.list_unbound": "the same: it lists the units that need a stop request of their own",
@@ -72,6 +71,9 @@ def run_each_operation() -> None:
     settle()
     sim.nodes["n1"].side_effects.present.clear()
     settle()
+    services.unresponsive.add("ct:4")
+    settle()
+    services.unresponsive.clear()
     services.hidden.add("ct:4")
     services.upgrades.add(("n1", "unrelated"))
     cluster.give_command("relocate group:1 n2")
