@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 from pathlib import Path
 
 from hacore.core.operations.driver import Inspectable, Part, ServiceDriver, ServiceError
 from hacore.core.protocol.reasons import OUTPUT_LINES, select_last_lines
 from hacore.services.execution.helper_process import run
+from hacore.services.proc import read_log_end
 
-LOG_END_BYTES = 16384
 JOURNAL_TIMEOUT_S = 2.0
 
 
@@ -25,19 +24,6 @@ def read_last_output(driver: ServiceDriver, part: Part) -> str:
         if source:
             return _read_journal_end(part.sid, source)
     return ""
-
-
-def read_log_end(log: Path, offset: int = 0) -> str:
-    """Return the last lines that were written to a file since it had the size ``offset``. Raises OSError."""
-    with log.open("rb") as file:
-        size = file.seek(0, os.SEEK_END)
-        if offset > size:  # the log was rotated
-            offset = 0
-        position = file.seek(max(offset, size - LOG_END_BYTES))
-        text = file.read(size - position).decode(errors="replace")
-    if position > offset:  # the first line may begin within a secret, whose rest would not be recognised
-        text = text.partition("\n")[2]
-    return select_last_lines(text)
 
 
 def _read_journal_end(sid: str, source: str) -> str:

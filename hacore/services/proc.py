@@ -40,6 +40,7 @@ from hacore.core.operations.driver import (
     Starters,
     Uses,
 )
+from hacore.core.protocol.reasons import select_last_lines
 from hacore.linux import file_locks, process_search, procfs
 from hacore.linux.file_access import make_private_directory, open_lock_file, open_private
 from hacore.linux.priority import drop_protection
@@ -47,10 +48,10 @@ from hacore.linux.tasks import share_calls
 from hacore.services import footprint
 from hacore.services.execution import raise_if_cancelled, wait_until
 from hacore.services.execution.helper_process import SHELL_CANNOT_RUN_CODES, clean_environment
-from hacore.services.last_output import read_log_end
 from hacore.services.service_processes import KILL_WAIT_S, ServiceProcesses, service_file
 from hacore.services.settings import AbsolutePath, Environment, TypeSettings, read_text
 
+LOG_END_BYTES = 16384
 START_STOP_WAIT_S = 5.0 + footprint.MAX_SETTLE_S
 """How long to wait for another start or stop of the same service, in addition to the timeout of a stop."""
 EXEC_WAIT_S = 10.0
@@ -293,3 +294,16 @@ def _describe_exit(log: Path) -> MainProcess:
         return MainProcess(is_alive=False)
     cause = f"signal {-code}" if code < 0 else f"exit code {code}"
     return MainProcess(is_alive=False, text=f"its main process has ended ({cause})")
+
+
+def read_log_end(log: Path, offset: int = 0) -> str:
+    """Return the last lines that were written to a file since it had the size ``offset``. Raises OSError."""
+    with log.open("rb") as file:
+        size = file.seek(0, os.SEEK_END)
+        if offset > size:  # the log was rotated
+            offset = 0
+        position = file.seek(max(offset, size - LOG_END_BYTES))
+        text = file.read(size - position).decode(errors="replace")
+    if position > offset:  # the first line may begin within a secret, whose rest would not be recognised
+        text = text.partition("\n")[2]
+    return select_last_lines(text)

@@ -10,7 +10,8 @@ from hacore.core.operations.driver import Details, Inspectable, Part
 from hacore.core.protocol.reasons import MAX_REASON_LENGTH, Cause
 from hacore.node.runtime import workers
 from hacore.services import known_secrets
-from hacore.services.last_output import LOG_END_BYTES, read_last_output, read_log_end
+from hacore.services.last_output import read_last_output
+from hacore.services.proc import LOG_END_BYTES, read_log_end
 from tests.support.waiting import wait_until
 from tests.system.runtime.worker_node import WorkerNode
 
