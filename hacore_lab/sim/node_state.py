@@ -15,12 +15,13 @@ from hacore.core.evidence.side_effects import Baseline, Footprint
 from hacore.core.operations.driver import Config, Part, Starters
 from hacore.core.operations.footprints import SideEffectHost
 from hacore.core.protocol.requests import (
-    STATE_DISK,
+    Facility,
     Message,
     Outcome,
     PowerOutcome,
     Request,
     RequestGenerator,
+    ServiceNews,
     Sleep,
     Unavailable,
 )
@@ -91,7 +92,7 @@ class SimProcess(Struct, eq=False):
     """The next step, taken when the process is resumed."""
     sleep: Sleep | None = None
     signals: set[str] = set()
-    outcomes: list[Outcome] = []
+    outcomes: list[ServiceNews] = []
     """Outcomes of an LRM's workers that it has not yet collected."""
     copy_outcomes: list[Outcome] = []
     """The same for its stops of second copies."""
@@ -189,7 +190,7 @@ class Node(Struct, eq=False):
     can_start_lrm: bool = True
     """False: no new LRM gets to its first round, as after a broken update."""
     hanging: set[str] = set()
-    """STATE_DISK, and the services whose workers hang. A reset ends only the latter."""
+    """Facility.STATE_DISK, and the services whose workers hang. A reset ends only the latter."""
     failing_requests: set[tuple[str, type]] = set()
     """Kinds of daemons, each with a type of request for which its host raises an exception. No reset ends that."""
     boot_number: int = 0
@@ -250,7 +251,7 @@ class Node(Struct, eq=False):
     def can_work(self) -> bool:
         """Whether the node has no lasting fault that keeps it from running services while it is on."""
         has_daemons = self.can_start_lrm and not self.failing_requests
-        return self.has_watchdog and has_daemons and STATE_DISK not in self.hanging
+        return self.has_watchdog and has_daemons and Facility.STATE_DISK not in self.hanging
 
     def lose_power(self) -> None:
         """End the processes, and forget everything else that lasts only for one boot."""
@@ -259,7 +260,7 @@ class Node(Struct, eq=False):
         self.reset_reasons = ()
         self.copies = self.autostart
         self.autostart = set()
-        self.hanging &= {STATE_DISK}
+        self.hanging &= {Facility.STATE_DISK}
         for process in (*self.daemons.values(), *self.workers, *self.replica_runs):
             process.alive = False
         processes = self.daemons, self.workers, self.replica_runs, self.operations, self.saved_deadlines

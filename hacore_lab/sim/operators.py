@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from hacore.core.documents.instructions import (
-    parse_instruction,
-)
+from hacore.core.documents.instructions import parse_instruction
 from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, STATUS, Commands, Resource, dump, parse
 from hacore.core.documents.unowned import add_dismissals, unowned_of
 from hacore.core.manager import commands

@@ -21,7 +21,6 @@ from hacore.core.operations.searches import CopySearch, explain_outside_starts, 
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_service
 from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.requests import (
-    HANG_NOTICE,
     NO_ANSWER,
     AbortOperation,
     Accepted,
@@ -44,6 +43,7 @@ from hacore.core.protocol.requests import (
     FindResetReasons,
     FindServices,
     Flush,
+    HangNotice,
     Job,
     KeepAlive,
     KillServices,
@@ -225,7 +225,7 @@ class RequestHandler(PeerNetwork, Replicas):
     def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> object:
         ended = tuple(process.outcomes)
         process.outcomes = []
-        return *ended, *(Outcome("", subject, HANG_NOTICE) for subject in get_supervision(process).list_hanging())
+        return *ended, *map(HangNotice, get_supervision(process).list_hanging())
 
     def _run_check(self, lrm: SimProcess, request: RunCheck) -> Task:
         outcome = self.services.check_outcomes.get((lrm.node.name, request.name), "passed")

@@ -8,7 +8,15 @@ from math import inf
 from hacore.core.documents.checks import CheckResult
 from hacore.core.evidence.health import HealthTracker, Monitor
 from hacore.core.operations.driver import Part, ServiceError
-from hacore.core.protocol.requests import EXIT_NOTICE, PROGRESS_NOTICE, STATE_DISK, Outcome, Purpose
+from hacore.core.protocol.requests import (
+    ExitNotice,
+    Facility,
+    HangingJob,
+    HangSubject,
+    ProgressNotice,
+    Purpose,
+    ServiceNotice,
+)
 from hacore.core.supervision.parts import MONITOR_TRIES, RETRY_S, PartMachine, PartTask, Supervision, Supervisor
 from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.node_state import SimProcess
@@ -41,7 +49,7 @@ class SimulatedSupervision(Supervision):
         super().__init__(
             self._begin_task,
             HealthTracker(lambda monitor: sim.run_task(self._check_health(monitor))),
-            partial(self.give_notice, code=PROGRESS_NOTICE),
+            partial(self.give_notice, kind=ProgressNotice),
         )
         self._sim = sim
         self._lrm = lrm
@@ -81,7 +89,7 @@ class SimulatedSupervision(Supervision):
         sid = task.job.sid
         services = self._sim.services
         symptom = services.faults.find_symptom(self._node.name, sid, task.part, task.kind)
-        if sid in self._node.hanging or (task.kind != "monitor" and STATE_DISK in self._node.hanging):
+        if sid in self._node.hanging or (task.kind != "monitor" and Facility.STATE_DISK in self._node.hanging):
             return inf
         if task.kind == "monitor" and sid in services.unresponsive:
             return AGENT_TIMEOUT_S
@@ -131,18 +139,21 @@ class SimulatedSupervision(Supervision):
 
     # ----------------------------------------------------------------------------------------------------- notices
 
-    def give_notice(self, sid: str, code: str = EXIT_NOTICE) -> None:
+    def give_notice(self, sid: str, kind: type[ServiceNotice] = ExitNotice) -> None:
         """Tell the LRM that the service may have ended, or that its health has changed."""
         if self._lrm.alive:
             self._wake_worker(sid)
-            self._lrm.outcomes.append(Outcome("", sid, code, health=self.report(sid)))
+            self._lrm.outcomes.append(kind(sid, self.report(sid)))
             self._sim.wake(self._lrm)
 
-    def list_hanging(self) -> list[str]:
-        """Return STATE_DISK if that hangs, and the services whose worker waits for a task that never ends."""
+    def list_hanging(self) -> list[HangSubject]:
+        """Return the state disk if that hangs, and the jobs whose worker waits for a task that never ends."""
         endless = {task.job.sid for task in self.tasks.values() if self._find_delay_s(task) == inf}
         working = {worker.machine.job.sid for worker in self._node.workers} if endless else set()
-        return sorted((endless & working) | (self._node.hanging & {STATE_DISK}))
+        hanging: list[HangSubject] = [HangingJob(sid) for sid in sorted(endless & working)]
+        if Facility.STATE_DISK in self._node.hanging:
+            hanging.append(Facility.STATE_DISK)
+        return hanging
 
     # ----------------------------------------------------------------------------------------------- health checks
 

@@ -27,7 +27,7 @@ from hacore.core.protocol.requests import JSON, Purpose
 from hacore.core.protocol.table import FactSource, Row, Table
 from hacore.core.protocol.tables import HEARTBEAT
 from hacore.core.protocol.tables.copy_table import COPY, STOP_COPY
-from hacore_lab.trace_check.decoding import ROUNDING_S, read_valid
+from hacore_lab.trace_check.decoding import ROUNDING_S, read_valid, select_outcomes
 from hacore_lab.trace_check.reader import LOCK_PREFIX, Line, LineChecker, ProcessRun, TraceProblem
 
 REQUEST_FACTS = {
@@ -243,7 +243,7 @@ def check_steps(run: ProcessRun) -> Iterator[TraceProblem]:
         if line.is_verified_kill:
             workers.clear()
         elif line.request == "CollectOutcomes":
-            for outcome in line["answer"]:
+            for outcome in select_outcomes(line["answer"]):
                 if outcome["code"] == "unknown":  # its worker ended early; the next one starts from the beginning
                     workers.pop((outcome["sid"], outcome["request_id"]), None)
 

@@ -15,6 +15,7 @@ from hacore.core.protocol.requests import (
     Conflict,
     LeaseMessage,
     Message,
+    Notice,
     Observation,
     Outcome,
     PowerOutcome,
@@ -47,7 +48,6 @@ def as_recorded(value: object) -> Any:
 _ANSWER_TYPES: dict[str, Any] = {
     "CollectAgreements": tuple[LeaseMessage, ...],
     "CollectLeaseRequests": tuple[LeaseMessage, ...],
-    "CollectOutcomes": tuple[Outcome, ...],
     "CollectPowerOutcomes": tuple[PowerOutcome, ...],
     "DescribeServices": dict[str, ServiceFacts],
     "FindResetReasons": tuple[str, ...],
@@ -57,8 +57,20 @@ _ANSWER_TYPES: dict[str, Any] = {
 }
 
 
+def _is_notice(entry: Mapping[str, Any]) -> bool:
+    return "notice" in entry
+
+
+def select_outcomes(answer: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the recorded answer to ``CollectOutcomes`` without the notices."""
+    return [entry for entry in answer if not _is_notice(entry)]
+
+
 def decode_answer(kind: str, raw: Any) -> Any:
     """Decode the recorded answer to a request of this kind. Raises ValidationError."""
+    if kind == "CollectOutcomes":
+        entries = msgspec.convert(raw, list[dict[str, Any]])
+        return tuple(msgspec.convert(entry, Notice if _is_notice(entry) else Outcome) for entry in entries)
     if kind in _ANSWER_TYPES:
         return msgspec.convert(raw, _ANSWER_TYPES[kind])
     if isinstance(raw, dict) and len(raw) == 1:

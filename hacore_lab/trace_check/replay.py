@@ -21,7 +21,7 @@ from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.worker import Worker
 from hacore.core.protocol.properties import REPLAY
-from hacore.core.protocol.requests import EXIT_NOTICE, HANG_NOTICE, PROGRESS_NOTICE, Job, Outcome, RequestGenerator
+from hacore.core.protocol.requests import Job, Outcome, RequestGenerator
 from hacore.node.trace.format import request_fields
 from hacore_lab.table_stepper import use_table_stepper
 from hacore_lab.trace_check.decoding import as_recorded, decode_answer
@@ -29,7 +29,6 @@ from hacore_lab.trace_check.reader import Line, LineChecker, ProcessRun, TracePr
 
 _HOST_EVENTS = ("operation_failed", "member_start", "member_stop")
 """Beginnings of the events that drivers emit, not daemons."""
-_NOTICES = frozenset({EXIT_NOTICE, HANG_NOTICE, PROGRESS_NOTICE})
 
 DAEMON_CLASSES: dict[str, type[Crm] | type[Lrm]] = {"crm": Crm, "lrm": Lrm}
 ENVELOPE_KEYS = frozenset({"t", "node", "daemon", "worker", "request_id", "answer"})
@@ -84,7 +83,8 @@ class _WorkerReplay(LineChecker):
                 self._check_worker(line.worker)
         elif line.request == "CollectOutcomes":
             for outcome in decode_answer(line.request, line["answer"]):
-                self._check_outcome(outcome)
+                if isinstance(outcome, Outcome):
+                    self._check_outcome(outcome)
         elif line.is_verified_kill:
             self.expect_jobs()
 
@@ -119,7 +119,7 @@ class _WorkerReplay(LineChecker):
             del self.workers[key]  # its host reported this for it
         elif self.jobs[key] and code == "unknown":
             self.jobs[key].popleft()  # the same, before its first request was answered
-        elif key not in self.ignored and code not in _NOTICES:
+        elif key not in self.ignored:
             self.report(REPLAY, f"no worker had the outcome {code} for {outcome.sid}, request {outcome.request_id}")
 
 

@@ -29,10 +29,7 @@ from typing import Any
 from msgspec import Struct, field
 
 from hacore.core.daemons.local_service import is_retried
-from hacore.core.documents.instructions import (
-    ConfirmOff,
-    find_instruction,
-)
+from hacore.core.documents.instructions import ConfirmOff, find_instruction
 from hacore.core.documents.schema import COMMANDS, PROPOSAL_PREFIX, RESOURCES, STATUS, lrm_key, machine_key
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
@@ -51,7 +48,7 @@ from hacore.core.protocol.properties import (
     PropertyDeclaration,
 )
 from hacore.core.protocol.requests import NO_ANSWER, Document, Purpose
-from hacore_lab.trace_check.decoding import ROUNDING_S, read_valid
+from hacore_lab.trace_check.decoding import ROUNDING_S, read_valid, select_outcomes
 from hacore_lab.trace_check.reader import (
     LOCK_PREFIX,
     NODE_DOWN_EVENTS,
@@ -125,7 +122,7 @@ def check_safety(traces: Traces, merged: MergedTrace) -> Iterator[TraceProblem]:
             (line.node, (outcome["sid"], outcome["request_id"]))
             for line in merged.lines
             if line.request == "CollectOutcomes"
-            for outcome in line["answer"]
+            for outcome in select_outcomes(line["answer"])
             if outcome["code"] == "failed" and outcome.get("holder")
         },
     )
@@ -384,7 +381,7 @@ class TraceSafetyChecker(LineChecker):
             case "EndOrphans":
                 process.has_ended_orphans = line["answer"] is True
             case "CollectOutcomes":
-                for outcome in line["answer"]:
+                for outcome in select_outcomes(line["answer"]):
                     request_id = outcome["request_id"]
                     process.workers.pop((outcome["sid"], request_id), None)
                     if Purpose.from_request_id(request_id) is not Purpose.UPKEEP:

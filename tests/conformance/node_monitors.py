@@ -87,7 +87,7 @@ class LrmMonitor(Monitor):
         elif isinstance(request, KillServices):
             self.jobs.clear()
         elif isinstance(request, CollectOutcomes):
-            self._collected += [(self.jobs.pop(outcome.sid), outcome) for outcome in answer if outcome.request_id]
+            self._collected += [(self.jobs.pop(news.sid), news) for news in answer if isinstance(news, Outcome)]
 
     def on_multiplexer_answer(self, mux: SimProcess, request: Request[Any], answer: Any) -> None:
         """Follow the multiplexer, which may carry out a call that has timed out, even during the next call."""

@@ -20,12 +20,7 @@ from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.state_machine import Evaluators, performs
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
-from hacore.core.documents.instructions import (
-    MigrateService,
-    RelocateService,
-    ServiceInstruction,
-    parse_instruction,
-)
+from hacore.core.documents.instructions import MigrateService, RelocateService, ServiceInstruction, parse_instruction
 from hacore.core.documents.rules import compile_rules, rules_of
 from hacore.core.documents.schema import (
     STALE_LOCKS,

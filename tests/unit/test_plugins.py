@@ -23,6 +23,7 @@ from hacore.core.protocol.requests import (
     Job,
     KillServices,
     Outcome,
+    ServiceNews,
     Spawn,
     Start,
 )
@@ -192,9 +193,10 @@ def test_broken_plug_in_is_refused_and_reported(install: Install, sources: list[
     assert find_driver("proc:a")
 
 
-def wait_for_outcome(collect: Callable[[], tuple[Outcome, ...]]) -> Outcome:
+def wait_for_outcome(collect: Callable[[], tuple[ServiceNews, ...]]) -> Outcome:
     while not (outcomes := collect()):  # limited by the test's timeout
         threading.Event().wait(0.002)
+    assert isinstance(outcomes[0], Outcome)
     return outcomes[0]
 
 

@@ -25,11 +25,7 @@ from hacore.admin.api.status_reader import ClusterStatus, StatusReader, view_wit
 from hacore.admin.api.store_access import Report, describe_service, open_as_operator, read, report_nothing
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
-from hacore.core.documents.instructions import (
-    DrainNode,
-    MigrateService,
-    RelocateService,
-)
+from hacore.core.documents.instructions import DrainNode, MigrateService, RelocateService
 from hacore.core.documents.schema import resources_of
 from hacore.core.errors import NotFoundError, StoreError
 from hacore.core.manager.dry_run import Plan, plan

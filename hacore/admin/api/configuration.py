@@ -16,11 +16,7 @@ from hacore.admin.api.store_access import StoreConnection, describe_service, rea
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
 from hacore.core.documents.document_catalog import list_report_keys
-from hacore.core.documents.instructions import (
-    DrainNode,
-    ResumeNode,
-    list_instructions,
-)
+from hacore.core.documents.instructions import DrainNode, ResumeNode, list_instructions
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
     drop_services,

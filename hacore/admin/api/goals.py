@@ -18,10 +18,7 @@ from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY
-from hacore.core.documents.instructions import (
-    ArmCluster,
-    list_instructions,
-)
+from hacore.core.documents.instructions import ArmCluster, list_instructions
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
 from hacore.core.documents.schema import UNREADABLE, LrmStatus, Resource, ServiceRecord, join_names, lrm_key
 from hacore.core.errors import OperationFailedError

@@ -19,7 +19,6 @@ from hacore.admin.explain.document_repair import advise_repair
 from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNOBSERVED, WAITING, is_unmonitored
 from hacore.core.documents.node_reports import (
     COPIES_REPORT,
-    HANGS_REPORT,
     REPLICAS_REPORT,
     ReplicaReport,
     ServiceProblem,
@@ -27,6 +26,7 @@ from hacore.core.documents.node_reports import (
     describe_hang,
     find_failed_check,
     find_problem,
+    hangs_of,
     read_current,
     reports_on_new_service,
     summarize_health,
@@ -76,7 +76,7 @@ from hacore.core.manager.start_order import describe_waits
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import ENDED_THREAD, STATE_DISK, WHOLE, Busy, Health, Snapshot, Votes
+from hacore.core.protocol.requests import WHOLE, Busy, Facility, HangingJob, Health, Snapshot, Votes
 
 
 class MasterStatus(Struct, frozen=True):
@@ -642,8 +642,8 @@ class ClusterView(Struct, frozen=True, dict=True):
             return self._outdated_nodes[node]
         if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
             return "that node stops its services for a shutdown"
-        if hangs := HANGS_REPORT.read(self.snapshot, node).keys() & {sid, STATE_DISK, ENDED_THREAD}:
-            return describe_hang(min(hangs))
+        if hangs := hangs_of(self.snapshot, node).keys() & {HangingJob(sid), *Facility}:
+            return describe_hang(min(hangs, key=str))
         return "no recent check has seen it run" if record.request_id in self._unconfirmed else ""
 
     @cached_property

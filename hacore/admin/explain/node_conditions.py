@@ -10,12 +10,12 @@ from hacore.admin.explain.vocabulary import NodeState, find_node_state
 from hacore.core.documents.node_reports import (
     DEVICES_REPORT,
     DISK_REPORT,
-    HANGS_REPORT,
     MOUNTS_REPORT,
     SOFTDOG_REPORT,
     TASK_REPORTS,
     describe_defects,
     describe_hang,
+    hangs_of,
 )
 from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.schema import (
@@ -115,7 +115,7 @@ def _check_defects(view: ClusterView, name: str) -> Conditions:
     reason, fencing = view.manager.spared.get(name), ""
     outlook = f"{name} is not fenced, because {reason}" if reason else ""
     has_services = any(it.node == name and it.state in _GUARDED_STATES for it in view.manager.services.values())
-    hangs = HANGS_REPORT.read(view.snapshot, name)
+    hangs = hangs_of(view.snapshot, name)
     if has_services and (hangs or reason):
         fencing = view.advise_fencing(name, "to recover its services elsewhere now")
     if defect := describe_defects(view.snapshot, name):

@@ -17,7 +17,16 @@ from hacore.core.documents.progress import describe_stall, is_stalled, mark_key,
 from hacore.core.documents.schema import Status, is_from_this_boot, lrm_of, settings_of, status_summary_of
 from hacore.core.manager.node_lifecycle import has_released_lock
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import HANG_NOTICE, JSON, STATE_DISK, Outcome, Snapshot
+from hacore.core.protocol.requests import (
+    JSON,
+    Facility,
+    HangNotice,
+    HangSubject,
+    Notice,
+    Outcome,
+    ServiceNews,
+    Snapshot,
+)
 
 WATCHDOG, NO_LRM = "watchdog", "lrm"
 """Further keys of a node's report of defects."""
@@ -92,15 +101,14 @@ class DefectReporter:
 
     def __init__(self, timing: Timing) -> None:
         self._timing = timing
-        self.hang_times: dict[str, Stopwatch] = {}
-        """By STATE_DISK, ENDED_THREAD, and service whose job hangs."""
+        self.hang_times: dict[HangSubject, Stopwatch] = {}
         self.probation_time = Stopwatch(timing)
 
-    def take_notices(self, outcomes: tuple[Outcome, ...]) -> tuple[Outcome, ...]:
-        """Note what hangs now, and return the other outcomes."""
-        hanging = sorted(outcome.sid for outcome in outcomes if outcome.code == HANG_NOTICE)
+    def take_notices(self, collected: tuple[Outcome | Notice, ...]) -> tuple[ServiceNews, ...]:
+        """Note what hangs now, and return the outcomes and the other notices."""
+        hanging = sorted((news.subject for news in collected if isinstance(news, HangNotice)), key=str)
         self.hang_times = {subject: self.hang_times.get(subject) or Stopwatch(self._timing) for subject in hanging}
-        return tuple(outcome for outcome in outcomes if outcome.code != HANG_NOTICE)
+        return tuple(news for news in collected if not isinstance(news, HangNotice))
 
     def make_reports(
         self, snapshot: Snapshot, duties: NodeDuties, now_s: float, *, can_open_watchdog: bool | None
@@ -109,7 +117,7 @@ class DefectReporter:
         node, hangs = duties.node, {}
         for subject, time in self.hang_times.items():
             time.observe(now_s, holds=True)
-            hangs[subject] = 0 < duties.settings.hang_limit_s <= time.elapsed_s
+            hangs[str(subject)] = 0 < duties.settings.hang_limit_s <= time.elapsed_s
         published = DEFECTS_REPORT.read(snapshot, node)
         defects = dict(published)
         if can_open_watchdog:
@@ -117,10 +125,10 @@ class DefectReporter:
         elif can_open_watchdog is not None:
             defects[WATCHDOG] = "its watchdog cannot be opened"
 
-        is_on_probation = STATE_DISK not in hangs and bool(published.keys() & {HANG, NO_LRM})
+        is_on_probation = Facility.STATE_DISK not in hangs and bool(published.keys() & {HANG, NO_LRM})
         self.probation_time.observe(now_s, holds=is_on_probation)
-        if hangs.get(STATE_DISK):
-            defects[HANG] = describe_hang(STATE_DISK)
+        if hangs.get(Facility.STATE_DISK):
+            defects[HANG] = describe_hang(Facility.STATE_DISK)
         elif self.probation_time.elapsed_s >= PROBATION_S:
             defects.pop(HANG, None)
             defects.pop(NO_LRM, None)

@@ -14,7 +14,7 @@ from hacore.core.daemons.local_service import LocalService, LocalServices
 from hacore.core.daemons.shutdown import ShutdownStops
 from hacore.core.documents.checks import is_ready
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
+from hacore.core.protocol.requests import ExitNotice, Job, Outcome, Purpose, ServiceNews
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables.gate_table import GATE
 
@@ -46,8 +46,8 @@ class JobQueue:
         """The jobs that were chosen together with that one."""
         self.starting: Job | None = None
         """The job whose worker is being started."""
-        self.outcomes: tuple[Outcome, ...] = ()
-        """Collected outcomes that are not yet recorded."""
+        self.outcomes: tuple[ServiceNews, ...] = ()
+        """Collected outcomes and notices that are not yet recorded."""
 
     @property
     def ready_job(self) -> Job | None:
@@ -56,15 +56,15 @@ class JobQueue:
 
     # --------------------------------------------------------------------------------------------- running jobs
 
-    def record_outcomes(self, outcomes: tuple[Outcome, ...], duties: NodeDuties, now_s: float) -> None:
+    def record_outcomes(self, outcomes: tuple[ServiceNews, ...], duties: NodeDuties, now_s: float) -> None:
         """Process the outcomes of finished workers, and exit notices."""
         self.services.note_obsolete_problems(duties)
         for outcome in outcomes:
             service = self.services[outcome.sid]
             service.report.record_health(outcome.health, duties)
-            if outcome.code == EXIT_NOTICE:
+            if isinstance(outcome, ExitNotice):
                 service.record_exit_notice(now_s)
-            else:
+            elif isinstance(outcome, Outcome):
                 service.end_job(outcome, duties, now_s)
 
     def record_kill(self) -> None:

@@ -62,6 +62,7 @@ from hacore.core.protocol.requests import (
     EmitEvent,
     FindServices,
     ListStarted,
+    Outcome,
     Read,
     RequestGenerator,
     Sleep,
@@ -243,10 +244,11 @@ class Lrm(Daemon):
             self.jobs.select_upkeep(self.duties, self.now_s, self.round_start_s)
 
     def _record_outcomes(self) -> None:
-        self.copies.note_outcomes(self.jobs.outcomes, self.duties)
+        ended = [news for news in self.jobs.outcomes if isinstance(news, Outcome)]
+        self.copies.note_outcomes(ended, self.duties)
         self.jobs.record_outcomes(self.jobs.outcomes, self.duties, self.now_s)
         if not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node):
-            self.services.record_boot(self.jobs.outcomes, self.duties)
+            self.services.record_boot(ended, self.duties)
         if self.is_shutting_down:
             self.jobs.stops.report(self.duties)
         self.jobs.outcomes = ()

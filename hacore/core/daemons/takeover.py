@@ -10,9 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
-from hacore.core.documents.instructions import (
-    ConfirmOff,
-)
+from hacore.core.documents.instructions import ConfirmOff
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import COMMANDS, FenceDevice, commands_of, dump, node_names_of, settings_of, status_of
 from hacore.core.documents.validation import DocumentFilter

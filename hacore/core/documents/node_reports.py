@@ -51,7 +51,7 @@ from hacore.core.documents.schema import (
     static_stats_of,
 )
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import ENDED_THREAD, JSON, STATE_DISK, Health, Snapshot
+from hacore.core.protocol.requests import JSON, Facility, HangingJob, HangSubject, Health, Snapshot
 
 T = TypeVar("T")
 
@@ -198,7 +198,7 @@ DEFECTS_REPORT = NodeReport("defects/", dict[str, str])
 HANG = "hang"
 """The entry of that report for an overdue hang that concerns all services of the node."""
 HANGS_REPORT = NodeReport("hangs/", dict[str, bool], Lifetime.BOOT)
-"""What hangs on the node now, a service's job or STATE_DISK, and whether that has lasted for ``hang_limit_s``."""
+"""What hangs on the node now, by service or Facility: see :func:`hangs_of`."""
 DISK_REPORT = NodeReport[str | None]("disk/", str, Lifetime.BOOT)
 """Why the disk with the node's state may refuse writes; "" if it has room."""
 MOUNTS_REPORT = NodeReport[list[str] | None]("mounts/", list[str], Lifetime.BOOT)
@@ -396,10 +396,28 @@ def read_stable_names(snapshot: Snapshot, record: ServiceRecord | None, name: st
     return DISK_NAMES_REPORT.read(snapshot, record.node).get(record.request_id, {}).get(name, [])
 
 
-def describe_hang(subject: str) -> str:
-    """Return a key of the report of hangs as a clause about the node."""
-    of_node = {STATE_DISK: "the disk with its state does not answer", ENDED_THREAD: "a part of hacore has crashed"}
-    return of_node.get(subject, f"an operation on {subject} hangs")
+def hangs_of(snapshot: Snapshot, node: str) -> dict[HangSubject, bool]:
+    """Return what hangs on the node, and whether that has lasted for ``hang_limit_s``."""
+    report = HANGS_REPORT.read(snapshot, node)
+    return {_parse_hang_subject(key): is_overdue for key, is_overdue in report.items()}
+
+
+def _parse_hang_subject(key: str) -> HangSubject:
+    try:
+        return Facility(key)
+    except ValueError:
+        return HangingJob(key)
+
+
+def describe_hang(subject: HangSubject) -> str:
+    """Return a hang as a clause about the node."""
+    match subject:
+        case HangingJob(sid):
+            return f"an operation on {sid} hangs"
+        case Facility.STATE_DISK:
+            return "the disk with its state does not answer"
+        case Facility.THREAD:
+            return "a part of hacore has crashed"
 
 
 def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:

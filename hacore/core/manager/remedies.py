@@ -15,7 +15,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang, list_working_levels
+from hacore.core.documents.node_reports import (
+    DEFECTS_REPORT,
+    HANG,
+    describe_hang,
+    hangs_of,
+    list_working_levels,
+)
 from hacore.core.documents.progress import is_stalled, name_stall
 from hacore.core.documents.schema import (
     PAIR_KEY,
@@ -31,7 +37,7 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.protocol.durations import Timing, start_pause_s
 from hacore.core.protocol.reasons import Reason
-from hacore.core.protocol.requests import Snapshot, Votes
+from hacore.core.protocol.requests import Facility, HangSubject, Snapshot, Votes
 
 # ------------------------------------------------------------------------------------- fencing of a node that is alive
 
@@ -47,9 +53,9 @@ RECURRING_FAULTS = frozenset({FAULT_PREFIX + HANG, FAULT_PREFIX + name_stall("lr
 """The faults that may show only when the node has work again, so that a failback would have it fenced once more."""
 
 
-def _list_overdue(snapshot: Snapshot, node: str) -> list[str]:
+def _list_overdue(snapshot: Snapshot, node: str) -> list[HangSubject]:
     """Return what has been hanging on the node for ``hang_limit_s``."""
-    return [subject for subject, is_overdue in HANGS_REPORT.read(snapshot, node).items() if is_overdue]
+    return [subject for subject, is_overdue in hangs_of(snapshot, node).items() if is_overdue]
 
 
 def find_faults(snapshot: Snapshot, node: str) -> dict[str, str]:
@@ -70,7 +76,7 @@ def list_failures(snapshot: Snapshot, faults: Mapping[str, Collection[str]]) -> 
     found = [(node, kind) for node, kinds in faults.items() for kind in kinds]
     found_kinds = {kind for _, kind in found}
     if HANG in found_kinds:
-        found += [(node, HANG) for node in faults if HANGS_REPORT.read(snapshot, node)]
+        found += [(node, HANG) for node in faults if hangs_of(snapshot, node)]
     for daemon in ("lrm", "crm"):
         if name_stall(daemon) in found_kinds:
             timing = timing_or_default(snapshot)
@@ -130,11 +136,11 @@ def _explain_shared_cause(status: Status, node: str, kinds: Collection[str]) -> 
     return ""
 
 
-def _is_worth_reset(subject: str, status: Status, resources: Mapping[str, Resource], node: str) -> bool:
-    if ":" not in subject:  # no service, so all services of the node suffer
+def _is_worth_reset(subject: HangSubject, status: Status, resources: Mapping[str, Resource], node: str) -> bool:
+    if isinstance(subject, Facility):  # all services of the node suffer
         return True
-    record = status.services.get(subject)
-    resource = resources.get(subject)
+    record = status.services.get(subject.sid)
+    resource = resources.get(subject.sid)
     if record is None or resource is None or record.node != node:
         return False
     is_wanted = resource.state == "started" or resource.fence_if_stuck

@@ -13,10 +13,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.instructions import (
-    MigrateService,
-    RelocateService,
-)
+from hacore.core.documents.instructions import MigrateService, RelocateService
 from hacore.core.documents.schema import (
     ADMITTED,
     COMMANDS,

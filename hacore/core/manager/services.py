@@ -8,12 +8,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from hacore.core.documents.checks import is_ready
-from hacore.core.documents.instructions import (
-    MigrateService,
-    MoveInstruction,
-    RelocateService,
-    StopService,
-)
+from hacore.core.documents.instructions import MigrateService, MoveInstruction, RelocateService, StopService
 from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, ServiceRecord
 from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy

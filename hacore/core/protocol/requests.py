@@ -11,7 +11,7 @@ cannot be set. It is never compared with another node's clock.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping
-from enum import Enum
+from enum import Enum, StrEnum
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from msgspec import field
@@ -152,9 +152,10 @@ class Sleep(Request[None]):
     deferred_sids: frozenset[str] = frozenset()
     """The services whose workers need no round at once if they succeed: routine checks, and most jobs of a batch."""
 
-    def is_ended_by(self, outcome: Outcome) -> bool:
-        """Whether a worker's outcome needs a round at once. Each round writes to the store."""
-        return outcome.code != "success" or outcome.sid not in self.deferred_sids
+    def is_ended_by(self, news: ServiceNews) -> bool:
+        """Whether an outcome or a notice needs a round at once. Each round writes to the store."""
+        is_success = isinstance(news, Outcome) and news.code == "success"
+        return not is_success or news.sid not in self.deferred_sids
 
 
 class RowDecision(Immutable):
@@ -449,26 +450,63 @@ class Outcome(Immutable, omit_defaults=True):
     unstarted_parts: tuple[str, ...] = ()
     """Added by the host: the parts that were found here without a start by hacore, unless they are kept running."""
     is_self_reporting: bool = False
-    """Added by the host: whether each failure that a probe could find causes an :data:`EXIT_NOTICE`."""
+    """Added by the host: whether each failure that a probe could find causes an :class:`ExitNotice`."""
     side_effects: tuple[str, ...] | None = None
     """The :attr:`Observation.side_effects` of the last probe."""
     is_aborted: bool = False
     """Whether an operator's stop or move has ended the job's start or repair. That is no failure of the service."""
 
 
-EXIT_NOTICE = "may_have_ended"
-"""The code of an outcome without a job or a request id, by which the host reports that a service may have ended,
-or that its health has changed.
+class ExitNotice(Immutable, tag_field="notice", tag="may_have_ended"):
+    """The host's report that a service may have ended, or that its health has changed.
 
-Such a notice may be missing or false, so it only makes the next check of the service due at once."""
-PROGRESS_NOTICE = "parts_changed"
-"""The code of such an outcome with the states of the parts, while the service's worker is still at work."""
-HANG_NOTICE = "hangs"
-"""The code of such an outcome for a job that is past its deadline. The host repeats it as long as the job hangs."""
-STATE_DISK = "disk"
-"""Stands for the disk with the node's state in a :data:`HANG_NOTICE`, in place of a service."""
-ENDED_THREAD = "thread"
-"""The same for the work of a thread of the LRM that an unexpected exception has ended."""
+    Such a notice may be missing or false, so it only makes the next check of the service due at once.
+    """
+
+    sid: str
+    health: Mapping[str, Health] = {}
+
+
+class ProgressNotice(Immutable, tag_field="notice", tag="parts_changed"):
+    """The states of a service's parts, while its worker is still at work."""
+
+    sid: str
+    health: Mapping[str, Health] = {}
+
+
+class Facility(StrEnum):
+    """Something that all services of a node need. The value is its key in the node's report of hangs."""
+
+    STATE_DISK = "disk"
+    """The disk with the node's state."""
+    THREAD = "thread"
+    """A thread of the LRM. Its work hangs once an unexpected exception has ended it."""
+
+
+class HangingJob(Immutable):
+    """The job of a service, when it is past its deadline."""
+
+    sid: str
+
+    def __str__(self) -> str:
+        """Return its key in the node's report of hangs."""
+        return self.sid
+
+
+HangSubject: TypeAlias = Facility | HangingJob
+
+
+class HangNotice(Immutable, tag_field="notice", tag="hangs"):
+    """The host's report of a hang, which it repeats as long as the hang lasts."""
+
+    subject: HangSubject
+
+
+ServiceNotice: TypeAlias = ExitNotice | ProgressNotice
+Notice: TypeAlias = ServiceNotice | HangNotice
+ServiceNews: TypeAlias = Outcome | ServiceNotice
+"""Outcomes and notices share one queue, because the later one has the current health of the service."""
+
 WORKED_FILE = "/run/hacore-takeover/worked"
 """On a machine of a pair: the clock when its etcd member and its disk last worked. The CRM reports the age to pings."""
 
@@ -479,7 +517,7 @@ class Spawn(Request[None]):
     job: Job
 
 
-class CollectOutcomes(Request[tuple[Outcome, ...]]):
+class CollectOutcomes(Request[tuple[Outcome | Notice, ...]]):
     """The outcomes of the workers that have finished since the last request, each once; and the host's notices."""
 
 

@@ -21,12 +21,7 @@ from msgspec import Struct
 from msgspec.structs import fields, replace
 
 from hacore.core.documents.document_catalog import find_entry
-from hacore.core.documents.instructions import (
-    MoveInstruction,
-    NodeInstruction,
-    ServiceInstruction,
-    find_instruction,
-)
+from hacore.core.documents.instructions import MoveInstruction, NodeInstruction, ServiceInstruction, find_instruction
 from hacore.core.documents.node_reports import Lifetime
 from hacore.core.documents.redaction import MASK, hide_document, mask_secrets
 from hacore.core.documents.schema import (

@@ -11,11 +11,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.instructions import (
-    FenceNode,
-    MoveInstruction,
-    list_instructions,
-)
+from hacore.core.documents.instructions import FenceNode, MoveInstruction, list_instructions
 from hacore.core.documents.node_reports import find_last_reason
 from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_effect, rules_of
 from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, node_names_of, status_of, update_of

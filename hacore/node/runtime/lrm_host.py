@@ -10,19 +10,21 @@ from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.schema import MEMBERS
 from hacore.core.operations.driver import Part
 from hacore.core.protocol.requests import (
-    ENDED_THREAD,
-    HANG_NOTICE,
-    STATE_DISK,
     CloseWatchdog,
     CollectCheckResults,
     CollectOutcomes,
     EndOrphans,
+    Facility,
     FindCopies,
     FindResetReasons,
     FindServices,
+    HangingJob,
+    HangNotice,
+    HangSubject,
     KeepAlive,
     KillServices,
     ListStarted,
+    Notice,
     OpenWatchdog,
     Outcome,
     ResumeWatchdog,
@@ -131,13 +133,13 @@ class LrmHost(DaemonHost[Lrm]):
         sids = {*duties.configured, *duties.status.services}
         old_logs.delete_old_logs(self.workers, {sid: duties.resource_or_default(sid).config for sid in sids})
 
-    def _collect_outcomes(self, request: CollectOutcomes) -> tuple[Outcome, ...]:
-        hanging = self.workers.list_hanging()
+    def _collect_outcomes(self, request: CollectOutcomes) -> tuple[Outcome | Notice, ...]:
+        hanging: list[HangSubject] = [HangingJob(sid) for sid in self.workers.list_hanging()]
         if self.disk.is_hanging:
-            hanging.append(STATE_DISK)
+            hanging.append(Facility.STATE_DISK)
         if self.has_lost_thread:
-            hanging.append(ENDED_THREAD)
-        return (*self.workers.collect_outcomes(request), *(Outcome("", subject, HANG_NOTICE) for subject in hanging))
+            hanging.append(Facility.THREAD)
+        return (*self.workers.collect_outcomes(request), *map(HangNotice, hanging))
 
     def observe_documents(self, snapshot: Snapshot) -> None:
         self.peers.observe(snapshot)

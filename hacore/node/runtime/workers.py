@@ -18,23 +18,24 @@ from hacore.core.evidence.health import HealthTracker
 from hacore.core.operations.driver import Part, ServiceError, is_duration, split_config, with_timeouts_of
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import (
-    EXIT_NOTICE,
-    PROGRESS_NOTICE,
     AbortOperation,
     CanMigrate,
     CollectOutcomes,
     EmitEvent,
+    ExitNotice,
     Flush,
     Handlers,
     Job,
     Migrate,
-    Outcome,
     Probe,
     Problem,
+    ProgressNotice,
     RemoveLock,
     Request,
     RestartMembers,
     RowFired,
+    ServiceNews,
+    ServiceNotice,
     Spawn,
     Start,
     Stop,
@@ -132,9 +133,9 @@ class Workers(LocalHost):
         self._errors = ErrorLog("finish a job", expected=(ServiceError,))
         self._exits = ExitWatcher(self._notice_exit)
         health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
-        self.supervision = Supervision(self._begin_task, health, partial(self._give_notice, code=PROGRESS_NOTICE))
+        self.supervision = Supervision(self._begin_task, health, partial(self._give_notice, kind=ProgressNotice))
         self._queue, self._turns = threading.Lock(), threading.Semaphore(MAX_PROBES)
-        self._outcomes: deque[Outcome] = deque()
+        self._outcomes: deque[ServiceNews] = deque()
         self._problems: dict[str, Problem] = {}
         """By service: the last failed operation of its worker."""
         self._threads: list[WorkerThread] = []
@@ -194,14 +195,14 @@ class Workers(LocalHost):
         self.supervision.retain(None)
         return [thread for thread in threads if thread.has_started]
 
-    def peek_outcomes(self) -> tuple[Outcome, ...]:
+    def peek_outcomes(self) -> tuple[ServiceNews, ...]:
         """Return the outcomes that are not collected yet."""
         return tuple(self._outcomes.copy())
 
-    def collect_outcomes(self, _: CollectOutcomes) -> tuple[Outcome, ...]:
+    def collect_outcomes(self, _: CollectOutcomes) -> tuple[ServiceNews, ...]:
         return drain(self._outcomes)
 
-    def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
+    def _run_job(self, job: Job, outcomes: deque[ServiceNews]) -> None:
         if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one
             search.cancelled.set()
             search.wait(None)  # one that has not begun yet ends before its first probe
@@ -247,9 +248,9 @@ class Workers(LocalHost):
         self.supervision.record_exit(sid)
         self._give_notice(sid)
 
-    def _give_notice(self, sid: str, code: str = EXIT_NOTICE) -> None:
+    def _give_notice(self, sid: str, kind: type[ServiceNotice] = ExitNotice) -> None:
         self._wake_worker(sid)
-        self._outcomes.append(Outcome("", sid, code, health=self.supervision.report(sid)))
+        self._outcomes.append(kind(sid, self.supervision.report(sid)))
         self._wake()
 
     def _wake_worker(self, sid: str) -> None:

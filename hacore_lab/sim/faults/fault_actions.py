@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
-from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.requests import Facility
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.mirror import Mirror
@@ -235,7 +235,7 @@ class FaultActions(RealState):
         return f"no new LRM starts on {name}"
 
     def _hang_disk(self, name: str) -> str:
-        self.nodes[name].hanging.add(STATE_DISK)
+        self.nodes[name].hanging.add(Facility.STATE_DISK)
         return f"the disk of {name} no longer answers"
 
     def _hang_jobs(self, name: str) -> str:

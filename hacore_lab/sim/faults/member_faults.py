@@ -38,7 +38,7 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.protocol.properties import AVAILABILITY, CALM
-from hacore.core.protocol.requests import STATE_DISK, WORKED_FILE, Request, Transact
+from hacore.core.protocol.requests import WORKED_FILE, Facility, Request, Transact
 from hacore_lab.sim.faults.fault_actions import COIN_FLIP
 from hacore_lab.sim.faults.fault_injection import Fault, FaultRun
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
@@ -248,7 +248,7 @@ class MemberFaultRun(FaultRun):
 
     def _strike_stalled_disk(self) -> None:
         node = self.nodes[self._others[0]]
-        self._inject(f"the disk of {node.name} stalls", node.hanging.add, STATE_DISK)
+        self._inject(f"the disk of {node.name} stalls", node.hanging.add, Facility.STATE_DISK)
         self._expect_service()
 
     def _strike_full_disk(self) -> None:

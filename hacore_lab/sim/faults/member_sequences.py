@@ -28,7 +28,7 @@ from hacore.core.membership.etcd_member import (
     OUTDATED_FILE,
 )
 from hacore.core.protocol.properties import AVAILABILITY
-from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.requests import Facility
 from hacore_lab.sim.faults.member_faults import (
     CRASH_EFFECTS,
     FIRMWARE_S,
@@ -157,7 +157,7 @@ class MemberSequenceRun(MemberFaultRun):
     def _step_disk(self, name: str) -> str:
         machine = self.nodes[name]
         if self._flip_coin():
-            machine.hanging.add(STATE_DISK)
+            machine.hanging.add(Facility.STATE_DISK)
             return f"the disk of {name} stalls"
         machine.is_full = True
         self._end_etcd(machine)

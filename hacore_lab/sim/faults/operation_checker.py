@@ -61,10 +61,10 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.protocol.properties import AVAILABILITY, CALM, DEPENDENTS_FOLLOW, TRUTH, PropertyDeclaration
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import (
-    HANG_NOTICE,
-    STATE_DISK,
     CollectOutcomes,
     Committed,
+    Facility,
+    HangNotice,
     Migrate,
     Probe,
     Read,
@@ -464,7 +464,7 @@ class OperationChecker(TruthChecker):
                 self.give_command("resume-cluster")
             case "node", "fence", node:
                 if node in self._fenced_by_hand:  # a reset does not repair a disk, so the operator replaces it
-                    sim.nodes[node].hanging.discard(STATE_DISK)
+                    sim.nodes[node].hanging.discard(Facility.STATE_DISK)
                 self._fenced_by_hand.add(node)
                 self.give_command(f"fence {node}")
             case "node", "fence", node, "--already-off":
@@ -528,7 +528,7 @@ class OperationChecker(TruthChecker):
             lost.discard(request.sid)
         elif type(request) is Migrate:
             self._lost_at_boot[request.target].discard(request.sid)
-        elif type(request) is CollectOutcomes and any(outcome.code == HANG_NOTICE for outcome in answer):
+        elif type(request) is CollectOutcomes and any(isinstance(news, HangNotice) for news in answer):
             self._hung_nodes.add(process.node.name)
         if isinstance(request, Probe | Start | Stop) and request.sid.startswith("group:"):
             self._follow_worker(process, request)

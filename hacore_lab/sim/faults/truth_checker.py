@@ -15,11 +15,11 @@ from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.admin.explain.why import Answer, explain
-from hacore.core.documents.node_reports import HANGS_REPORT
+from hacore.core.documents.node_reports import hangs_of
 from hacore.core.documents.schema import NOT_RUNNING_STATES
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.core.protocol.properties import TRUTH
-from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.requests import Facility, HangingJob
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.simulator import Simulator
@@ -57,7 +57,7 @@ class Untruth(NamedTuple):
 def list_warnings(view: ClusterView, sid: str) -> list[Condition]:
     """Return the warnings that may explain why the service is down."""
     node = view.services[sid].node
-    is_hanging = not HANGS_REPORT.read(view.snapshot, node).keys().isdisjoint({sid, STATE_DISK})
+    is_hanging = not hangs_of(view.snapshot, node).keys().isdisjoint({HangingJob(sid), Facility.STATE_DISK})
 
     def is_relevant(condition: Condition) -> bool:
         if condition.code.subject is Subject.SERVICE:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import find_host, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
-from hacore.core.protocol.requests import STATE_DISK, Document
+from hacore.core.protocol.requests import Document, Facility
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.node_state import Node
 
@@ -139,7 +139,7 @@ class EtcdServer(Node):
 
     @property
     def is_stalled(self) -> bool:
-        return STATE_DISK in self.hanging
+        return Facility.STATE_DISK in self.hanging
 
     def is_linked(self, other: EtcdServer) -> bool:
         return self.can_reach(other) and other.can_reach(self)

@@ -5,7 +5,7 @@ from typing import Any
 from hacore.core.documents.schema import PAIR_KEY
 from hacore.core.membership.etcd_member import OUTDATED_FILE
 from hacore.core.membership.generation_guards import RECORD_TIMEOUT_S
-from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.requests import Facility
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from tests.simulation.daemons.simulated_machines import SERVICES, Machines
@@ -81,7 +81,7 @@ def stall_disk_of_older_store() -> None:
     room.boot("n1")
     room.wait_for_services("n1")
     old = room.nodes["n1"]
-    old.hanging.add(STATE_DISK)
+    old.hanging.add(Facility.STATE_DISK)
     room.boot("n2")
     room.wait_until(2 * RECORD_TIMEOUT_S, lambda: not old.powered)
     room.wait_for_services("n2")

@@ -14,7 +14,7 @@ from hacore.admin.explain.why import explain
 from hacore.core.daemons.defects import LRM_START_S
 from hacore.core.documents.node_reports import describe_defects
 from hacore.core.documents.rules import StartOrder
-from hacore.core.protocol.requests import STATE_DISK, CollectOutcomes, DescribeServices, Read, Spawn, Transact
+from hacore.core.protocol.requests import CollectOutcomes, DescribeServices, Facility, Read, Spawn, Transact
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import TIMING
@@ -53,7 +53,7 @@ def lose_publications(cluster: CheckedCluster) -> None:
 
 
 def freeze_disk(cluster: CheckedCluster) -> None:
-    cluster.hang("n1", STATE_DISK)
+    cluster.hang("n1", Facility.STATE_DISK)
 
 
 @pytest.mark.parametrize(

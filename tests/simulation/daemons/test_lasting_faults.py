@@ -19,7 +19,7 @@ from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity
 from hacore.core.documents.schema import Resource, admitted_of, lrm_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.requests import Facility
 from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE
 from hacore.core.protocol.tables.part_table import HAS_FAILED, PART, SEEN_RUNNING
 from hacore.core.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED
@@ -100,7 +100,7 @@ def hang(subject: str, *nodes: str, limit_s: float = 10.0) -> CheckedCluster:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("subject", "warnings"), [(STATE_DISK, [WarningCode.NODE_DEFECTIVE]), (APP, [])])
+@pytest.mark.parametrize(("subject", "warnings"), [(Facility.STATE_DISK, [WarningCode.NODE_DEFECTIVE]), (APP, [])])
 def test_hanging_node_is_fenced_once_and_is_defective_while_it_hangs(subject: str, warnings: list[WarningCode]) -> None:
     cluster = hang(subject, "n1")
     assert cluster.show(APP).observed == "unknown"
@@ -112,7 +112,7 @@ def test_hanging_node_is_fenced_once_and_is_defective_while_it_hangs(subject: st
 @pytest.mark.thorough
 @pytest.mark.parametrize(("nodes", "limit_s"), [(["n1", "n2", "n3"], 10.0), (["n1"], 0.0)])
 def test_hang_is_only_a_warning_without_a_better_node_or_without_a_limit(nodes: list[str], limit_s: float) -> None:
-    cluster = hang(STATE_DISK, *nodes, limit_s=limit_s)
+    cluster = hang(Facility.STATE_DISK, *nodes, limit_s=limit_s)
     cluster.assert_running(30, *SIDS)
     for name in reversed(nodes):
         cluster.nodes[name].hanging.clear()
@@ -131,7 +131,7 @@ def test_hanging_job_of_a_service_with_fence_if_stuck_is_fenced_too() -> None:
 
 @pytest.mark.thorough
 def test_hang_does_not_count_while_the_store_hangs_too() -> None:
-    cluster = hang(STATE_DISK, "n1")
+    cluster = hang(Facility.STATE_DISK, "n1")
     cluster.lose_store()
     cluster.run(30)
     cluster.regain_store()
@@ -688,7 +688,7 @@ def test_overlooked_room_violates_availability(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_service_whose_restart_waits_for_the_disk_is_not_shown_as_running() -> None:
-    cluster = hang(STATE_DISK, "n1", limit_s=0)
+    cluster = hang(Facility.STATE_DISK, "n1", limit_s=0)
     cluster.crash(APP)
     cluster.settle()
     assert not cluster.show(APP).running

@@ -11,9 +11,7 @@ from hacore.admin.api.control import plan_command
 from hacore.admin.api.goals import check_goal, drain_node
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import find_conditions
-from hacore.core.documents.instructions import (
-    parse_instruction,
-)
+from hacore.core.documents.instructions import parse_instruction
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.schema import RULES, STATIC_STATS, Resource, Settings, dump

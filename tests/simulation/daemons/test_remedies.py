@@ -10,7 +10,7 @@ from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
 from hacore.core.documents.schema import STATIC_STATS, Resource
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import STATE_DISK, RestartMembers, Start, Stop
+from hacore.core.protocol.requests import Facility, RestartMembers, Start, Stop
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.part_faults import ANY
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, pin, prefer, together
@@ -61,7 +61,7 @@ def test_stall_of_a_shared_file_server_resets_only_the_first_node(changes_master
     assert "`hacore node fence n3`" in warning
 
 
-@pytest.mark.parametrize("subject", [OTHER, STATE_DISK])
+@pytest.mark.parametrize("subject", [OTHER, Facility.STATE_DISK])
 @pytest.mark.parametrize("absence", ["repair", "maintenance"])
 def test_hanging_node_is_fenced_only_when_the_store_can_spare_it(subject: str, absence: str) -> None:
     cluster = QuorateCluster()
@@ -86,7 +86,7 @@ def test_hanging_node_is_fenced_only_when_the_store_can_spare_it(subject: str, a
 def test_stall_that_ends_at_different_times_resets_no_node() -> None:
     cluster = QuorateCluster()
     for node in cluster.nodes.values():
-        node.hanging.add(STATE_DISK)
+        node.hanging.add(Facility.STATE_DISK)
     for node in cluster.nodes.values():
         cluster.run(25)
         node.hanging.clear()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.requests import Facility
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from tests.simulation.daemons.generation_scenarios import Room
 from tests.simulation.tracing import untraced
@@ -28,20 +28,20 @@ def fence(sim: MachineSimulator, peer: str) -> str:
 
 
 def test_peer_that_answers_is_switched_off(sim: MachineSimulator) -> None:
-    sim.nodes["n2"].hanging.add(STATE_DISK)
+    sim.nodes["n2"].hanging.add(Facility.STATE_DISK)
     assert fence(sim, "n2") == ""
     assert not sim.nodes["n2"].is_on
     assert sim.can_reach_store(sim.nodes["n1"])
 
 
 def test_machine_does_not_fence_itself(sim: MachineSimulator) -> None:
-    sim.nodes["n2"].hanging.add(STATE_DISK)
+    sim.nodes["n2"].hanging.add(Facility.STATE_DISK)
     assert "can fence only n2" in fence(sim, "n1")
     assert sim.nodes["n2"].is_on
 
 
 def test_nothing_is_taken_over_if_the_device_fails(sim: MachineSimulator) -> None:
-    sim.nodes["n2"].hanging.add(STATE_DISK)
+    sim.nodes["n2"].hanging.add(Facility.STATE_DISK)
     sim.nodes["n2"].has_device = False
     assert "n2 is not verified to be off" in fence(sim, "n2")
     assert not sim.nodes["n1"].is_alone

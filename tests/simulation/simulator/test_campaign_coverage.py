@@ -8,9 +8,7 @@ from typing import get_args
 import msgspec
 import pytest
 
-from hacore.core.documents.instructions import (
-    INSTRUCTION_TYPES,
-)
+from hacore.core.documents.instructions import INSTRUCTION_TYPES
 from hacore.core.documents.rules import Rule, rules_of
 from hacore.core.documents.schema import (
     CLUSTER_SETTINGS,

@@ -16,7 +16,7 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
 from hacore.core.operations.driver import MoveFailedError, NodeTies, ServiceError
 from hacore.core.operations.searches import explain_outside_starts
-from hacore.core.protocol.requests import Job, Spawn
+from hacore.core.protocol.requests import Job, Outcome, Spawn
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.proxmox import guests
@@ -349,7 +349,9 @@ def test_cancelled_migration_ends_when_its_task_has_cleaned_up(pve: FakeProxmox,
         assert becomes_true(lambda: "lock" in config.read_text())
         workers.follow(NodeDuties("pve1", Status(services={sid: record}), {}, LrmStatus(), Settings()))
         assert becomes_true(lambda: bool(workers.peek_outcomes()))
-    assert (workers.peek_outcomes()[0].code, config.read_text()) == ("stuck", "")
+    outcome = workers.peek_outcomes()[0]
+    assert isinstance(outcome, Outcome)
+    assert (outcome.code, config.read_text()) == ("stuck", "")
 
 
 def test_guest_that_still_runs_here_has_not_migrated(pve: FakeProxmox) -> None:

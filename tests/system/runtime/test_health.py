@@ -11,7 +11,7 @@ import pytest
 
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.documents.checks import HEALTHY
-from hacore.core.protocol.requests import EXIT_NOTICE, Health
+from hacore.core.protocol.requests import ExitNotice, Health
 from hacore.linux import procfs
 from tests.support.cluster_operator import quote
 from tests.support.clusters.process_cluster import SECRET
@@ -45,7 +45,9 @@ def test_group_waits_for_a_member_and_restarts_from_it_when_it_is_unhealthy(node
     node.write("ready")
     healthy = Health("healthy")
     wait_until(
-        lambda: any((it.code, it.health["ocf:disk"]) == (EXIT_NOTICE, healthy) for it in node.workers.peek_outcomes())
+        lambda: any(
+            isinstance(news, ExitNotice) and news.health["ocf:disk"] == healthy for news in node.workers.peek_outcomes()
+        )
     )
     outcome = node.run("watch", checks=checks)
     assert (node.calls(), outcome.failed_member, outcome.health) == ("start db", "", {"ocf:disk": healthy})

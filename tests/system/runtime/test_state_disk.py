@@ -11,7 +11,7 @@ import pytest
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.node_reports import describe_hang
-from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.requests import Facility
 from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.machine import freeze_file_system
@@ -72,7 +72,7 @@ def test_disk_that_does_not_answer(cluster: ProcessCluster, disk: Path) -> None:
     with freeze_file_system(disk):
         restart_daemons(cluster)
         time.sleep(FROZEN_S)
-        cluster.wait_for_warning(WarningCode.NODE_HANGING, "node1", describe_hang(STATE_DISK))
+        cluster.wait_for_warning(WarningCode.NODE_HANGING, "node1", describe_hang(Facility.STATE_DISK))
         assert cluster.is_settled()
 
 

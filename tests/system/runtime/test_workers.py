@@ -13,12 +13,7 @@ import pytest
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.operations.driver import split_config, with_timeouts_of
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import (
-    EXIT_NOTICE,
-    PROGRESS_NOTICE,
-    WHOLE,
-    Health,
-)
+from hacore.core.protocol.requests import WHOLE, ExitNotice, Health, Outcome, ProgressNotice
 from hacore.linux.process_search import find_process
 from hacore.node.runtime import workers
 from hacore.services import footprint, local_host
@@ -194,8 +189,10 @@ def test_exit_is_reported_before_the_stop_has_ended(node: WorkerNode) -> None:
     node.await_workers()
     reason = Reason(Cause.FAILED, node.sid, "test:it reports that it is not running")
     failed = Health("failed", reason.text, reason)
-    reports = [(it.code, it.health) for it in node.collect()]
-    assert reports[-2:] == [(PROGRESS_NOTICE, {WHOLE: failed}), ("down", {})]
+    *_, notice, outcome = node.collect()
+    assert notice == ProgressNotice(node.sid, {WHOLE: failed})
+    assert isinstance(outcome, Outcome)
+    assert (outcome.code, outcome.health) == ("down", {})
 
 
 def test_command_whose_main_process_has_died_is_stopped_although_its_child_lives(node: WorkerNode) -> None:
@@ -205,7 +202,7 @@ def test_command_whose_main_process_has_died_is_stopped_although_its_child_lives
     os.kill(main, signal.SIGKILL)
     wait_until(node.workers.peek_outcomes)
     (notice,) = node.collect()
-    assert (notice.code, notice.health[WHOLE].state) == (EXIT_NOTICE, "unobserved")
+    assert (type(notice), notice.health[WHOLE].state) == (ExitNotice, "unobserved")
     assert (node.run("watch").code, find_process(child)) == ("down", None)
 
 

@@ -11,6 +11,7 @@ from hacore.core.protocol.requests import (
     Job,
     KillServices,
     Outcome,
+    ServiceNews,
     Spawn,
 )
 from hacore.linux.clock import now_s
@@ -68,14 +69,14 @@ class WorkerNode:
 
     def await_outcome(self) -> Outcome:
         """Return the outcome of the next job that ends, and drop the notices."""
-        wait_until(lambda: any(it.request_id for it in self.workers.peek_outcomes()))
-        (self.outcome,) = (it for it in self.collect() if it.request_id)
+        wait_until(lambda: any(isinstance(news, Outcome) for news in self.workers.peek_outcomes()))
+        (self.outcome,) = (news for news in self.collect() if isinstance(news, Outcome))
         return self.outcome
 
     def await_workers(self) -> None:
         wait_until(lambda: not self.workers.list_jobs())
 
-    def collect(self) -> tuple[Outcome, ...]:
+    def collect(self) -> tuple[ServiceNews, ...]:
         return self.workers.collect_outcomes(CollectOutcomes())
 
     def kill_all(self, *jobs: Job, within_s: float = 60.0) -> bool:

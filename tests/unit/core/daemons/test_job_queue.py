@@ -15,7 +15,7 @@ from hacore.core.daemons.second_copies import PresenceChecks
 from hacore.core.documents.schema import CrashLoop, LrmStatus, Resource, ServiceRecord, Settings, Status
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Problem, Purpose
+from hacore.core.protocol.requests import ExitNotice, Job, Outcome, Problem, Purpose, ServiceNews
 
 MONITOR_S = 5.0
 MAX_WORKERS = Settings().max_workers
@@ -90,7 +90,7 @@ class QueueHarness:
     def request(self, state: str, request_id: str = "8", **fields: Any) -> None:
         self.records["proc:a"] = make_record(state, request_id, **fields)
 
-    def receive(self, *outcomes: Outcome) -> None:
+    def receive(self, *outcomes: ServiceNews) -> None:
         self.queue.record_outcomes(outcomes, self.duties, self.now_s)
 
     def end(self, code: str = "success", sid: str = "proc:a", **fields: Any) -> None:
@@ -228,7 +228,7 @@ def test_heavy_jobs_are_spawned_one_per_read() -> None:
 
 
 SELF_REPORTING = Outcome("7", "proc:a", "success", is_self_reporting=True)
-NOTICE = Outcome("", "proc:a", EXIT_NOTICE)
+NOTICE = ExitNotice("proc:a")
 
 
 @pytest.mark.parametrize(
@@ -243,7 +243,7 @@ NOTICE = Outcome("", "proc:a", EXIT_NOTICE)
     ],
 )
 def test_service_is_probed_rarely_only_while_its_exit_would_be_noticed(
-    node: QueueHarness, outcomes: tuple[Outcome, ...], options: dict[str, Any], interval_s: float
+    node: QueueHarness, outcomes: tuple[ServiceNews, ...], options: dict[str, Any], interval_s: float
 ) -> None:
     node.run()
     node.receive(NOTICE, NOTICE)  # further ones cause no early check
@@ -634,7 +634,7 @@ def test_problem_does_not_return_with_a_service_that_has_run_elsewhere() -> None
     [(False, (), MONITOR_S), (True, (), Timing().search_s), (True, (NOTICE,), 0.0)],
 )
 def test_evidence_expires_when_the_next_check_is_overdue(
-    node: QueueHarness, is_self_reporting: bool, notices: tuple[Outcome, ...], interval_s: float
+    node: QueueHarness, is_self_reporting: bool, notices: tuple[ServiceNews, ...], interval_s: float
 ) -> None:
     node.spawn()
     assert node.services.list_unconfirmed(node.duties, node.now_s) == []

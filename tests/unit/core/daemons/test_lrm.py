@@ -30,7 +30,6 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.protocol.locks import FENCING_OWNER, Lock
 from hacore.core.protocol.requests import (
-    HANG_NOTICE,
     NO_ANSWER,
     PACKAGE_UPGRADE,
     Accepted,
@@ -45,6 +44,8 @@ from hacore.core.protocol.requests import (
     FindCopies,
     FindResetReasons,
     FindServices,
+    HangingJob,
+    HangNotice,
     Job,
     KeepAlive,
     KillServices,
@@ -815,7 +816,7 @@ def test_service_does_not_start_while_its_copy_is_being_stopped(lrm: LrmBench, c
 
 
 def test_hang_is_reported_only_after_a_successful_read(lrm: LrmBench) -> None:
-    lrm.answers[CollectOutcomes] = (Outcome("", WEB, HANG_NOTICE),)
+    lrm.answers[CollectOutcomes] = (HangNotice(HangingJob(WEB)),)
     for keys in (["hangs/n1"], []):
         lrm.read()
         assert [*lrm.serve(lrm.daemon.make_reports())] == keys

@@ -9,9 +9,7 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from hacore.core.documents.instructions import (
-    parse_instruction,
-)
+from hacore.core.documents.instructions import parse_instruction
 from hacore.core.documents.node_reports import PRESENCE_REPORT
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import (

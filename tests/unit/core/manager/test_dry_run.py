@@ -8,9 +8,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 
-from hacore.core.documents.instructions import (
-    parse_instruction,
-)
+from hacore.core.documents.instructions import parse_instruction
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
 from hacore.core.documents.schema import (
     COMMANDS,

@@ -12,7 +12,7 @@ from hacore.core.documents.redaction import EncodedValue, hide_request, to_json_
 from hacore.core.protocol import requests
 from hacore.core.protocol.requests import JSON, Busy, Job, Outcome, Request
 from hacore.node.trace.format import LineSeries, request_line
-from hacore_lab.trace_check.decoding import as_recorded
+from hacore_lab.trace_check.decoding import as_recorded, decode_answer
 from hacore_lab.trace_check.reader import decode_lines, read_traces
 
 HEAD = {"node": "node1", "daemon": "crm", "request": "DescribeServices"}
@@ -86,3 +86,15 @@ def test_lines_lack_secrets_and_defaults(kind: Any) -> None:
     answer = (OUTCOME,) if "Outcome" in str(kind.__orig_bases__) else None
     line = as_recorded(request_line(hide_request(request), answer))
     assert not [text for text in ("s3cret", "retries_left", "is_absent") if text in repr(line)]
+
+
+def test_notices_keep_their_types_and_their_order_among_outcomes() -> None:
+    answer = (
+        requests.ProgressNotice("proc:a", {requests.WHOLE: requests.Health("failed")}),
+        OUTCOME,
+        requests.ExitNotice("proc:a"),
+        requests.HangNotice(requests.HangingJob("proc:a")),
+        *map(requests.HangNotice, requests.Facility),
+    )
+    line = as_recorded(request_line(requests.CollectOutcomes(), answer))
+    assert decode_answer(line["request"], line["answer"]) == answer
