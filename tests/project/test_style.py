@@ -204,6 +204,28 @@ def test_plain_line_is_accepted(source: str) -> None:
     assert list(find_packed_lines(source)) == []
 
 
+def find_shorthands(source: str) -> Iterator[str]:
+    """Yield each variable that is called ``it``, and each statement that makes several assignments."""
+    for node in list_nodes(source):
+        match node:
+            case ast.Name(id="it", ctx=ast.Store()) | ast.arg(arg="it"):
+                yield f"{node.lineno}: name `it` after what it holds"
+            case ast.Assign(targets=[ast.Tuple()], value=ast.Tuple()):
+                yield f"{node.lineno}: write one assignment per statement"
+
+
+def test_core_and_explanations_have_no_shorthands() -> None:
+    paths = [*(ROOT / "hacore/core").rglob("*.py"), *(ROOT / "hacore/admin/explain").rglob("*.py")]
+    assert find_in(paths, find_shorthands) == []
+
+
+@pytest.mark.parametrize(
+    ("source", "count"), [("[it for it in nodes]", 1), ("lambda it: it", 1), ("a, b = x, y", 1), ("a, b = pair", 0)]
+)
+def test_shorthand_is_found(source: str, count: int) -> None:
+    assert len(list(find_shorthands(source))) == count
+
+
 # -------------------------------------------------------------------------------------------------------------- names
 
 

@@ -383,7 +383,8 @@ class ClusterView(Struct, frozen=True, dict=True):
         try:
             Timing.from_settings(self.state.settings.timing)
         except TimingError as problem:
-            reason, repair = f"{problem}; no node can start", "hacore cluster document settings timing NAME --set VALUE"
+            reason = f"{problem}; no node can start"
+            repair = "hacore cluster document settings timing NAME --set VALUE"
             return InvalidDocument(SETTINGS, ("timing",), reason, blocks=False, repair=repair)
         return None
 
@@ -414,10 +415,12 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def nodes(self) -> dict[str, NodeStatus]:
         """The cluster's nodes, and the former ones that the master has a record of."""
-        snapshot, nodes = self.snapshot, {}
+        snapshot = self.snapshot
+        nodes = {}
         checks = self.state.placement.checks.by_check
         for node, (limit_bytes, declared_bytes) in sorted(read_memory(self.state).items()):
-            lrm, lock = self.state.lrms[node], Lock.from_document(snapshot[agent_lock_key(node)])
+            lrm = self.state.lrms[node]
+            lock = Lock.from_document(snapshot[agent_lock_key(node)])
             reports = {name: by_node.get(node, NO_REPORT) for name, by_node in checks.items()}
             results = {
                 name: NodeCheckStatus(report.state, None if report.state == "passing" else report.describe(name, node))
@@ -470,7 +473,9 @@ class ClusterView(Struct, frozen=True, dict=True):
         """Return the names of etcd's voting members that have the node's name, or one of its addresses."""
         etcd_members = self.etcd.members if self.etcd else ()
         return [
-            it.name for it in etcd_members if node in {it.name, self.addresses.get(urlsplit(it.url).hostname or "")}
+            etcd_member.name
+            for etcd_member in etcd_members
+            if node in {etcd_member.name, self.addresses.get(urlsplit(etcd_member.url).hostname or "")}
         ]
 
     def is_online(self, node: str) -> bool:
@@ -487,7 +492,9 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     @cached_property
     def _unfit_nodes(self) -> set[str]:
-        return {it for it in self.state.lrms if self.is_stalled(it, "lrm") or describe_defects(self.snapshot, it)}
+        return {
+            node for node in self.state.lrms if self.is_stalled(node, "lrm") or describe_defects(self.snapshot, node)
+        }
 
     def get_node_state(self, node: str) -> str | None:
         """Return a node's state. Without services no master is elected, so then its heartbeat decides."""
@@ -509,27 +516,27 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def services(self) -> dict[str, ServiceStatus]:
         """The configuration of each service, combined with the master's record of it; either may be missing."""
-        snapshot, manager, services = self.snapshot, self.manager, {}
-        returns, held = find_delayed_returns(self.state), describe_held_starts(self.state)
-        checks, waits, conflicts = self.state.placement.checks, describe_waits(snapshot), self._explain_admissions()
+        manager = self.manager
+        services = {}
+        returns = find_delayed_returns(self.state)
+        held = describe_held_starts(self.state)
+        checks = self.state.placement.checks
+        waits = describe_waits(self.snapshot)
+        conflicts = self._explain_admissions()
         exits = sum((Counter(self.lrms[node].exits) for node in manager.nodes), Counter[str]())
         for sid in sorted({*self.resources, *manager.services}):
             resource = self.resources.get(sid)
             record = manager.services.get(sid) or ServiceRecord(state="", node=self.resources[sid].node, request_id="")
             lrm = self.lrms[record.node]
             current = LrmStatus() if self._explain_outdated(sid, record) else lrm
-            outcome, parts = current.results.get(record.request_id), current.health.get(record.request_id, {})
+            outcome = current.results.get(record.request_id)
+            parts = current.health.get(record.request_id, {})
             if lrm.is_paused(sid):
                 outcome = None  # it dates from before the lock
             health = summarize_health(parts) if record.state == "started" else None
             replica_wait = checks.explain_replica_wait(sid, manager)
-            evidence, started_version = self.evidence.get(sid), lrm.versions.get(sid, 0)
-            versions = {part: resource.added_versions.get(part, 0) for part in resource.part_ids()} if resource else {}
+            evidence = self.evidence.get(sid)
             report = (None, {}) if WHOLE in _select_absent(parts) else (outcome, parts)
-            members = [
-                _build_part(part, exits[member_key(sid, part)], record, *report, is_new=version > started_version)
-                for part, version in versions.items()
-            ]
             move_problem = record.move_problem or f"the start on {record.failed_target} has not succeeded"
             services[sid] = ServiceStatus(
                 state=record.state or None,
@@ -543,13 +550,13 @@ class ClusterView(Struct, frozen=True, dict=True):
                 health_reason=(health and health.reason) or None,
                 unmonitored=_explain_unmonitored(manager, resource, record, outcome, parts),
                 followed=record.followed,
-                restart=_find_pending_restart(resource, record, started_version),
+                restart=_find_pending_restart(resource, record, lrm.versions.get(sid, 0)),
                 failed_nodes=record.failed_nodes,
                 failed_cycles=record.failed_cycles,
                 problem=self.problems[sid].text if sid in self.problems else None,
                 last_failure=(sid in lrm.problems and lrm.problems[sid].reason) or None,
                 exits=exits[sid],
-                members=members,
+                members=self._list_members(sid, record, exits, *report),
                 maintenance_node=record.maintenance_node or None,
                 request_id=record.request_id or None,
                 outcome=lrm.results.get(record.request_id),
@@ -563,10 +570,24 @@ class ClusterView(Struct, frozen=True, dict=True):
                 node_check=None if replica_wait else held.get(sid),
                 replica_wait=replica_wait or None,
                 conflict=conflicts.get(sid),
-                found=reports_on_new_service(snapshot, manager, sid),
+                found=reports_on_new_service(self.snapshot, manager, sid),
                 action=self._find_action(record),
             )
         return services
+
+    def _list_members(
+        self, sid: str, record: ServiceRecord, exits: Counter[str], outcome: str | None, parts: Mapping[str, Health]
+    ) -> list[PartStatus]:
+        """Return the status of each configured member of a group."""
+        resource = self.resources.get(sid)
+        if resource is None:
+            return []
+        started_version = self.lrms[record.node].versions.get(sid, 0)
+        members = []
+        for part in dict.fromkeys(resource.part_ids()):
+            is_new = resource.added_versions.get(part, 0) > started_version
+            members.append(_build_part(part, exits[member_key(sid, part)], record, outcome, parts, is_new=is_new))
+        return members
 
     def _find_action(self, record: ServiceRecord) -> ActionStatus | None:
         for part, health in self.lrms[record.node].health.get(record.request_id, {}).items():
@@ -595,7 +616,8 @@ class ClusterView(Struct, frozen=True, dict=True):
     def _judge_report(self, sid: str, record: ServiceRecord) -> RunEvidence:
         """Return what the report of its node shows about a service whose start the master has recorded."""
         lrm = self.lrms[record.node]
-        outdated, result = self._explain_outdated(sid, record), lrm.results.get(record.request_id)
+        outdated = self._explain_outdated(sid, record)
+        result = lrm.results.get(record.request_id)
         if not self.has_current_report(record.node):
             return RunEvidence("unknown", outdated)
         # An exit stays true when the evidence from before it has expired, as while the stop waits for a mount.
@@ -637,7 +659,8 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     def _explain_outdated(self, sid: str, record: ServiceRecord) -> str:
         """Return why the LRM's last report on the service no longer counts; "" if it does."""
-        node, lrm = record.node, self.lrms[record.node]
+        node = record.node
+        lrm = self.lrms[record.node]
         if self._outdated_nodes[node] or lrm.results.get(record.request_id) != "success":
             return self._outdated_nodes[node]
         if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
@@ -665,7 +688,7 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def restart_blockers(self) -> dict[str, str]:
         """By node: a service that cannot be frozen, and may keep its state for ever."""
-        return {it.node: sid for sid, it in self.manager.services.items() if it.state == "error"}
+        return {record.node: sid for sid, record in self.manager.services.items() if record.state == "error"}
 
     @cached_property
     def rejections(self) -> dict[str, list[Rejection]]:
@@ -675,7 +698,8 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def problems(self) -> dict[str, Condition]:
         """By service: why it cannot be started or monitored at present."""
-        lrms, problems = {node: self.lrms[node] for node in self.manager.nodes}, {}
+        lrms = {node: self.lrms[node] for node in self.manager.nodes}
+        problems = {}
         for sid, record in self.manager.services.items():
             if record.state == "new":
                 if failed_check := find_failed_check(self.snapshot, self.manager, sid, record):
@@ -747,7 +771,9 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def lrms(self) -> dict[str, LrmStatus]:
         """The status of the LRM of each node that the master's document or a service names."""
-        named = {it.node for it in self.resources.values()} | {it.node for it in self.manager.services.values()}
+        named = {resource.node for resource in self.resources.values()} | {
+            record.node for record in self.manager.services.values()
+        }
         return {node: lrm_of(self.snapshot, node) for node in sorted(named.union(self.manager.nodes))}
 
     def _explain_admissions(self) -> dict[str, str]:
@@ -777,7 +803,7 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
             yield ReplicaStatus(name, sid, node, current is None or node in current, device, problem)
 
 
-_DOWN_STATES = {it: it for it in (WAITING, STOPPING, FAILED, STUCK)} | {UNOBSERVED: "unknown"}
+_DOWN_STATES = {state: state for state in (WAITING, STOPPING, FAILED, STUCK)} | {UNOBSERVED: "unknown"}
 """The state that is shown for each state that a node reports of a part that does not work."""
 
 
@@ -802,7 +828,8 @@ def _build_part(
 ) -> PartStatus:
     """Return the status of one part of a group. ``is_new``: it was added since the start, so it has no report."""
     # Nodes report only parts that have a check or do not run. The others are in the state of their group.
-    health, is_started = parts.get(part), record.state == "started"
+    health = parts.get(part)
+    is_started = record.state == "started"
     if record.state in NOT_RUNNING_STATES:
         return PartStatus(part, exits, "stopped")
     if health and health.state in _DOWN_STATES:

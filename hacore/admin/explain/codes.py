@@ -57,7 +57,9 @@ class WarningCode(StrEnum):
 
     def __new__(cls, value: str, subject: str, severity: str = Severity.WARNING) -> Self:
         code = str.__new__(cls, value)
-        code._value_, code.subject, code.severity = value, Subject(subject), Severity(severity)
+        code._value_ = value
+        code.subject = Subject(subject)
+        code.severity = Severity(severity)
         return code
 
     def __call__(

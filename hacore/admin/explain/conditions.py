@@ -70,7 +70,7 @@ def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
     The conditions of the cluster and of the service's node count only if the service has an obstacle of its own.
     """
     waited_for = [condition for condition in find_conditions(view) if condition.code.is_waited_for]
-    outdated = [it for it in waited_for if it.code.severity is Severity.OUTDATED]
+    outdated = [condition for condition in waited_for if condition.code.severity is Severity.OUTDATED]
     if blocked := [condition for condition in waited_for if condition.code is WarningCode.DECISIONS_BLOCKED]:
         return outdated + blocked  # the other conditions would be guesses
     if not sid:
@@ -79,13 +79,21 @@ def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
     if not own:
         return outdated
     node = view.services[sid].node if sid in view.services else ""
-    return [it for it in waited_for if it.code.subject is Subject.CLUSTER or it.is_about(Subject.NODE, node)] + own
+    return [
+        condition
+        for condition in waited_for
+        if condition.code.subject is Subject.CLUSTER or condition.is_about(Subject.NODE, node)
+    ] + own
 
 
 def drop_explained_transitions(conditions: Collection[Condition]) -> list[Condition]:
     """Return the conditions, with a service's transition only if no other condition explains it."""
-    explained = {it.subject for it in conditions if it.code is not WarningCode.IN_TRANSITION}
-    return [it for it in conditions if it.code is not WarningCode.IN_TRANSITION or it.subject not in explained]
+    explained = {condition.subject for condition in conditions if condition.code is not WarningCode.IN_TRANSITION}
+    return [
+        condition
+        for condition in conditions
+        if condition.code is not WarningCode.IN_TRANSITION or condition.subject not in explained
+    ]
 
 
 def _check_cluster(view: ClusterView) -> Conditions:

@@ -28,7 +28,8 @@ def advise_repair(snapshot: Snapshot, part: InvalidPart) -> str:
     """
     if part.key.startswith(record_key("")):  # without a record, an outdated replica would count as current
         return advise_acceptance(part.key.removeprefix(record_key("")))
-    document, path = snapshot[part.key].value, tuple(map(str, part.path))
+    document = snapshot[part.key].value
+    path = tuple(map(str, part.path))
     if missing := re.search("missing required field `(.+?)`", part.reason):
         return format_set_command(part.key, (*path, missing[1]))
     is_service = False
@@ -75,7 +76,8 @@ def replace_part(value: JSON, path: tuple[str, ...], new: object) -> JSON:
     if not path:
         return None if new is REMOVED else new
     changed = deepcopy(value)
-    parent, name = get_part(changed, path[:-1]), path[-1]
+    parent = get_part(changed, path[:-1])
+    name = path[-1]
     if new is REMOVED:
         del parent[_index_of(parent, name)]
     else:

@@ -115,7 +115,8 @@ def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *,
 
 def check_votes(view: ClusterView, health: EtcdHealth) -> Conditions:
     """Yield a warning if etcd cannot spare a member, and one for each machine that should have a vote and has none."""
-    names, nodes = [member.name for member in health.members], node_names_of(view.snapshot)
+    names = [member.name for member in health.members]
+    nodes = node_names_of(view.snapshot)
     if not (names and health.is_listed_by_etcd):
         return
     # A store on a single machine of its own is its operator's choice.

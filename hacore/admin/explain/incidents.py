@@ -68,7 +68,7 @@ class Incident(Struct, frozen=True):
 
 def describe_course(history: ClusterHistory, entries: Iterable[Entry | None], sid: str = "") -> list[Evidence]:
     """Return entries as steps. An entry about several services is described as one about ``sid`` alone."""
-    narrowed = (replace(it, services=[sid]) if sid in it.services else it for it in entries if it)
+    narrowed = (replace(entry, services=[sid]) if sid in entry.services else entry for entry in entries if entry)
     return [Evidence(entry.at_s, describe_step(history, entry)) for entry in narrowed]
 
 
@@ -83,7 +83,7 @@ def explain_node_past(history: ClusterHistory, node: str, is_marked: bool, now_s
         return latest
     for other in filter(None, (_explain_outage(history, node, now_s), _explain_absence(history, node, now_s))):
         begin_s = latest.at_s if latest else -inf
-        if other.at_s > begin_s + INCIDENT_S or any(begin_s < it.at_s < other.at_s for it in signs):
+        if other.at_s > begin_s + INCIDENT_S or any(begin_s < sign.at_s < other.at_s for sign in signs):
             latest = other
     return latest
 
@@ -109,16 +109,18 @@ def explain_fencing(history: ClusterHistory, node: str, is_marked: bool, now_s: 
     steps = list_fencing_steps(history, node)
     if is_marked and not (steps and steps[-1].new_state == "fence"):
         return Incident("", now_s, missing=[_describe_lost_mark(node)])
-    resets, takeovers = history.find(node, RESET_EVENT), history.find(node, TAKEOVER_EVENT)
+    resets = history.find(node, RESET_EVENT)
+    takeovers = history.find(node, TAKEOVER_EVENT)
     # A master marks no node that has no services.
-    if takeovers and not is_marked and all(it.at_s < takeovers[-1].at_s for it in (*steps, *resets)):
+    if takeovers and not is_marked and all(entry.at_s < takeovers[-1].at_s for entry in (*steps, *resets)):
         last = takeovers[-1]
         text = f"It was fenced {format_moment(last.at_s, now_s)}: {describe_takeover(last, 'it')}."
         return Incident(text, last.at_s, [*_describe_last_heartbeat(last), _describe_finding(last)])
     if steps:
         mark = find_mark(history, node, steps[-1].revision)
-        first, own_reset = mark or steps[-1], mark and _find_reset(history, mark)
-        if is_marked or all(it.at_s <= (first.since_s or first.at_s) or it == own_reset for it in resets):
+        first = mark or steps[-1]
+        own_reset = mark and _find_reset(history, mark)
+        if is_marked or all(reset.at_s <= (first.since_s or first.at_s) or reset == own_reset for reset in resets):
             return _explain_mark(history, steps[-1], mark, "Its fencing began" if is_marked else "It was fenced", now_s)
     if not resets:
         return None
@@ -129,13 +131,15 @@ def explain_fencing(history: ClusterHistory, node: str, is_marked: bool, now_s: 
 
 def _explain_mark(history: ClusterHistory, last: Entry, mark: Entry | None, opening: str, now_s: float) -> Incident:
     """Explain a fencing from its mark, unless the history lacks that, to its ``last`` recorded decision."""
-    node, first = last.node, mark or last
+    node = last.node
+    first = mark or last
     decisions = [
         entry
         for entry in history.find(node, "node_state", "service_state")
         if entry.revision >= first.revision and FENCING_STATES.intersection(entry.states)
     ]
-    fate, missing = list[str](), []
+    fate = list[str]()
+    missing = []
     if mark is None:
         missing.append(_describe_lost_mark(node))
     elif takeover := find_takeover(history, mark):  # the master's decisions had to wait for the store
@@ -163,7 +167,8 @@ def _find_end_s(history: ClusterHistory, mark: Entry) -> float:
 
 def _list_own_events(history: ClusterHistory, mark: Entry) -> list[Entry]:
     """Return what was recorded about a marked node from its last heartbeat to its return."""
-    begin_s, end_s = (mark.since_s or mark.at_s) - EMIT_DELAY_S, _find_end_s(history, mark)
+    begin_s = (mark.since_s or mark.at_s) - EMIT_DELAY_S
+    end_s = _find_end_s(history, mark)
     return [entry for entry in history.find(mark.node, *FENCING_EVENTS) if begin_s <= entry.at_s <= end_s]
 
 
@@ -175,7 +180,8 @@ def _find_reset(history: ClusterHistory, mark: Entry) -> Entry | None:
     last_seen_s = mark.since_s or mark.at_s
     # The nodes of a local cluster keep their boot id, so only a start separates their boots.
     starts_s = [entry.at_s for entry in history.find(mark.node, "node_started") if entry.at_s <= last_seen_s]
-    begin_s, end_s = max([last_seen_s - INCIDENT_S, *starts_s]), _find_end_s(history, mark)
+    begin_s = max([last_seen_s - INCIDENT_S, *starts_s])
+    end_s = _find_end_s(history, mark)
     resets = (entry for entry in history.find(mark.node, RESET_EVENT) if begin_s <= entry.at_s <= end_s)
     return next((entry for entry in resets if mark.boot in {"", entry.boot}), None)
 
@@ -199,7 +205,9 @@ def _describe_reset(history: ClusterHistory, reset: Entry) -> list[str]:
 
 def _find_return(history: ClusterHistory, mark: Entry) -> Entry | None:
     """Return the first sign of the node after its mark: a start of hacore, or else its heartbeat."""
-    later = [it for it in history.find(mark.node, "node_started", "node_state") if it.revision >= mark.revision]
+    later = [
+        entry for entry in history.find(mark.node, "node_started", "node_state") if entry.revision >= mark.revision
+    ]
     online = next((entry for entry in later if entry.new_state == "online" and not is_echo(history, entry)), None)
     start = next((entry for entry in later if entry.event == "node_started"), None)
     if start and online and start.revision > online.revision and start.at_s > online.at_s + START_DELAY_S:
@@ -250,11 +258,11 @@ def _describe_finding(takeover: Entry) -> Evidence:
 def explain_service_past(history: ClusterHistory, sid: str, node: str, now_s: float) -> Incident | None:
     """Explain the last move or restart of a service that runs on ``node``, whichever is later."""
     entries = history.find(sid, "service_started", *RESTART_EVENTS)
-    ends = [index for index, it in enumerate(entries) if it.event == "service_started" or it.moved_to]
+    ends = [index for index, entry in enumerate(entries) if entry.event == "service_started" or entry.moved_to]
     if not ends:
         return None
     start, *later = entries[ends[-1] :]
-    has_ended = any(it.event in EXIT_EVENTS or {"fence", "stopped"} & {*it.states} for it in later)
+    has_ended = any(entry.event in EXIT_EVENTS or {"fence", "stopped"} & {*entry.states} for entry in later)
     if has_ended or (start.moved_to or start.node) != node:  # the history lags behind the state
         return Incident("", now_s, missing=["its latest start, which has not reached the history"])
     if start.moved_to:
@@ -266,7 +274,7 @@ def explain_service_past(history: ClusterHistory, sid: str, node: str, now_s: fl
     cause = _explain_restart(course)
     if not cause and previous.moved_to:
         return explain_move(history, sid, previous, now_s)
-    if not cause and any(previous.at_s < it.at_s < start.at_s for it in history.find(node, "node_started")):
+    if not cause and any(previous.at_s < entry.at_s < start.at_s for entry in history.find(node, "node_started")):
         cause = f"after hacore had started on {node}"
     text = join_texts(", ", f"It was started again {when}", cause)
     missing = [] if cause else ["the reason for that start, of which there is no record"]
@@ -275,7 +283,7 @@ def explain_service_past(history: ClusterHistory, sid: str, node: str, now_s: fl
 
 def _explain_restart(course: Sequence[Entry]) -> str:
     """Return why a service was started again, or "". ``course`` has its entries since the start before."""
-    problem = next((it.about.get("problem", "") for it in course if it.event == "operation_failed"), "")
+    problem = next((entry.about.get("problem", "") for entry in course if entry.event == "operation_failed"), "")
     for entry in course:
         if entry.event in EXIT_EVENTS:
             return join_texts(": ", "because it had failed", problem)
@@ -290,7 +298,8 @@ def _explain_restart(course: Sequence[Entry]) -> str:
 
 def explain_move(history: ClusterHistory, sid: str, move: Entry, now_s: float) -> Incident:
     """Explain the move of a service that the decision ``move`` has completed."""
-    chain, start = find_chain(history, sid, move), _find_start(history, sid, move)
+    chain = find_chain(history, sid, move)
+    start = _find_start(history, sid, move)
     mark = find_mark(history, move.node, move.revision) if is_failover(chain) else None
     text = describe_move("It", move, explain_chain(history, chain), f" {format_moment(move.at_s, now_s)}") + "."
     if mark and start and 0 < mark.since_s < start.at_s:
@@ -300,9 +309,13 @@ def explain_move(history: ClusterHistory, sid: str, move: Entry, now_s: float) -
         missing.append(_describe_lost_mark(move.node))
     # An operator's command or a failed start just before the move is a part of its course.
     earlier = [
-        it for it in history.find(sid, "command", "start_failed", "service_state") if it.revision < chain[0].revision
+        entry
+        for entry in history.find(sid, "command", "start_failed", "service_state")
+        if entry.revision < chain[0].revision
     ]
-    trigger = [it for it in earlier[-1:] if it.event != "service_state" and chain[0].at_s - it.at_s < INCIDENT_S]
+    trigger = [
+        entry for entry in earlier[-1:] if entry.event != "service_state" and chain[0].at_s - entry.at_s < INCIDENT_S
+    ]
     steps = describe_course(history, [*trigger, mark, *chain, start], sid)
     return Incident(text, move.at_s, _describe_circumstances(history, mark) + steps, missing)
 
@@ -326,7 +339,9 @@ def _explain_outage(history: ClusterHistory, node: str, now_s: float) -> Inciden
     if last is None:
         return None
     since_s = last.since_s  # the entries of one outage have the time of the same renewal, unless the LRM is new
-    course = [it for it in entries if it.since_s == since_s and (since_s or 0 <= it.at_s - last.at_s < INCIDENT_S)]
+    course = [
+        entry for entry in entries if entry.since_s == since_s and (since_s or 0 <= entry.at_s - last.at_s < INCIDENT_S)
+    ]
     missing = []
     if last.event in KILL_EVENTS:
         result = "gave up its services without a reset" if last.event == "services_killed" else "needed a reset"
@@ -334,7 +349,8 @@ def _explain_outage(history: ClusterHistory, node: str, now_s: float) -> Inciden
         duration = f" of {course[-1].at_s - since_s:.1f} s" if since_s else ""
         result = f"kept its services through an outage{duration}"
     else:
-        result, missing = "had an outage", ["the end of the outage, of which there is no record"]
+        result = "had an outage"
+        missing = ["the end of the outage, of which there is no record"]
     events = "; ".join(describe_entry(history, entry) for entry in course if entry.event in OUTAGE_EVENTS)
     steps = describe_course(history, course)
     if since_s:

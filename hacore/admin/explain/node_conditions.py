@@ -48,7 +48,8 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
     if node.state == "fence":
         yield _describe_fencing(view, name, node.lock)
     elif node.state in OFFLINE_STATES and node.member:
-        cause, remedy = "it does not answer", "switch it on; if it is on, run `hacore doctor` there"
+        cause = "it does not answer"
+        remedy = "switch it on; if it is on, run `hacore doctor` there"
         if has_departed(view.snapshot, name) and not is_switched_off(view.snapshot, name):
             cause = "it has shut down in order"
             remedy = "wait for its reboot, switch it on, or run `systemctl start hacore` there"
@@ -64,7 +65,8 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
         yield from _check_fencing(view, name)
     yield from _check_devices(view, name)
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
-        declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
+        declared = format_memory(node.memory_declared_bytes)
+        limit = format_memory(node.memory_limit_bytes)
         yield WarningCode.NODE_OVERCOMMITTED(
             name,
             f"the services on {name} have declared {declared} of memory, above its limit of {limit}",
@@ -112,9 +114,12 @@ def check_mounts(snapshot: Snapshot, name: str) -> Conditions:
 
 def _check_defects(view: ClusterView, name: str) -> Conditions:
     """Yield what keeps a node from working, although it may be online."""
-    reason, fencing = view.manager.spared.get(name), ""
+    reason = view.manager.spared.get(name)
+    fencing = ""
     outlook = f"{name} is not fenced, because {reason}" if reason else ""
-    has_services = any(it.node == name and it.state in _GUARDED_STATES for it in view.manager.services.values())
+    has_services = any(
+        record.node == name and record.state in _GUARDED_STATES for record in view.manager.services.values()
+    )
     hangs = hangs_of(view.snapshot, name)
     if has_services and (hangs or reason):
         fencing = view.advise_fencing(name, "to recover its services elsewhere now")

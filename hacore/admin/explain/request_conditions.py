@@ -100,7 +100,8 @@ def explain_no_power_off(view: ClusterView, node: str) -> str:
 
 def warn_of_quorum(view: ClusterView, node: str) -> Conditions:
     """Yield a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow."""
-    health, effect = view.etcd, f"without {node} nothing is recovered"
+    health = view.etcd
+    effect = f"without {node} nothing is recovered"
     if not (health and health.has_quorum_without(())) or health.has_quorum_without(view.list_voters_on(node)):
         return
     if not view.is_pair:

@@ -63,7 +63,8 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
 
 def _check_disk_names(view: ClusterView, sid: str) -> Conditions:
     """Yield the unstable names that an earlier release has stored."""
-    resource, record = view.resources.get(sid), view.manager.services.get(sid)
+    resource = view.resources.get(sid)
+    record = view.manager.services.get(sid)
     if resource is None:
         return
     for found in list_unstable_names(sid, resource.config):
@@ -78,10 +79,12 @@ def _check_disk_names(view: ClusterView, sid: str) -> Conditions:
 
 def _check_sparing(view: ClusterView, sid: str) -> Conditions:
     """Yield why a failed stop of the service does not have its node fenced, although that is configured."""
-    resource, record = view.resources.get(sid), view.manager.services.get(sid)
+    resource = view.resources.get(sid)
+    record = view.manager.services.get(sid)
     if not (resource and resource.fence_if_stuck and record) or record.state in {"fence", "recovery"}:
         return
-    node, problem = record.node, view.lrms[record.node].problems.get(sid)
+    node = record.node
+    problem = view.lrms[record.node].problems.get(sid)
     is_stuck = record.state == "error" or record.failed_stops or record.is_move_held or (problem and problem.is_cleanup)
     if is_stuck and (reason := explain_sparing_for_stop(view.snapshot, view.manager, view.votes, node)):
         text = f"{sid} has --fence-if-stuck, but {node} is not fenced"
@@ -90,7 +93,9 @@ def _check_sparing(view: ClusterView, sid: str) -> Conditions:
 
 def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield in which state a service is that is not as requested, and why it is down or may be."""
-    node, state, requested = service.node, service.state, service.requested
+    node = service.node
+    state = service.state
+    requested = service.requested
     if state is None or state == UNREADABLE or (state == "stopped" and requested in {"stopped", "disabled"}):
         return
     if not state == requested == "started":
@@ -121,7 +126,8 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Co
 def _find_early_crash(view: ClusterView, sid: str) -> Reason | None:
     """Return why a group was repaired before all its members were ready, while they are still not; else None."""
     record = view.manager.services[sid]
-    lrm, id_ = view.lrms[record.node], record.request_id
+    lrm = view.lrms[record.node]
+    id_ = record.request_id
     if record.state != "started" or record.running or lrm.results.get(id_) != "success":
         return None
     loop = lrm.crash_loops.get(id_)
@@ -130,13 +136,17 @@ def _find_early_crash(view: ClusterView, sid: str) -> Reason | None:
 
 def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: str) -> Condition:
     """Return the warning for a service that may be down."""
-    node, outlook = service.node, ""
-    problem, remedy = f"it is unknown whether {sid} runs on {node}", "if that lasts, run `hacore doctor` there"
+    node = service.node
+    outlook = ""
+    problem = f"it is unknown whether {sid} runs on {node}"
+    remedy = "if that lasts, run `hacore doctor` there"
     parts = view.lrms[node].health.get(service.request_id or "", {})
     if service.state == "recovery":
-        problem, remedy = f"it is unknown whether {sid} runs", "check that in Proxmox VE"
-    elif view.has_current_report(node) and any(it.state == UNOBSERVED for it in parts.values()):
-        outlook, remedy = f"{node} is checking that", f"see `hacore logs {sid}`"
+        problem = f"it is unknown whether {sid} runs"
+        remedy = "check that in Proxmox VE"
+    elif view.has_current_report(node) and any(part.state == UNOBSERVED for part in parts.values()):
+        outlook = f"{node} is checking that"
+        remedy = f"see `hacore logs {sid}`"
     is_own_cause = service.state == "recovery" or view.has_current_report(node)
     return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, outlook, about="" if is_own_cause else node)
 
@@ -149,11 +159,11 @@ def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Con
         step = f"leave {service.node}" if service.state == "started" else "start"
         remedy = "to make room, run `hacore stop` or `hacore move` for another service"
         size = sizes_of(view.snapshot, view.resources).services.get(sid)
-        if size and all(size.maxmem > (it.memory_limit_bytes or inf) for it in view.nodes.values()):
+        if size and all(size.maxmem > (candidate.memory_limit_bytes or inf) for candidate in view.nodes.values()):
             remedy = "no node has that much; lower its memory with `hacore edit`, or add a larger node"
         yield WarningCode.NO_ROOM(sid, f"{sid} cannot {step}", remedy, cause=service.shortage)
     running = filter(view.is_running, view.rules.companions(sid))
-    if service.running and (apart := [it for it in running if view.services[it].node != service.node]):
+    if service.running and (apart := [other for other in running if view.services[other].node != service.node]):
         yield WarningCode.RULE_UNMET(
             sid,
             f"{sid} runs on {service.node} without {', '.join(apart)}, although they must stay together",
@@ -176,10 +186,12 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Con
     """Yield the stops that dependencies cause or delay, and the unwanted neighbors."""
     advice = f"to see its rules, run `hacore status {sid}`"
     if required := view.manager.dependent_stops.get(sid):
-        problem, cause = f"{sid} must stop", f"it requires {required}, which has ended or is about to"
+        problem = f"{sid} must stop"
+        cause = f"it requires {required}, which has ended or is about to"
         about = ""
         if service.state == "stopped":
-            problem, cause = describe_requirement(sid, required), ""
+            problem = describe_requirement(sid, required)
+            cause = ""
             about = required
         yield WarningCode.WAITS_FOR_SERVICE(
             sid, problem, cause=cause, outlook=f"it starts when {required} runs again", about=about
@@ -195,7 +207,9 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Con
 
 def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield why the service's state keeps it from being started or moved."""
-    node, state, manager = service.node, service.state, view.manager
+    node = service.node
+    state = service.state
+    manager = view.manager
     is_start_due = (state, service.requested) == ("stopped", "started") and not (manager.shutdown or manager.disarm)
     if state == "error":
         yield _describe_error(view, sid)
@@ -265,7 +279,8 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
     remedy = f"fix the cause, then run `hacore stop {sid}`; start it again afterwards"
     outlook = "nothing, until you act"
     if service.requested == "disabled" and not view.manager.services[sid].stop_tried:
-        remedy, outlook = "", "the stop is tried again"
+        remedy = ""
+        outlook = "the stop is tried again"
     return WarningCode.SERVICE_ERROR(
         sid, f"{sid} could not be stopped, and may still run on {places}", remedy, cause, outlook
     )
@@ -273,7 +288,8 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
 
 def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
     """Return why a new service is not started on a node that is offline or unknown."""
-    node, add_again = service.node, f"`hacore remove {sid} --leave-running` and add it on another node"
+    node = service.node
+    add_again = f"`hacore remove {sid} --leave-running` and add it on another node"
     if node not in view.nodes:
         name = node or "its node"
         return WarningCode.NO_SUITABLE_NODE(
@@ -290,7 +306,9 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
 
 def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield the first reason why the service is not started or moved, and whether it needs a restart."""
-    busy, failure, record = service.busy, view.problems.get(sid), view.manager.services.get(sid)
+    busy = service.busy
+    failure = view.problems.get(sid)
+    record = view.manager.services.get(sid)
     is_kept_down = service.state == "started" and busy and busy.is_paused
     is_request_open = service.outcome is None or service.restart == "requested" or is_kept_down
     left_alone = f"{sid} is left alone on {service.node}"
@@ -365,7 +383,8 @@ def _describe_start_order(view: ClusterView, sid: str, problem: str) -> Conditio
 
 
 def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Condition:
-    node, target = record.node, record.failed_target
+    node = record.node
+    target = record.failed_target
     command = f"node drain {node}" if node in view.manager.maintenance else f"move {sid} {target} --restart"
     return WarningCode.MOVE_FAILED(
         sid,
@@ -391,7 +410,8 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
         yield replace(failure, code=WarningCode.MAY_RUN_ELSEWHERE, problem=problem, cause=cause)
         return
     elif failed:
-        cause, remedy = f"it may run on {', '.join(failed)}, where the check failed", "run `hacore doctor` there"
+        cause = f"it may run on {', '.join(failed)}, where the check failed"
+        remedy = "run `hacore doctor` there"
     elif missing:
         cause = f"{', '.join(missing)} has not reported yet whether it runs there"
         remedy = _REPAIR_ADVICE.format(node=missing[0])
@@ -405,7 +425,8 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
 
 def _check_health(sid: str, service: ServiceStatus) -> Conditions:
     """Yield the result of the health check, the members that cannot be stopped or monitored, and absent members."""
-    node, cause = service.node, service.health_reason or ""
+    node = service.node
+    cause = service.health_reason or ""
     if service.health == UNHEALTHY:
         reason = Reason(Cause.UNHEALTHY, sid, cause)
         failure = describe_failure(sid, f"{sid} fails its health check on {node}", reason, "it is restarted")
@@ -444,7 +465,8 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Con
     """Yield a move that is being aborted or has failed recently, and the drain that waits for the service."""
     if service.state not in {"started", "error", "migrate", "relocate"}:
         return
-    node, record = service.node, view.manager.services[sid]
+    node = service.node
+    record = view.manager.services[sid]
     if record.state == "migrate" and record.cancellation:
         remedy = "" if service.busy else view.advise_fencing(node, f"if that hangs, to recover all services of {node}")
         yield WarningCode.MOVE_CANCELLED(
@@ -459,7 +481,8 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Con
             record.move_problem,
         )
     if view.get_node_state(node) == "maintenance" or (view.is_online(node) and node in view.manager.maintenance):
-        cause, remedy = _explain_rejections(view, sid), ""
+        cause = _explain_rejections(view, sid)
+        remedy = ""
         if cause and not service.shortage:
             is_forbidden = get_reason(view.rejections[sid], STRICT_RULE)
             fix = "change that rule with `hacore edit`" if is_forbidden else "make another node available"
@@ -490,7 +513,8 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Condi
 
 def check_side_effects(view: ClusterView) -> Conditions:
     for sid, found in unowned_of(view.snapshot).items():
-        node, holds = found.node, [*view.resources[sid].holds, *found.names]
+        node = found.node
+        holds = [*view.resources[sid].holds, *found.names]
         options = " ".join(f"--holds {shlex.quote(name)}" for name in holds)
         remedy = f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`"
         if not view.is_online(node):
@@ -513,7 +537,9 @@ def check_prerequisites(view: ClusterView, nodes: Iterable[str]) -> Conditions:
 
 
 def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
-    sid, node, age_s = copy.service, copy.node, view.time_of_day_s - copy.at_s
+    sid = copy.service
+    node = copy.node
+    age_s = view.time_of_day_s - copy.at_s
     subject = f"{', '.join(copy.members)} in {sid}" if copy.members else sid
     name = f"a second copy of {subject}"
     remedy = "check its data, and run `hacore doctor` there to find what has started it"
@@ -535,7 +561,9 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
 
 
 def check_replica(replica: ReplicaStatus) -> Conditions:
-    sid, name, device = replica.service, f"the replica of {replica.name} on {replica.node}", replica.device
+    sid = replica.service
+    name = f"the replica of {replica.name} on {replica.node}"
+    device = replica.device
     if device and device.risk:
         yield WarningCode.REPLICA_UNSAFE(sid, f"{name} is unsafe", cause=device.risk)
     if device and device.is_suspended:

@@ -33,14 +33,17 @@ class Summary(Struct, frozen=True):
 def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
     """Return the answer for a cluster whose services have these states."""
     wanted = [sid for sid, service in view.services.items() if service.requested == "started"]
-    counts, can_lose = Counter(states[sid] for sid in wanted), None
-    running, unknown = counts[ServiceState.RUNNING], counts[ServiceState.UNKNOWN]
+    counts = Counter(states[sid] for sid in wanted)
+    can_lose = None
+    running = counts[ServiceState.RUNNING]
+    unknown = counts[ServiceState.UNKNOWN]
     if (states and is_outdated(view)) or any(part.blocks for part in view.invalid):
         text = "It is unknown which services run, and whether any would be recovered."
     elif not wanted:
         text = "No service is meant to run." if states else "There are no services yet."
     elif view.manager.disarm:
-        can_lose, text = False, "The cluster is paused: services are not monitored or recovered."
+        can_lose = False
+        text = "The cluster is paused: services are not monitored or recovered."
     else:
         verb = "is" if running == 1 else "are"
         doubt = f", and the state of {unknown} is unknown" if unknown else ""
@@ -58,7 +61,9 @@ def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None,
     if view.etcd and view.etcd.has_space_alarm:
         return False, f"The cluster cannot lose {more} node: its store is full."
     doubt = _explain_unsettled(view, wanted)
-    losses = {it: _explain_lost_store(view, it) or ("" if doubt else _explain_stranded(view, it)) for it in online}
+    losses = {
+        node: _explain_lost_store(view, node) or ("" if doubt else _explain_stranded(view, node)) for node in online
+    }
     if needed := [node for node, reason in losses.items() if reason]:
         reason = losses[needed[0]]
         subject = f"{more} node" if needed == online and needed[1:] else " or ".join(needed)
@@ -106,10 +111,15 @@ def _explain_stranded(view: ClusterView, node: str) -> str:
 
     This places the services as the master would, but without its rounds, because a full plan takes too long.
     """
-    manager, services = view.manager, view.services
+    manager = view.manager
+    services = view.services
     # A service that no node can take now is down with or without this node.
     homeless = {sid for sid in view.rejections if services[sid].state != "started"}
-    lost = [sid for sid, it in services.items() if (it.node, it.requested) == (node, "started") and sid not in homeless]
+    lost = [
+        sid
+        for sid, service in services.items()
+        if (service.node, service.requested) == (node, "started") and sid not in homeless
+    ]
     if frozen := [sid for sid in lost if services[sid].state == "freeze"]:
         return f"{frozen[0]} would not be recovered while hacore restarts there"
     budget = view.state.budget
@@ -119,7 +129,10 @@ def _explain_stranded(view: ClusterView, node: str) -> str:
         lost = [sid for sid in lost if any(sid in sids for sids in limited)]
     if not lost:
         return ""
-    records = {sid: replace(it, state="recovery") if it.node == node else it for sid, it in manager.services.items()}
+    records = {
+        sid: replace(record, state="recovery") if record.node == node else record
+        for sid, record in manager.services.items()
+    }
     status = replace(manager, nodes={**manager.nodes, node: "unknown"}, services=records)
     placement = DecisionCache().placement(view.snapshot, view.rules, status, frozenset())
     for sid in sorted(lost, key=lambda sid: (budget.rank(sid), sid)):
@@ -142,8 +155,8 @@ def find_since_s(view: ClusterView, history: ClusterHistory, sid: str, state: Se
     entries = history.find(sid, "service_state", "service_started", *_FAILURE_EVENTS)
     found = []
     if state is ServiceState.RUNNING:
-        ends = [it for it in entries if not it.states or {*it.states} - {"started", "freeze"}]
-        found = [it for it in ends[-1:] if (it.event, it.host) == ("service_started", service.node)]
+        ends = [entry for entry in entries if not entry.states or {*entry.states} - {"started", "freeze"}]
+        found = [entry for entry in ends[-1:] if (entry.event, entry.host) == ("service_started", service.node)]
     elif state is ServiceState.FAILED and service.state != "error":
         for entry in entries:
             if entry.event == "service_started" or entry.new_state == "stopped":
@@ -151,6 +164,6 @@ def find_since_s(view: ClusterView, history: ClusterHistory, sid: str, state: Se
             elif entry.event in _FAILURE_EVENTS:
                 found.append(entry)
     elif state not in {ServiceState.UNKNOWN, ServiceState.UNMANAGED}:
-        found = [it for it in entries[-1:] if it.new_state == service.state]
+        found = [entry for entry in entries[-1:] if entry.new_state == service.state]
     # A full history may have dropped a later entry.
     return found[0].at_s if found and found[0].at_s > history.dropped_until_s.get(SERVICES, 0.0) else None

@@ -33,7 +33,9 @@ def list_timers(view: ClusterView) -> Iterator[TimerStatus]:
         for part_id in resource.part_ids() or [sid]:
             if not (record := read_timer_record(view.snapshot, part_id)):
                 continue
-            is_up = service.running or any(it.id == part_id and it.state == "running" for it in service.members)
+            is_up = service.running or any(
+                member.id == part_id and member.state == "running" for member in service.members
+            )
             states = {
                 "stopped": record.holder is None,
                 "unknown": record.holder != service.node or not is_up,
@@ -49,7 +51,9 @@ def list_timers(view: ClusterView) -> Iterator[TimerStatus]:
 def check_timers(view: ClusterView) -> Conditions:
     """Yield the timers that should run, and whose last run has not succeeded, or that have no next run."""
     for timer in list_timers(view):
-        sid, run, service = timer.service, timer.last_run, view.services[timer.service]
+        sid = timer.service
+        run = timer.last_run
+        service = view.services[timer.service]
         if timer.state == "elapsed":
             yield WarningCode.TIMER_FAILING(
                 sid,

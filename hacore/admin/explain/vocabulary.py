@@ -155,7 +155,9 @@ def find_node_state(view: ClusterView, name: str) -> NodeState:
         return NodeState.FAULTY
     if node.state == "online" and not node.maintenance_requested:
         return NodeState.ONLINE
-    is_used = any(name in {it.node, it.target} and it.state != "stopped" for it in view.manager.services.values())
+    is_used = any(
+        name in {record.node, record.target} and record.state != "stopped" for record in view.manager.services.values()
+    )
     return NodeState.DRAINING if is_used or node.state == "online" else NodeState.DRAINED
 
 

@@ -57,7 +57,7 @@ def explain(view: ClusterView, history: ClusterHistory, subject: str = "") -> An
     if subject in view.nodes:
         return _explain_node(view, history, subject)
     if any(part.blocks or part.document == RESOURCES for part in view.invalid):
-        hiding = [it for it in find_conditions(view) if it.code is WarningCode.INVALID_DOCUMENT]
+        hiding = [condition for condition in find_conditions(view) if condition.code is WarningCode.INVALID_DOCUMENT]
         sentences = _describe(f"no valid document names {subject}", hiding)
         return _build_answer(view, sentences, ServiceState.UNKNOWN, hiding, Incident("", view.time_of_day_s))
     raise NotFoundError(advise_name(view, subject))
@@ -86,7 +86,8 @@ def _describe(opening: str, conditions: Iterable[Condition], subject: str = "", 
 
     Nothing is stated twice. The problems of ``subject`` come first, and call it "it".
     """
-    sentences, by_subject = [opening, past], {subject: list[Condition]()}
+    sentences = [opening, past]
+    by_subject = {subject: list[Condition]()}
     for condition in conditions:
         by_subject.setdefault(condition.subject, []).append(condition)
     for name, group in by_subject.items():
@@ -99,7 +100,7 @@ def _describe(opening: str, conditions: Iterable[Condition], subject: str = "", 
                 sentences.append("it" + reason.removeprefix(name))
             elif reason.lower() not in opening.lower():  # the summary has a pause and a shutdown
                 sentences.append(reason)
-        advice = {"Next": [it.outlook for it in group], "Do": [it.remedy for it in group]}
+        advice = {"Next": [condition.outlook for condition in group], "Do": [condition.remedy for condition in group]}
         for label, texts in advice.items():
             if text := join_texts("; ", *dict.fromkeys(texts)):
                 sentences.append(f"{label}: {text}")
@@ -107,15 +108,25 @@ def _describe(opening: str, conditions: Iterable[Condition], subject: str = "", 
 
 
 def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> Answer:
-    service, state, obstacles = view.services[sid], find_service_state(view, sid), find_obstacles(view, sid)
-    warnings = [it for it in find_conditions(view) if it.code.is_warning and it.is_about(Subject.SERVICE, sid)]
-    reasons = [it for it in dict.fromkeys([*obstacles, *warnings]) if not _is_implied(it, obstacles)]
-    now_s, template = view.time_of_day_s, OPENINGS.get(state, "{sid} is {state} on {node}")
-    if state is ServiceState.FAILED and any(it.is_about(Subject.SERVICE, sid) for it in reasons):
+    service = view.services[sid]
+    state = find_service_state(view, sid)
+    obstacles = find_obstacles(view, sid)
+    warnings = [
+        condition
+        for condition in find_conditions(view)
+        if condition.code.is_warning and condition.is_about(Subject.SERVICE, sid)
+    ]
+    reasons = [
+        condition for condition in dict.fromkeys([*obstacles, *warnings]) if not _is_implied(condition, obstacles)
+    ]
+    now_s = view.time_of_day_s
+    template = OPENINGS.get(state, "{sid} is {state} on {node}")
+    if state is ServiceState.FAILED and any(condition.is_about(Subject.SERVICE, sid) for condition in reasons):
         template = "{sid} has FAILED"  # the reasons name the nodes
-    if state is ServiceState.WAITING and any(it.problem.startswith(f"{sid} waits") for it in reasons):
+    if state is ServiceState.WAITING and any(condition.problem.startswith(f"{sid} waits") for condition in reasons):
         template = "{sid} waits"  # that reason completes the sentence
-    opening, advice = template.format(sid=sid, state=state, node=service.node, target=service.target), []
+    opening = template.format(sid=sid, state=state, node=service.node, target=service.target)
+    advice = []
     if state in {ServiceState.STOPPED, ServiceState.UNMANAGED} and service.requested not in {"started", None}:
         opening += f", as requested{_describe_request(history, sid, now_s)}"
         advice.append(f"to start it, run `hacore start {sid}`")
@@ -135,9 +146,9 @@ def _is_implied(condition: Condition, others: Iterable[Condition]) -> bool:
     if condition.remedy:
         return False
     if condition.code is WarningCode.NODE_UNSUITABLE:
-        return any(it.cause == condition.cause and it.code is not condition.code for it in others)
+        return any(other.cause == condition.cause and other.code is not condition.code for other in others)
     if condition.code is WarningCode.NODE_FENCING and not condition.cause:
-        return any(it.code is WarningCode.WAITS_FOR_FENCING for it in others)
+        return any(other.code is WarningCode.WAITS_FOR_FENCING for other in others)
     return condition.code is WarningCode.IN_TRANSITION
 
 
@@ -150,26 +161,38 @@ def _describe_request(history: ClusterHistory, sid: str, now_s: float) -> str:
 
 
 def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answer:
-    state, conditions = find_node_state(view, node), find_conditions(view)
-    own = [it for it in conditions if it.code.severity is Severity.OUTDATED or it.is_about(Subject.NODE, node)]
+    state = find_node_state(view, node)
+    conditions = find_conditions(view)
+    own = [
+        condition
+        for condition in conditions
+        if condition.code.severity is Severity.OUTDATED or condition.is_about(Subject.NODE, node)
+    ]
     opening = f"the state of {node} is unknown" if state is NodeState.UNKNOWN else f"{node} is {state}"
     gaps = describe_gaps(history, 0.0, FAILOVERS, NODES)
     nothing = Incident("" if own else "No fencing, reset or outage of it is known.", view.time_of_day_s, missing=gaps)
     past = explain_node_past(history, node, view.nodes[node].state == "fence", view.time_of_day_s) or nothing
     sentences = _describe(opening, own, node, past.text)
-    return _build_answer(view, sentences, state, [it for it in own if it.code.is_waited_for], past)
+    return _build_answer(view, sentences, state, [condition for condition in own if condition.code.is_waited_for], past)
 
 
 def _explain_cluster(view: ClusterView) -> Answer:
-    obstacles, states = find_obstacles(view), {sid: find_service_state(view, sid) for sid in view.services}
-    warnings = [it for it in find_conditions(view) if it.code.is_warning and not it.code.is_waited_for]
-    described, shown, others = defaultdict[WarningCode, set[str]](set), [], set()
-    for it in obstacles + warnings:
-        if len(described[it.code] | {it.subject}) > MAX_SUBJECTS_PER_CODE:
-            others.add(it.subject)
+    obstacles = find_obstacles(view)
+    states = {sid: find_service_state(view, sid) for sid in view.services}
+    warnings = [
+        condition
+        for condition in find_conditions(view)
+        if condition.code.is_warning and not condition.code.is_waited_for
+    ]
+    described = defaultdict[WarningCode, set[str]](set)
+    shown = []
+    others = set()
+    for condition in obstacles + warnings:
+        if len(described[condition.code] | {condition.subject}) > MAX_SUBJECTS_PER_CODE:
+            others.add(condition.subject)
         else:
-            described[it.code].add(it.subject)
-            shown.append(it)
+            described[condition.code].add(condition.subject)
+            shown.append(condition)
     sentences = _describe(summarize(view, states).text, drop_explained_transitions(shown))
     if others:
         sentences.append(f"there are such reasons for {join_names(sorted(others))}, too")

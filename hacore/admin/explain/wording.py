@@ -171,8 +171,8 @@ def is_echo(history: ClusterHistory, entry: Entry) -> bool:
     if not entry.since_s or "fence" in entry.states:
         return False
     return any(
-        it.since_s == entry.since_s and it.revision < entry.revision and it.new_state in {"unknown", "fence"}
-        for it in history.find(entry.node, "node_state")
+        other.since_s == entry.since_s and other.revision < entry.revision and other.new_state in {"unknown", "fence"}
+        for other in history.find(entry.node, "node_state")
     )
 
 
@@ -198,7 +198,8 @@ def describe_entry(history: ClusterHistory, entry: Entry) -> str:
     if entry.event == "node_state":
         return _describe_node_state(entry)
     if entry.event == "service_state":
-        word, verb = STORED_SERVICE_WORDS.get(entry.new_state, "unknown"), "are" if entry.services[1:] else "is"
+        word = STORED_SERVICE_WORDS.get(entry.new_state, "unknown")
+        verb = "are" if entry.services[1:] else "is"
         return join_texts(": ", f"{', '.join(entry.services)} on {entry.node} {verb} {word}", _explain_decision(entry))
     return _describe_event(entry)
 
@@ -216,7 +217,8 @@ def _describe_change(entry: Entry) -> str:
 
 
 def _describe_event(entry: Entry) -> str:
-    about, subject = entry.about, ", ".join(entry.services)
+    about = entry.about
+    subject = ", ".join(entry.services)
     sentence = SENTENCES.get(f"{entry.event} {entry.new_state}") or SENTENCES.get(entry.event)
     if "own_node" in about:
         sentence = OWN_NODE_SENTENCES.get(entry.new_state)
@@ -227,7 +229,7 @@ def _describe_event(entry: Entry) -> str:
             "why_killed": _explain_kill(entry),
             "services": about.get("services") or "its services",
             "in_place": f" in place of {about['previous']}" if about.get("previous") else "",
-            "peers": join_names([it for it in about.get("peers", "").split(", ") if it != entry.node]),
+            "peers": join_names([peer for peer in about.get("peers", "").split(", ") if peer != entry.node]),
             "command": format_command(about.get("command", "")),
             "problem": join_texts("; ", about.get("problem"), about.get("advice")),
         }

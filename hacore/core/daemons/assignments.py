@@ -110,7 +110,9 @@ class NodeDuties(Struct, frozen=True, dict=True):
     @cached_property
     def cancelled_moves(self) -> frozenset[str]:
         """The request ids of the live moves that the host must abort."""
-        return frozenset(it.request_id for _, it in self.local_records if it.state == "migrate" and it.cancellation)
+        return frozenset(
+            record.request_id for _, record in self.local_records if record.state == "migrate" and record.cancellation
+        )
 
     def must_abort_start(self, sid: str) -> bool:
         """Whether an operator waits for the service's stop or move, also as a part of that of a required service."""
@@ -240,7 +242,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
 
     def count_free_workers(self, running: Iterable[Job]) -> Counter[Pool]:
         """Return how many jobs may begin in addition to these, by pool."""
-        light, heavy = self.settings.max_light_workers, self.settings.max_workers
+        light = self.settings.max_light_workers
+        heavy = self.settings.max_workers
         limits = Counter({Pool.CHECKS: MAX_CHECKS, Pool.LIGHT: light, Pool.HEAVY: heavy})
         return limits - Counter(map(self.find_pool, running))
 
@@ -272,7 +275,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
 
     def is_managed(self, sid: str) -> bool:
         """Whether only hacore may start the service, on the node that the documents name."""
-        record, resource = self.status.services.get(sid), self.resources.get(sid)
+        record = self.status.services.get(sid)
+        resource = self.resources.get(sid)
         if record is None or resource is None or self.status.disarm is not None:
             return False
         return record.state not in {"new", UNREADABLE} and resource.state != "ignored"

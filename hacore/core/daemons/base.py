@@ -39,7 +39,8 @@ class Daemon(StateMachine):
 
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(tables)
-        self.node, self.timing = node, timing
+        self.node = node
+        self.timing = timing
         self.signals: frozenset[str] = frozenset()
         self.round_start_s = self.now_s = 0.0
         self.last_busy_s = 0.0

@@ -131,7 +131,8 @@ class NodeWatch:
     """What a CRM concludes about the nodes from the changes of their heartbeats and locks, on its own clock."""
 
     def __init__(self, node: str, timing: Timing) -> None:
-        self.node, self.timing = node, timing
+        self.node = node
+        self.timing = timing
         self.tracker = ChangeTracker()
         self.observations = NodeObservations()
         """The last result of :meth:`observe`."""
@@ -152,7 +153,8 @@ class NodeWatch:
 
     def observe(self, snapshot: Snapshot, rules: CompiledRules, now_s: float) -> NodeObservations:
         """Return what the documents, and their changes up to now, show about the nodes."""
-        timing, timer = self.timing, self._failure_timer
+        timing = self.timing
+        timer = self._failure_timer
         nodes = set(node_names_of(snapshot)) | set(status_summary_of(snapshot).nodes)
         keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, nodes), *map(heartbeat_key, nodes)]
         self.tracker.observe(snapshot, keys, now_s)
@@ -199,7 +201,8 @@ class NodeWatch:
 
     def _has_expired(self, snapshot: Snapshot, node: str, now_s: float) -> bool:
         """Whether the node's lock is free, or has expired on this clock and, within its grace period, on a peer's."""
-        key, ttl_s = agent_lock_key(node), self.timing.lock_ttl_s
+        key = agent_lock_key(node)
+        ttl_s = self.timing.lock_ttl_s
         lock = Lock.from_document(snapshot[key])
         reports = (snapshot[expiry_key(peer)].value or {} for peer in lock.peers)
         is_grace_over = lock.grace_s > 0 and self.tracker.remaining_s(key, lock, ttl_s, now_s) <= -lock.grace_s
@@ -309,7 +312,8 @@ class Crm(Daemon):
         self._elected_round_s = self._observed_round_s = self._collected_round_s = -inf
         """The last rounds in which it became master, observed the nodes as master, and collected lease requests."""
         self.watch = NodeWatch(node, timing)
-        self.lrm_watch, self.stall_watch = LrmWatch(node, timing), StallWatch(timing)
+        self.lrm_watch = LrmWatch(node, timing)
+        self.stall_watch = StallWatch(timing)
         self.uncounted_time = Stopwatch(timing)
         """For how long a decision has needed the votes in vain."""
         self._tables = tables or TABLES
@@ -380,7 +384,8 @@ class Crm(Daemon):
         self.quorate = not isinstance(answer, Unavailable)
         if isinstance(answer, Unavailable):
             return
-        self.complete_snapshot, self.read_revision = answer, answer.revision
+        self.complete_snapshot = answer
+        self.read_revision = answer.revision
         self.snapshot = yield from self.leave_out_invalid(answer)
         if self.documents.is_blocked:
             self.quorate = False
@@ -422,7 +427,8 @@ class Crm(Daemon):
     def _may_fence_live_node(self, snapshot: Snapshot) -> bool:
         """Whether a decision may need the votes, which cost requests to all members of the store."""
         keys = (report.key(node) for node in node_names_of(snapshot) for report in (DEFECTS_REPORT, HANGS_REPORT))
-        resources, records = self.cache.resources(snapshot), self.cache.status(snapshot).services
+        resources = self.cache.resources(snapshot)
+        records = self.cache.status(snapshot).services
         return any(snapshot[key].value for key in keys) or any(
             may_fence_for_stop(resource, self.cache.lrm(snapshot, record.node).results.get(record.request_id, ""))
             for sid, resource in resources.items()
@@ -458,7 +464,8 @@ class Crm(Daemon):
         yield from ()
         if not self.quorate:
             return {}
-        node_names, seen = {*node_names_of(self.snapshot)}, self.watch.observations
+        node_names = {*node_names_of(self.snapshot)}
+        seen = self.watch.observations
         timed = node_names if self.granted else set()
         # Each CRM also watches its own node, because a cluster without services has no master.
         nodes = sorted(node_names) if self._is_master else [self.node]
@@ -553,7 +560,8 @@ class Crm(Daemon):
 
     @performs(protocol.TAKE_MANAGER_LOCK)
     def _take(self) -> RequestGenerator[None]:
-        before, self._has_campaigned = Lock.from_document(self.lock), True
+        before = Lock.from_document(self.lock)
+        self._has_campaigned = True
         if before.owner != self.node:  # another master may have followed a service to a node that has booted since
             self.power_offs.forget(self.power_offs.revisions)
         yield from self._write_lock(before.acquire(self.node, self.timing.lock_ttl_s))

@@ -28,8 +28,9 @@ from hacore.core.protocol.requests import (
     Snapshot,
 )
 
-WATCHDOG, NO_LRM = "watchdog", "lrm"
-"""Further keys of a node's report of defects."""
+# Further keys of a node's report of defects.
+WATCHDOG = "watchdog"
+NO_LRM = "lrm"
 PROBATION_S = 15.0
 """For how long an LRM must run without a hang until it withdraws a defect. A new LRM notices a hanging disk sooner."""
 LRM_START_S = 30.0
@@ -78,7 +79,8 @@ class StallWatch(Struct):
 
         ``counting``: by daemon, the nodes on which its stall counts now.
         """
-        earlier, self._times = self._times, {}
+        earlier = self._times
+        self._times = {}
         writes: dict[str, JSON] = {}
         for node in nodes:
             defects = dict(DEFECTS_REPORT.read(snapshot, node))
@@ -114,7 +116,8 @@ class DefectReporter:
         self, snapshot: Snapshot, duties: NodeDuties, now_s: float, *, can_open_watchdog: bool | None
     ) -> dict[str, JSON]:
         """Return the reports that differ from those just read. ``can_open_watchdog`` is None if that is unknown."""
-        node, hangs = duties.node, {}
+        node = duties.node
+        hangs = {}
         for subject, time in self.hang_times.items():
             time.observe(now_s, holds=True)
             hangs[str(subject)] = 0 < duties.settings.hang_limit_s <= time.elapsed_s
@@ -141,7 +144,8 @@ class LrmWatch:
     """A CRM's report that the LRM of its own node does not work. The CRM's heartbeats would keep the node online."""
 
     def __init__(self, node: str, timing: Timing) -> None:
-        self._node, self.limit_s = node, LRM_START_S + timing.lock_ttl_s
+        self._node = node
+        self.limit_s = LRM_START_S + timing.lock_ttl_s
         self._timing = timing
         self.absence_time = Stopwatch(timing)
 

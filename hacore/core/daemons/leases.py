@@ -41,7 +41,8 @@ class PeerSelection:
     """Selects the nodes that an LRM lists in its lock."""
 
     def __init__(self, node: str, timing: Timing) -> None:
-        self.node, self.timing = node, timing
+        self.node = node
+        self.timing = timing
         self._tracker = ChangeTracker()
         self._selected_s = 0.0
         self._majority: list[str] = []
@@ -100,8 +101,10 @@ class LeaseExtension:
 
     def __init__(self, drift: float) -> None:
         self._drift = drift
-        self._renewed_s, self._grace_s = 0.0, inf
-        """When the last confirmed lock was sent, and the shortest grace period that the lock may have."""
+        self._renewed_s = 0.0
+        """When the last confirmed lock was sent."""
+        self._grace_s = inf
+        """The shortest grace period that the lock may have."""
         self.needed: frozenset[str] = frozenset()
         """The nodes that the lock may list; empty if they are unknown, or if any node may take the lock."""
         self.asked_s: float | None = None
@@ -121,7 +124,9 @@ class LeaseExtension:
 
     def rely_on(self, peers: Iterable[str], grace_s: float = 0.0, sent_s: float = 0.0) -> None:
         """Record the peers of a confirmed lock. Earlier requests to the store can no longer take effect."""
-        self.needed, self._grace_s, self._renewed_s = frozenset(peers), grace_s or inf, sent_s
+        self.needed = frozenset(peers)
+        self._grace_s = grace_s or inf
+        self._renewed_s = sent_s
         self.close_request()
 
     def include(self, peers: Iterable[str], grace_s: float) -> None:

@@ -214,14 +214,17 @@ class Lrm(Daemon):
         return tuple(keys)
 
     def _follow_documents(self, valid: Snapshot) -> None:
-        earlier, duties = self.duties, self._read_duties(valid)
+        earlier = self.duties
+        duties = self._read_duties(valid)
         if duties != earlier:  # otherwise the earlier object is kept, for its cached properties
             self.duties = duties
             self.services.forget_removed(duties)
         if valid[RULES].revision != self.snapshot[RULES].revision:
             self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), node_names_of(valid)), self.now_s)
         self.services.restore_lost(earlier.lrm_status, self.duties)
-        self.snapshot, self._read_s, self._has_documents = valid, self.now_s, True
+        self.snapshot = valid
+        self._read_s = self.now_s
+        self._has_documents = True
         self.publication.status = self.duties.lrm_status
         if not self._holds_lock():
             self.lease.lock = valid[self._lock_key]
@@ -297,7 +300,8 @@ class Lrm(Daemon):
 
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:
         read = self._cache.read
-        status, start_orders = read(snapshot, STATUS, status_of), read(snapshot, RULES, start_orders_of)
+        status = read(snapshot, STATUS, status_of)
+        start_orders = read(snapshot, RULES, start_orders_of)
         targets = {record.target for record in status.services.values() if record.state == "migrate"}
         return NodeDuties(
             self.node,
@@ -588,7 +592,8 @@ class Lrm(Daemon):
         if self.jobs.chosen_job is None:
             return  # an exception has interrupted the round before the choice
         jobs = [self.jobs.chosen_job, *self.jobs.further_jobs]
-        self.jobs.chosen_job, self.jobs.further_jobs = None, []
+        self.jobs.chosen_job = None
+        self.jobs.further_jobs = []
         is_shutdown = self.is_shutting_down or self.duties.status.shutdown
         for job in jobs:
             yield Spawn(self.jobs.start(job, self.duties, self.round_start_s, is_shutdown=is_shutdown))

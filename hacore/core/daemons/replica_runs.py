@@ -62,7 +62,9 @@ class ReplicaRun(StateMachine):
 
     def __init__(self, node: str, name: str, purpose: Fact | None, tables: Mapping[str, Table] | None) -> None:
         super().__init__(tables)
-        self.node, self.name, self.purpose = node, name, purpose
+        self.node = node
+        self.name = name
+        self.purpose = purpose
         self.seen = self._remembered = Snapshot({}, 0)
         self.current: list[str] | None = None
         """The nodes that the record names."""
@@ -88,7 +90,8 @@ class ReplicaRun(StateMachine):
             return
         answer = yield from ask(Read((record_key(self.name), STATUS)))
         if isinstance(answer, Snapshot):
-            self.seen, self.current = answer, read_current(answer, self.name)
+            self.seen = answer
+            self.current = read_current(answer, self.name)
         else:
             self.problem = f"the store did not answer: {answer.reason}"
 

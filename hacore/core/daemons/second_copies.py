@@ -196,7 +196,9 @@ class SecondCopies(Struct):
             self.pending = (self.pending | {job.sid for job in searches}) - ended.keys()
         for sid in sorted({*self._found, *ended}):
             copy = self._found[sid] = self._found.get(sid) or Copy(sid, self, duties)
-            copy.outcome, copy.duties, copy.is_fresh = ended.get(sid, Outcome("", sid, "")), duties, is_fresh
+            copy.outcome = ended.get(sid, Outcome("", sid, ""))
+            copy.duties = duties
+            copy.is_fresh = is_fresh
             copy.members = copy.outcome.copied_members or copy.members
             row = yield from copy.step()
             if protocol.STOP_COPY in row.do:

@@ -25,7 +25,8 @@ class LrmShutdown:
     """The progress of an LRM's shutdown: whether services can still move away, and its attempts to be guarded."""
 
     def __init__(self, node: str, timing: Timing) -> None:
-        self._node, self._timing = node, timing
+        self._node = node
+        self._timing = timing
         self.has_drain_failed = False
         """Whether the services can no longer move away."""
         self.is_stop_overdue = False
@@ -66,7 +67,9 @@ class LrmShutdown:
         The master recovers that service only if this LRM has taken it over, which it does not during a shutdown.
         """
         self._requested_s = min(self._requested_s, now_s)
-        is_arriving = any(it.arrived or (it.state, it.target) == ("migrate", self._node) for _, it in duties.records)
+        is_arriving = any(
+            record.arrived or (record.state, record.target) == ("migrate", self._node) for _, record in duties.records
+        )
         return is_arriving and now_s - self._requested_s < self._timing.lock_ttl_s
 
     def observe_stops(self, now_s: float, *, is_delaying: bool) -> None:
@@ -75,7 +78,8 @@ class LrmShutdown:
         is_due = is_delaying and not is_draining
         self._delayed_since_s = min(self._delayed_since_s, now_s) if is_due else inf
         if now_s - self._delayed_since_s >= self._patience_s:
-            self.is_stop_overdue, self.has_drain_failed = True, False
+            self.is_stop_overdue = True
+            self.has_drain_failed = False
             self._moved_s = self._delayed_since_s = inf
             self._patience_s = min(2 * self._patience_s, self._timing.max_start_pause_s)
 
@@ -194,10 +198,13 @@ class Departure:
     """Determines whether other nodes may still need a node whose LRM has exited for a shutdown."""
 
     def __init__(self, node: str, timing: Timing) -> None:
-        self._node, self._timing = node, timing
+        self._node = node
+        self._timing = timing
         self.is_pending = self.is_silent = False
         """Whether the CRM must stay; and whether without heartbeats, which would delay the recovery of its services."""
-        self._began_s, self._needed_until_s, self._asked_s = inf, -inf, -inf
+        self._began_s = inf
+        self._needed_until_s = -inf
+        self._asked_s = -inf
 
     def record_lease_request(self, node: str, now_s: float) -> None:
         if node != self._node:
@@ -207,7 +214,8 @@ class Departure:
         """Process a read; ``snapshot`` is None if it has failed."""
         timing = self._timing
         if self._began_s == inf:
-            self._began_s, self._needed_until_s = now_s, now_s + PEER_DELAY_S
+            self._began_s = now_s
+            self._needed_until_s = now_s + PEER_DELAY_S
         others = [node for node in online if node != self._node]
         elapsed_s = now_s - self._began_s
         self.is_silent = False

@@ -33,7 +33,8 @@ class Stepper:
     """
 
     def __init__(self, table: Table) -> None:
-        self.table, self.state = table, table.initial
+        self.table = table
+        self.state = table.initial
         self._step = build_machine(table).events["step"]
 
     def step(self, true_facts: Collection[Fact]) -> Row:
@@ -125,7 +126,8 @@ class StateMachine:
 
     def __init_subclass__(cls) -> None:
         if "table" in vars(cls):
-            cls._performers, cls._checkers = cls._find_bound("_performs"), cls._find_bound("_checks")
+            cls._performers = cls._find_bound("_performs")
+            cls._checkers = cls._find_bound("_checks")
             cls._refuse_unbound(cls.table)
 
     @classmethod

@@ -59,12 +59,14 @@ class PairSettings(Struct, frozen=True):
     @classmethod
     def of(cls, snapshot: Snapshot, node: str) -> PairSettings:
         """Return the settings in valid documents; without devices, unless there is one peer. Raises TimingError."""
-        settings, others = settings_of(snapshot), {*node_names_of(snapshot)} - {node}
-        peer, timing = others.pop() if len(others) == 1 else "", Timing.from_settings(settings.timing)
+        settings = settings_of(snapshot)
+        others = {*node_names_of(snapshot)} - {node}
+        peer = others.pop() if len(others) == 1 else ""
+        timing = Timing.from_settings(settings.timing)
         # A machine whose own hacore is stopped waits as long as its peer does. Otherwise it would always be first.
         is_planned = has_departed(snapshot, peer) or has_departed(snapshot, node)
         # With a fixed turn of 8 s, and Redfish BMCs that switched after 1 to 11 s, both machines ended up off.
-        turn_s = TURN_MARGIN_S + max(find_switch_time_s(dump(settings.fencing.get(it, []))) for it in (node, peer))
+        turn_s = TURN_MARGIN_S + max(find_switch_time_s(dump(settings.fencing.get(name, []))) for name in (node, peer))
         return cls(
             peer,
             settings.fencing.get(peer, []),
@@ -146,7 +148,9 @@ class PeerWatch:
         self.seen = seen
         # After a failed attempt the count begins again, so that the members get time to find each other.
         if seen.member_confirms or seen.peer_failing_s is not None or seen.is_held:
-            self._silent_since_s, self._answered_s, self._reachable_s = inf, inf, 0.0
+            self._silent_since_s = inf
+            self._answered_s = inf
+            self._reachable_s = 0.0
             self._has_lost_link = False
         else:
             self._has_lost_link |= not seen.has_link
@@ -155,7 +159,8 @@ class PeerWatch:
         # A write to a stalled disk succeeds in the end. Both machines may have that disk, and recover at once.
         has_hung = seen.noted and ended_s - self._observed_s > seen.noted.turn_s
         self._working_since_s = min(self._working_since_s, ended_s) if seen.member_works and not has_hung else inf
-        self.working_s, self._observed_s = ended_s - self._working_since_s, ended_s
+        self.working_s = ended_s - self._working_since_s
+        self._observed_s = ended_s
         if seen.member_confirms:
             self._attempts = 0
 
@@ -185,7 +190,8 @@ class PeerWatch:
 
     def is_overdue(self) -> bool:
         """Whether a peer that has failed may be switched off. A stalled one takes no turn, because it cannot act."""
-        noted, is_stalled = self._noted, self.seen.peer_failing_s is not None
+        noted = self._noted
+        is_stalled = self.seen.peer_failing_s is not None
         turn = noted.turn + TURNS_WITHOUT_LINK if self._has_lost_link else noted.turn
         return is_stalled or self._reachable_s >= noted.overdue_s + turn * noted.turn_s
 
@@ -283,7 +289,8 @@ class Takeover(StateMachine):
 
 def confirm_others_off(unchecked: Snapshot, node: str) -> dict[str, JSON]:
     """Return the writes by which the next master recovers the services of all other nodes at once."""
-    snapshot, writes = DocumentFilter().apply(unchecked), dict[str, JSON]()
+    snapshot = DocumentFilter().apply(unchecked)
+    writes = dict[str, JSON]()
     queue = commands_of(snapshot)
     for other in sorted({*node_names_of(snapshot)} - {node}):
         revision = snapshot[agent_lock_key(other)].revision

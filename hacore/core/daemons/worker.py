@@ -65,7 +65,8 @@ class Worker(StateMachine):
 
     def __init__(self, node: str, job: Job, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(tables)
-        self.node, self.job = node, job
+        self.node = node
+        self.job = job
         self.observation = Observation("stopped")
         self.failed_member = ""
         self.is_live = self.moved_away = self.started = self.stopped = self.unlocked = False

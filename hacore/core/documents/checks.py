@@ -15,12 +15,19 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import MAX_VALUE
 from hacore.core.protocol.requests import Health
 
-STARTING, HEALTHY, UNHEALTHY, UNKNOWN = "starting", "healthy", "unhealthy", "unknown"
+STARTING = "starting"
+HEALTHY = "healthy"
+UNHEALTHY = "unhealthy"
+UNKNOWN = "unknown"
 UNMONITORED = "unmonitored"
 """The state of a part that runs with neither a process nor a check."""
-WAITING, FAILED, STOPPING, STUCK, UNOBSERVED = "waiting", "failed", "stopping", "stuck", "unobserved"
-"""The states of a part that is not known to work: it waits for its start, has failed, is being stopped, cannot be
-stopped, or its monitor has no answer."""
+# The states of a part that is not known to work: it waits for its start, has failed, is being stopped, cannot be
+# stopped, or its monitor has no answer.
+WAITING = "waiting"
+FAILED = "failed"
+STOPPING = "stopping"
+STUCK = "stuck"
+UNOBSERVED = "unobserved"
 KINDS = ("command", "http", "tcp")
 START_INTERVAL_S = 1.0
 """The longest interval in the start period, so that what waits for the first success is not delayed."""
@@ -120,7 +127,8 @@ class CheckCounter(Struct):
     def record(self, result: CheckResult, now_s: float) -> None:
         """Count the result of a run that has ended at ``now_s``."""
         if result.outcome == "passed":
-            self.state, self.failures = HEALTHY, 0
+            self.state = HEALTHY
+            self.failures = 0
         elif result.outcome == "failed" and not self._is_in_start_period(now_s):
             self.failures += 1
             if self.failures >= self.check.retries:

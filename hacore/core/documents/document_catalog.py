@@ -93,7 +93,7 @@ def _find_unknown_state(status: Status) -> str:
     for table, states, place in (
         (SERVICE, {record.state for record in status.services.values()}, ".services[...].state"),
         (NODE, {*status.nodes.values()}, ".nodes[...]"),
-        (DISARM, {it.state for it in [status.disarm] if it}, ".disarm.state"),
+        (DISARM, {disarm.state for disarm in [status.disarm] if disarm}, ".disarm.state"),
     ):
         if unknown := states - table.states_by_name.keys():
             return f"state '{min(unknown)}' is unknown to this version of hacore - at `${place}`"

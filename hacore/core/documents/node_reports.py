@@ -264,7 +264,8 @@ def load_reports_of(snapshot: Snapshot) -> dict[str, LoadReport]:
 
 def sizes_of(snapshot: Snapshot, resources: Mapping[str, Resource]) -> StaticStats:
     """Return the sizes: a service's options, else ``stats/static``, else the reports. Raises DocumentError."""
-    reports, written = load_reports_of(snapshot), static_stats_of(snapshot)
+    reports = load_reports_of(snapshot)
+    written = static_stats_of(snapshot)
     services = {}
     if settings_of(snapshot).scheduler != "basic":  # otherwise an update would limit clusters that overcommit
         for node, report in reports.items():
@@ -282,7 +283,8 @@ def sizes_of(snapshot: Snapshot, resources: Mapping[str, Resource]) -> StaticSta
 
 def usages_of(snapshot: Snapshot) -> DynamicStats:
     """Return the usage: ``stats/dynamic``, else the reports. Raises DocumentError."""
-    reports, written = load_reports_of(snapshot), dynamic_stats_of(snapshot)
+    reports = load_reports_of(snapshot)
+    written = dynamic_stats_of(snapshot)
     nodes = {node: report.usage for node, report in reports.items() if report.usage}
     services = {sid: usage for report in reports.values() for sid, usage in report.service_usages.items()}
     return DynamicStats(nodes | written.nodes, services | written.services)
@@ -295,7 +297,8 @@ def is_active(record: ServiceRecord) -> bool:
 
 def has_outdated_report(snapshot: Snapshot, records: Mapping[str, ServiceRecord], nodes: list[str]) -> bool:
     """Whether one of the nodes was measured with other services than it has, or is about to have after a move."""
-    reports, written = load_reports_of(snapshot), dynamic_stats_of(snapshot).nodes
+    reports = load_reports_of(snapshot)
+    written = dynamic_stats_of(snapshot).nodes
     expected = {node: set[str]() for node in nodes if node in reports and node not in written}
     for sid, record in records.items():
         is_arriving = record.state in {"new", "started"} and record.has_moved and not record.failed_cycles

@@ -140,7 +140,8 @@ class DocumentHider:
         return {name: to_json_text(item) for name, item in hide_document(key, value).items()}
 
     def _hide_services(self, key: str, services: dict[str, JSON]) -> EncodedValue:
-        known, current = self._services[key], {}
+        known = self._services[key]
+        current = {}
         hidden: dict[str, EncodedValue] = {}
         for sid, service in services.items():
             text = _encode(service)

@@ -202,7 +202,7 @@ def describe_rule(rule: Rule) -> str:
 
 def describe_effect(sid: str, rule: Rule) -> str:
     """Return what the rule means for one of the services that it names, such as ``prefers node1``."""
-    others = ", ".join(it for it in rule.resources if it != sid)
+    others = ", ".join(other for other in rule.resources if other != sid)
     match rule:
         case NodeAffinity():
             verb = "runs only on" if rule.strict else "prefers"
@@ -385,7 +385,8 @@ class _RuleIndex:
     """Enabled rules, sorted by kind and indexed by what they name."""
 
     def __init__(self, rules: Rules, nodes: set[str]) -> None:
-        self.rules, self.nodes = rules, nodes
+        self.rules = rules
+        self.nodes = nodes
         self.node_rules = select_rules(rules, NodeAffinity)
         self.affinities = select_rules(rules, ResourceAffinity)
         self.positive = {id_: rule for id_, rule in self.affinities.items() if rule.affinity == "positive"}
@@ -415,8 +416,13 @@ class _RuleIndex:
     def compile(self, infeasible: dict[str, list[str]]) -> CompiledRules:
         """Return the lookup tables. All rules must have passed the checks."""
         leader_of = self.leader_of
-        orders, checks = select_rules(self.rules, StartOrder), select_rules(self.rules, NodeCheck)
-        apart = [(it, other) for sid, other in _list_pairs(self.negative) for it in self.together.companions(sid)]
+        orders = select_rules(self.rules, StartOrder)
+        checks = select_rules(self.rules, NodeCheck)
+        apart = [
+            (companion, other)
+            for sid, other in _list_pairs(self.negative)
+            for companion in self.together.companions(sid)
+        ]
         spread = _list_pairs({id_: rule for id_, rule in self.separations.items() if not rule.strict})
         strict_successions = list_successions(rule for rule in orders.values() if rule.strict)
         return replace(
@@ -486,7 +492,8 @@ def _find_several_priorities(rules: _RuleIndex) -> Conflicts:
 
 def _find_split_companions(rules: _RuleIndex) -> Conflicts:
     for leader, sids in rules.together.companions_by_leader.items():
-        together, located = rules.positive_by_leader[leader], rules.find_node_rules(sids)
+        together = rules.positive_by_leader[leader]
+        located = rules.find_node_rules(sids)
         if len(located) > 1:
             reason = f"services of {', '.join(together)} are in several rules that prefer nodes: {', '.join(located)}"
             yield together + located, reason

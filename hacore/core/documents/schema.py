@@ -52,8 +52,13 @@ def check_node(node: str) -> str:
     return node
 
 
-RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "members", "commands", "manager/status"
-ADMITTED, UPDATE = "manager/admitted", "update"
+RESOURCES = "resources"
+SETTINGS = "settings"
+MEMBERS = "members"
+COMMANDS = "commands"
+STATUS = "manager/status"
+ADMITTED = "manager/admitted"
+UPDATE = "update"
 PEERS = "peers/"
 """Begins the keys of the documents by which nodes reach each other: see hacore.node.runtime.lease_messages."""
 SECRET_KEY = f"{PEERS}key"
@@ -63,7 +68,9 @@ LISTENERS = f"{PEERS}node/"
 PAIR_SIZE = 2
 PAIR_KEY = f"{PEERS}pair"
 """This document exists while the cluster is a pair: see hacore.core.documents.shape."""
-RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
+RULES = "rules"
+STATIC_STATS = "stats/static"
+DYNAMIC_STATS = "stats/dynamic"
 
 RELEASE_MODES = frozenset({"restart", "disarm"})
 """Modes by which an LRM requests release from guarding its services; each request has its own generation."""
@@ -237,9 +244,11 @@ class ServiceConfig(Struct):
 
 SERVICE_SETTINGS = _find_settings(ServiceConfig)
 """The settings that services of all types have, by name."""
-_SERVICE_LIMITS = [it for it in SERVICE_SETTINGS.values() if it.setting.choices or it.setting.minimum is not None]
-_get_limited = attrgetter(*(it.name for it in _SERVICE_LIMITS))
-_DEFAULT_LIMITS = tuple(it.default for it in _SERVICE_LIMITS)
+_SERVICE_LIMITS = [
+    limit for limit in SERVICE_SETTINGS.values() if limit.setting.choices or limit.setting.minimum is not None
+]
+_get_limited = attrgetter(*(limit.name for limit in _SERVICE_LIMITS))
+_DEFAULT_LIMITS = tuple(limit.default for limit in _SERVICE_LIMITS)
 
 
 class Resource(ServiceConfig, omit_defaults=True):
@@ -266,7 +275,8 @@ class Resource(ServiceConfig, omit_defaults=True):
                 if (value := getattr(self, limited.name)) != limited.default:
                     limited.setting.check(limited.name, value)
         if self.reset_if_fenced:
-            self.if_isolated, self.reset_if_fenced = "reset", False
+            self.if_isolated = "reset"
+            self.reset_if_fenced = False
         if self.memory:
             parse_memory(self.memory)
         for name in self.holds:

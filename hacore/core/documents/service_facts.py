@@ -29,7 +29,8 @@ def collect_facts(snapshot: Snapshot, describe: Describer) -> dict[str, ServiceF
 
 def collect_named_facts(snapshot: Snapshot, describe: Describer) -> tuple[dict[str, ServiceFacts], list[str]]:
     """Return the facts, and the name of each use by its number. The names may contain secrets."""
-    resources, admitted = resources_of(snapshot), admitted_of(snapshot)
+    resources = resources_of(snapshot)
+    admitted = admitted_of(snapshot)
     numbers: dict[str, int] = {}
 
     def number(description: ServiceDescription) -> tuple[int, ...]:

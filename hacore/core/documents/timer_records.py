@@ -17,7 +17,9 @@ from msgspec.structs import replace
 from hacore.core.documents.schema import read_if_valid
 from hacore.core.protocol.requests import Snapshot
 
-SUCCESS, SKIPPED, UNKNOWN = "success", "skipped", "unknown"
+SUCCESS = "success"
+SKIPPED = "skipped"
+UNKNOWN = "unknown"
 MAX_CLOCK_LAG_S = 86400.0
 """A record from further in the future is discarded. Otherwise one wrong clock could stop a timer for years."""
 

@@ -98,7 +98,9 @@ def add_dismissals(
 ) -> dict[str, Resource]:
     """Return all services, with these side effects dismissed for those that they keep on a node."""
     changed = {
-        sid: replace(resources[sid], dismissed=[*resources[sid].dismissed, *(it for it in found.names if it in names)])
+        sid: replace(
+            resources[sid], dismissed=[*resources[sid].dismissed, *(name for name in found.names if name in names)]
+        )
         for sid, found in unowned.items()
     }
     return {**resources, **changed}

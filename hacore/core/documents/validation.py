@@ -67,7 +67,8 @@ class DocumentFilter:
 
     def apply(self, snapshot: Snapshot) -> Snapshot:
         """Return the snapshot without its invalid parts."""
-        documents, found = dict(snapshot.documents), list[InvalidPart]()
+        documents = dict(snapshot.documents)
+        found = list[InvalidPart]()
         for key, document in snapshot.documents.items():
             if document_type := type_of(key):
                 if key not in self._checked or self._checked[key][0].revision != document.revision:
@@ -116,7 +117,8 @@ def _leave_out_invalid(
         except msgspec.ValidationError as problem:
             return str(problem)
 
-    value, found = document.value, list[InvalidPart]()
+    value = document.value
+    found = list[InvalidPart]()
     error = "" if value is None else find_error(value)
     for pattern in document_type.parts:
         if not error:
@@ -142,7 +144,9 @@ def _prune(value: JSON, pattern: str, find_error: Callable[[JSON], str]) -> tupl
     if not isinstance(value, dict | list):
         return value, []
     name, _, deeper = pattern.partition("/")
-    is_list, kept, errors = isinstance(value, list), dict[Any, JSON](), list[tuple[Path, str]]()
+    is_list = isinstance(value, list)
+    kept = dict[Any, JSON]()
+    errors = list[tuple[Path, str]]()
     for key, part in list_parts(value):
 
         def find_part_error(found: JSON, key: Any = key) -> str:
@@ -178,7 +182,8 @@ def _mark_unreadable(
     A service that is invalid in one of its two documents gets a record in the state ``unreadable``. Invalid members
     become the nodes that the master knows.
     """
-    status, marked = documents.get(STATUS, ABSENT).value, {}
+    status = documents.get(STATUS, ABSENT).value
+    marked = {}
     if status is None:
         return {}
     records = snapshot[STATUS].value.get("services", {})

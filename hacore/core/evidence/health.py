@@ -17,6 +17,7 @@ from contextlib import suppress
 
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, Check, CheckCounter, CheckResult, parse_check
 from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.callbacks import do_nothing
 from hacore.core.protocol.requests import JSON, Health
 
 
@@ -24,9 +25,11 @@ class Monitor:
     """The check of a service, or of one part of a group."""
 
     def __init__(self, sid: str, part: str, counter: CheckCounter) -> None:
-        self.sid, self.part, self.counter = sid, part, counter
+        self.sid = sid
+        self.part = part
+        self.counter = counter
         self.health = Health(STARTING)
-        self.cancel: Callable[[], None] = lambda: None
+        self.cancel: Callable[[], None] = do_nothing
 
     def record(self, result: CheckResult, now_s: float) -> bool:
         """Count a result, and return whether the health has changed. It keeps its first reason, to save writes."""

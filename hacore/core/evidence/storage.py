@@ -48,4 +48,4 @@ def find_pending_writes(barriers: Barriers) -> list[PendingWrites]:
         suspects = ", ".join(barriers.disks[:MAX_SUSPECTS]) or "its storage"
         places.append(f"in io_uring, whose requests outlast their process, possibly to {suspects}")
     places += (f"to {peer}, in a closed connection that hacore cannot abort" for peer in barriers.unsent_to)
-    return [PendingWrites(f"it may have pending writes {it}; reconnect the storage") for it in places]
+    return [PendingWrites(f"it may have pending writes {place}; reconnect the storage") for place in places]

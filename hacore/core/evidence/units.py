@@ -125,7 +125,7 @@ def _add_starters(names: Iterable[str], links: Mapping[str, UnitLinks]) -> list[
 
 def _add_started(names: Iterable[str], candidates: Sequence[str], links: Mapping[str, UnitLinks]) -> list[str]:
     """Return these units, and the candidates that they start, also through other candidates."""
-    return follow(names, lambda name: (it for it in candidates if name in links[it].started_by))
+    return follow(names, lambda name: (other for other in candidates if name in links[other].started_by))
 
 
 def _is_stoppable(name: str) -> bool:
@@ -196,9 +196,13 @@ def _guess_main_pids(unit: Unit) -> tuple[int, ...]:
     workers, which are meant to end.
     """
     # While only the leaders of sessions counted, an init script with two such daemons lost one of them unnoticed.
-    oldest = {it.session: it.pid for it in reversed(unit.top_processes) if it.session not in unit.command_pids}
+    oldest = {
+        process.session: process.pid
+        for process in reversed(unit.top_processes)
+        if process.session not in unit.command_pids
+    }
     daemons = sorted(pid for session, pid in oldest.items() if session == pid or session not in unit.pids)
-    return tuple(daemons or (it.pid for it in unit.top_processes if len(unit.top_processes) == 1))
+    return tuple(daemons or (process.pid for process in unit.top_processes if len(unit.top_processes) == 1))
 
 
 def _replace_reloaded(unit: Unit, old: tuple[int, ...]) -> tuple[int, ...]:

@@ -65,7 +65,9 @@ class Truth(Enum):
     UNKNOWN = "unknown"
 
 
-YES, NO, UNKNOWN = Truth.YES, Truth.NO, Truth.UNKNOWN
+YES = Truth.YES
+NO = Truth.NO
+UNKNOWN = Truth.UNKNOWN
 
 
 class Verdict(Struct, frozen=True):
@@ -112,7 +114,7 @@ class Judgement(Struct, frozen=True):
     def is_silent(self) -> bool:
         """Whether the state is unknown because the service itself has not answered. If that lasts, it has failed."""
         return self.state == "unknown" and any(
-            isinstance(it, Report) and it.state == "silent" for it in self.observations
+            isinstance(observation, Report) and observation.state == "silent" for observation in self.observations
         )
 
     @property
@@ -122,7 +124,11 @@ class Judgement(Struct, frozen=True):
 
     def list_main_pids(self) -> list[int]:
         """Return the processes whose exit makes the next monitor due at once."""
-        return [it.pid for it in self.observations if isinstance(it, MainProcess) and it.is_alive and it.pid]
+        return [
+            observation.pid
+            for observation in self.observations
+            if isinstance(observation, MainProcess) and observation.is_alive and observation.pid
+        ]
 
     def explain(self) -> Reason:
         """Return why the service does not work, or has not ended."""
@@ -183,9 +189,14 @@ def judge(sid: str, observations: Observations, context: Context = Context()) ->
             evidence += interpret(observation)
         else:
             evidence.append(observation)
-    weights = [weigh(_correct(it, evidence, context) if isinstance(it, Report) else it) for it in evidence]
-    works = _combine(((it.works, it.text) for it in weights), Verdict(NO))
-    ended = _combine(((it.ended, it.text) for it in weights), Verdict(UNKNOWN, "nothing shows whether it has ended"))
+    weights = [
+        weigh(_correct(observation, evidence, context) if isinstance(observation, Report) else observation)
+        for observation in evidence
+    ]
+    works = _combine(((weight.works, weight.text) for weight in weights), Verdict(NO))
+    ended = _combine(
+        ((weight.ended, weight.text) for weight in weights), Verdict(UNKNOWN, "nothing shows whether it has ended")
+    )
     return Judgement(sid, works, ended, any(weight.is_presence for weight in weights), evidence)
 
 
@@ -206,7 +217,7 @@ def _combine(contributions: Iterable[tuple[Truth | None, str]], default: Verdict
 
 def _correct(report: Report, observations: Observations, context: Context) -> Report:
     """Return the report that counts. These are the only cases in which better evidence replaces an agent's answer."""
-    kernel = [it for it in observations if isinstance(it, Processes | HeldResource)]
+    kernel = [observation for observation in observations if isinstance(observation, Processes | HeldResource)]
     match report.state:
         case "running" if HeldResource("", is_exact=True) in kernel:
             # The agent may have reached the resource on another node, as IPv6addr does with a ping.

@@ -96,7 +96,8 @@ class _DepartureSteps(TakeoverSteps):
             return False
         if len(members) != PAIR_SIZE or not can_leave(snapshot, self._node):
             return True
-        self._own, self._peer = own, next(member for member in members if member != own)
+        self._own = own
+        self._peer = next(member for member in members if member != own)
         claim = Transact({CLAIM_KEY: snapshot[CLAIM_KEY].revision}, {CLAIM_KEY: self._node})
         self._has_claimed = isinstance((yield from CallStore(claim, self._address)), Committed)
         return self._has_claimed

@@ -132,7 +132,8 @@ def save_credible_devices(
     levels: Sequence[Sequence[FenceDevice]], histories: Sequence[PowerHistory]
 ) -> RequestGenerator[None]:
     """Record the devices that have an explicit "off", and have reported on when the peer was last alive."""
-    saved, credible = (yield from _read_credible_devices()), []
+    saved = yield from _read_credible_devices()
+    credible = []
     for device, history in zip(chain.from_iterable(levels), histories, strict=True):
         # Without a sign of life, the peer was last alive before this boot, or before the device was added.
         has_been_on = history.has_been_on() if history.alive_s else device in saved

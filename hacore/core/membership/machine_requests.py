@@ -19,7 +19,8 @@ from hacore.core.protocol.requests import Clock, Request, RequestGenerator, Snap
 
 A = TypeVar("A")
 
-CLIENT_PORT, PEER_PORT = 2379, 2380
+CLIENT_PORT = 2379
+PEER_PORT = 2380
 POLL_INTERVAL_S = 0.2
 
 

@@ -36,7 +36,8 @@ from hacore.core.protocol.tables import takeover_table as protocol
 
 ETCD_MEMBER_START_S = 40.0
 """How long the own member may take to answer. After an interruption, its stop may have to end first."""
-ELECTION_S, FORCE_TIMEOUT_S = 3.0, 120.0
+ELECTION_S = 3.0
+FORCE_TIMEOUT_S = 120.0
 ELSEWHERE_ADVICE = "run this on another machine, or see `hacore cluster restore --help`"
 
 
@@ -48,7 +49,8 @@ def recover_etcd_member(takeover: Takeover) -> RequestGenerator[None]:
     address = yield from etcd_member.read_own_address()
     if not (address and (yield from etcd_member.has_etcd_data())):
         raise RefusedError(f"this machine has no data of an etcd member that hacore has set up; {ELSEWHERE_ADVICE}")
-    config, members = (yield from LoadConfig()), list[EtcdMember]()
+    config = yield from LoadConfig()
+    members = list[EtcdMember]()
 
     def is_recovered() -> RequestGenerator[bool]:
         if takeover.is_recovery_requested or (yield from HasPath(etcd_member.DECISION_FILE)):
@@ -159,7 +161,9 @@ def _refuse_answers(etcd_addresses: Iterable[str], members: Sequence[EtcdMember]
     """Raise RefusedError if an etcd member or a CRM answers on another machine. ``members``: as this one lists them."""
     listening = yield from FindListening(sorted({*etcd_addresses}))
     if listening and members:
-        yield from _refuse_survivors(listening, {etcd_member.find_host(it.peer_url): it.name for it in members})
+        yield from _refuse_survivors(
+            listening, {etcd_member.find_host(listed.peer_url): listed.name for listed in members}
+        )
     if found := [*(f"etcd at {host}" for host in listening), *(yield from PingNodes())]:
         raise RefusedError(f"{found[0]} still answers; switch that machine off, or see `hacore doctor`")
 

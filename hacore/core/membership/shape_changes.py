@@ -93,7 +93,8 @@ def _is_working_at(address: str, member: EtcdMember, generation: int) -> Request
 
 def has_other_data(offer: VoteOffer) -> RequestGenerator[bool]:
     """On a witness: whether it has the data of another member. Raises RefusedError if it has lost the offered one's."""
-    listed, has_data = etcd_member.find_member(offer.members, offer.address), (yield from etcd_member.has_etcd_data())
+    listed = etcd_member.find_member(offer.members, offer.address)
+    has_data = yield from etcd_member.has_etcd_data()
     if not listed or (listed.name and not has_data):  # under its old id, it could vote twice in an election
         raise RefusedError("the invitation is for an etcd member whose data this machine lacks; make a new one")
     if listed.name or not has_data:
@@ -107,7 +108,7 @@ def accept_vote(name: str, offer: VoteOffer) -> RequestGenerator[None]:
     if not (yield from etcd_member.has_etcd_data()):
         yield from etcd_member.write_generation(offer.generation)
     own_url = format_url(offer.address, PEER_PORT)
-    others = {it.name or it.id: it.peer_url for it in offer.members if it.peer_url != own_url}
+    others = {listed.name or listed.id: listed.peer_url for listed in offer.members if listed.peer_url != own_url}
     yield from etcd_member.start_etcd_member(name, offer.address, others | {name: own_url})
 
 
@@ -134,11 +135,12 @@ def enter_voter(name: str, address: str) -> RequestGenerator[None]:
     url = format_url(address, CLIENT_PORT)
 
     def enter(snapshot: Snapshot) -> dict[str, str]:
-        urls, nodes = etcd_urls_of(snapshot), node_names_of(snapshot)
+        urls = etcd_urls_of(snapshot)
+        nodes = node_names_of(snapshot)
         if name not in {*urls, *nodes}:  # a new machine takes the place that is reserved for a witness
-            urls = {other: it for other, it in urls.items() if it or other in nodes}
+            urls = {other: peer_url for other, peer_url in urls.items() if peer_url or other in nodes}
         # Another machine that has had this address keeps its place, until it has joined again or is removed.
-        return {other: "" if it == url else it for other, it in urls.items()} | {name: url}
+        return {other: "" if peer_url == url else peer_url for other, peer_url in urls.items()} | {name: url}
 
     yield from _change_voters(enter)
 
@@ -211,7 +213,7 @@ def _read_shape() -> RequestGenerator[Snapshot | None]:
 
 def _write(seen: Snapshot, key: str, value: JSON) -> RequestGenerator[bool]:
     """Write one document, if the shape is still as it was seen. Returns whether the store has confirmed that."""
-    write = Transact({it: seen[it].revision for it in SHAPE_KEYS}, {key: value})
+    write = Transact({shape_key: seen[shape_key].revision for shape_key in SHAPE_KEYS}, {key: value})
     return isinstance((yield from CallStore(write)), Committed)
 
 

@@ -93,7 +93,8 @@ MESSAGES = {
 
 def _find_peer_address() -> RequestGenerator[str]:
     """Return the address of the peer's member; "" if this machine has taken it, and the peer has not joined again."""
-    config, address = (yield from LoadConfig()), (yield from etcd_member.read_own_address())
+    config = yield from LoadConfig()
+    address = yield from etcd_member.read_own_address()
     return next((host for host in map(etcd_member.find_host, config.endpoints) if host != address), "")
 
 
@@ -107,7 +108,8 @@ def read_note() -> RequestGenerator[PairSettings | None]:
 
 def _compare_with_peer(seen: PairObservation) -> RequestGenerator[PairObservation]:
     """Return the observation with what the peer's member shows, if that confirms a call."""
-    address, own = (yield from _find_peer_address()), (yield from etcd_member.read_generation())
+    address = yield from _find_peer_address()
+    own = yield from etcd_member.read_generation()
     if not address:
         return seen
     other = yield from etcd_member.ask_for_generation(address)
@@ -122,8 +124,11 @@ class TakeoverSteps:
     """Turns the requests of :class:`Takeover` into those of a machine. Reports each new step and problem."""
 
     def __init__(self, node: str, takeover: Takeover) -> None:
-        self._node, self._address, self._takeover = node, "", takeover
-        self._snapshot, self._last_text = Snapshot({}, 0), ""
+        self._node = node
+        self._address = ""
+        self._takeover = takeover
+        self._snapshot = Snapshot({}, 0)
+        self._last_text = ""
         self._finding = ""
         self._steps: dict[Action, Callable[[], RequestGenerator[None]]] = {
             protocol.NOTE_CURRENT: self._note_current,
@@ -143,7 +148,8 @@ class TakeoverSteps:
     def run_round(self) -> RequestGenerator[None]:
         """Run one round of the table. The caller must have locked the member."""
         self._address = yield from etcd_member.read_own_address()  # `join` and `recover` can change it
-        requests, answer = self._takeover.run_steps(), None
+        requests = self._takeover.run_steps()
+        answer = None
         while True:
             try:
                 request = requests.send(answer)

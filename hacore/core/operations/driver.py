@@ -24,6 +24,7 @@ from msgspec import Struct
 from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import Observations, Software, Unknown
+from hacore.core.protocol.callbacks import do_nothing
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, Busy, EmitEvent
 
@@ -164,7 +165,9 @@ class Starters(Struct, frozen=True):
         stops = dict.fromkeys(command for result in results for command in result.stop_commands)
         commands = dict.fromkeys(command for result in results for command in result.commands)
         managed = tuple(name for result in results for name in result.managed)
-        return cls(tuple(found), tuple(stops), tuple(commands), managed, any(it.outlasts_stop for it in results))
+        return cls(
+            tuple(found), tuple(stops), tuple(commands), managed, any(result.outlasts_stop for result in results)
+        )
 
     def explain(self, sid: str, nodes: Collection[str] = ()) -> Reason | None:
         """Return why the service is refused; None if no starter was found. ``nodes``: all nodes, if they are known."""
@@ -217,9 +220,11 @@ class ServiceDriver(ABC):
             if methods := {*vars(capability)} & {*vars(cls)} & capability.__abstractmethods__:
                 raise TypeError(f"{cls.__name__} defines {min(methods)}, so it must derive from {capability.__name__}")
 
-    def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
+    def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = do_nothing) -> None:
         """Manage the services of ``node``, whose files are below the resolved path ``home``. ``emit`` logs events."""
-        self.home, self.node, self.emit = home, node, emit
+        self.home = home
+        self.node = node
+        self.emit = emit
 
     @staticmethod
     @abstractmethod

@@ -88,7 +88,9 @@ class Service:
     def __init__(
         self, host: ServiceHost, sid: str, config: Config, holds: Collection[str] = (), unrelated: Collection[str] = ()
     ) -> None:
-        self.host, self.sid, self.config = host, sid, config
+        self.host = host
+        self.sid = sid
+        self.config = config
         self.footprints = Footprints(host.side_effects, holds, unrelated)
         self.parts = host.list_parts(sid, config)
         self.is_group = self.parts[0].sid != sid
@@ -113,9 +115,9 @@ class Service:
         found: list[Judgement] = []
         for part in self.parts:
             if self.is_group:
-                context = Context(self.is_recorded(part), any(it.state == "stopped" for it in found))
+                context = Context(self.is_recorded(part), any(seen.state == "stopped" for seen in found))
             found.append(judge(part.sid, collect(part, self._drivers[part.sid].observe), context))
-        if all(it.state == "stopped" for it in found) and (held := self.observe_declared()):
+        if all(seen.state == "stopped" for seen in found) and (held := self.observe_declared()):
             return [judge(part.sid, held) for part in self.parts]
         return found
 
@@ -165,7 +167,8 @@ class Service:
 
         ``released_by`` is that of a :class:`Job`.
         """
-        driver, started = self._drivers[part.sid], self.host.started
+        driver = self._drivers[part.sid]
+        started = self.host.started
         self._emit("member_starting", part)
         has_begun = False
         try:
@@ -229,7 +232,7 @@ class Service:
         if timeout_s is None:
             return own_s
         total_s = sum(own_s.values())
-        return {part: timeout_s * (it / total_s if total_s else 1 / len(own_s)) for part, it in own_s.items()}
+        return {part: timeout_s * (part_s / total_s if total_s else 1 / len(own_s)) for part, part_s in own_s.items()}
 
     def await_release(self, until_s: float) -> Observations:
         """Wait for the end of what the service has declared, and return what is left."""
@@ -298,7 +301,13 @@ class Service:
         found = judge(part.sid, collect(part, self._drivers[part.sid].observe))
         if found.state == "running":
             raise ServiceError("it still runs after its stop", part.sid)
-        if found.is_present or judge_end([it for it in found.observations if not isinstance(it, Report)]).answer is NO:
+        if (
+            found.is_present
+            or judge_end(
+                [observation for observation in found.observations if not isinstance(observation, Report)]
+            ).answer
+            is NO
+        ):
             raise ServiceError(found.explain())
 
     def _list_unstopped(self) -> list[Part]:
@@ -317,7 +326,7 @@ class Service:
             position = 0
             for part, found in zip(changed.parts, changed.observe(), strict=True):
                 if part.sid in self._drivers:
-                    position = max(position, [it.sid for it in self.parts].index(part.sid) + 1)
+                    position = max(position, [other.sid for other in self.parts].index(part.sid) + 1)
                 elif found.state == "running":  # after the parts that precede it now, because it may use them
                     self.parts.insert(position, part)
                     self._drivers[part.sid] = changed._drivers[part.sid]
@@ -345,7 +354,8 @@ class Service:
         return Containment(True, "all its members are contained")
 
     def _find_side_effect(self, part: Part) -> str:
-        driver, machine = self._drivers[part.sid], self.host.side_effects
+        driver = self._drivers[part.sid]
+        machine = self.host.side_effects
         baseline = machine.read(part).baseline
         if baseline is None and driver.runs_commands:  # it is stopped, or was adopted
             pids = judge(part.sid, driver.glance(part.sid, part.config)).list_main_pids()

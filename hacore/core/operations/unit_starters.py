@@ -68,7 +68,8 @@ class _Search:
     """The questions about one service. A *chain* leads from a part up to the nearest links that can be removed."""
 
     def __init__(self, parts: Sequence[str], links: Mapping[str, StartLinks]) -> None:
-        self._parts, self._links = parts, links
+        self._parts = parts
+        self._links = links
 
     def explain(self, part: str) -> str:
         starters = sorted({*self.list_enablers(part), *self._list_real_starters(part)})
@@ -79,7 +80,7 @@ class _Search:
 
     def is_running_by_itself(self, name: str) -> bool:
         links = self._links[name]
-        timers = [self._links[it] for it in links.started_by if is_timer(it) and it in self._links]
+        timers = [self._links[starter] for starter in links.started_by if is_timer(starter) and starter in self._links]
         is_managed = links.is_managed or any(timer.is_managed for timer in timers)
         return links.is_boot_target or (links.is_active and not is_managed)
 
@@ -101,7 +102,8 @@ class _Search:
         """Return the change of a file that detaches the unit from its fixed starters; "" if a mask does."""
         if self.can_mask(name):
             return ""
-        source, starters = self._links[name].install_source, ", ".join(self.list_fixed_starters(name))
+        source = self._links[name].install_source
+        starters = ", ".join(self.list_fixed_starters(name))
         edit = f"[Install] from {source}" if source else f"the dependency of {starters} on {name}"
         return f"remove {edit} on every node, and run `systemctl daemon-reload`"
 

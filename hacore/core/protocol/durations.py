@@ -47,8 +47,10 @@ COUNTS = frozenset({"missed_rounds", "crash_limit", "idle_rounds", "master_idle_
 """The settings that are whole numbers of at least 1. All others are times in seconds."""
 MAX_VALUE = 1e6
 """Upper limit of every duration and count."""
-MIN_ROUND_S, MAX_ROUND_S = 0.01, 600.0
-"""With shorter rounds, the daemons would flood the store; with longer ones, a failover could take hours."""
+MIN_ROUND_S = 0.01
+"""With shorter rounds, the daemons would flood the store."""
+MAX_ROUND_S = 600.0
+"""With longer rounds, a failover could take hours."""
 PRESETS: Mapping[str, Mapping[str, float]] = {
     "default": {"outage_s": 8.0, "pause_s": 3.0},
     "fast": {"outage_s": 0.0, "pause_s": 0.0},
@@ -253,7 +255,8 @@ class Timing(Immutable):
         least_s = max(min_watchdog_s(self), min_pause_watchdog_s(self), tolerance_s + after_election_s)
         put(self, "watchdog_s", self.watchdog_s or least_s)
         put(self, "kill_s", (self.watchdog_s - tolerance_s) * KILL_SHARE)
-        lease_s, calls = self.watchdog_s - self.kill_s, CALLS_PER_ROUND + CALLS_PER_EXTENSION
+        lease_s = self.watchdog_s - self.kill_s
+        calls = CALLS_PER_ROUND + CALLS_PER_EXTENSION
         put(self, "max_call_s", max(self.call_timeout_s, (lease_s - self.heartbeat_s) / calls))
         put(self, "lock_ttl_s", self.lock_ttl_s or self.min_lock_ttl_s())
         put(self, "offline_s", self.offline_s or max(2 * self.heartbeat_s + self.call_timeout_s, self.election_s))
@@ -414,7 +417,8 @@ class CallTimeout:
     """
 
     def __init__(self, timing: Timing, get_limit_s: Callable[[], float] = lambda: inf) -> None:
-        self._timing, self._get_limit_s = timing, get_limit_s
+        self._timing = timing
+        self._get_limit_s = get_limit_s
         self.shortest_s = timing.call_timeout_s
         self._slow_calls: tuple[tuple[float, float], ...] = ()
         """The end and the duration of each. Replaced as a whole, so that threads need no lock."""

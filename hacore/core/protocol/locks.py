@@ -96,8 +96,12 @@ class Lock(Immutable):
         if value is None:
             return cls()
         fields = value if isinstance(value, dict) else {}
-        owner, token, renewals = fields.get("owner"), fields.get("token"), fields.get("renewals")
-        lifetime_s, peers, grace_s = fields.get("lifetime_s"), fields.get("peers"), fields.get("grace_s")
+        owner = fields.get("owner")
+        token = fields.get("token")
+        renewals = fields.get("renewals")
+        lifetime_s = fields.get("lifetime_s")
+        peers = fields.get("peers")
+        grace_s = fields.get("grace_s")
         return cls(
             owner if isinstance(owner, str) else UNKNOWN_OWNER,
             token if isinstance(token, int) else 0,

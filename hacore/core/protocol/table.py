@@ -375,7 +375,8 @@ class CompiledTable(Generic[T]):
         evaluators: Mapping[Fact, Callable[[T], object]],
         actions: Mapping[Action, Callable[[T], None]] = {},
     ) -> None:
-        self.table, self.actions = table, actions
+        self.table = table
+        self.actions = actions
         self._evaluators = evaluators
         self._functions: dict[str, Callable[[T], Match | None]] = {}
         """By state, compiled when a subject is first in it."""
@@ -418,7 +419,8 @@ def compile_to_function(tree: Branch, evaluators: Mapping[Fact, Callable[[T], ob
         if isinstance(branch, DecisionNode):
             fact = branch.fact.name
             names[fact] = evaluators[branch.fact]
-            if_true, if_false = expression(branch.if_true, fact, *true_facts), expression(branch.if_false, *true_facts)
+            if_true = expression(branch.if_true, fact, *true_facts)
+            if_false = expression(branch.if_false, *true_facts)
             return f"({if_true} if {fact}(subject) else {if_false})"
         name = f"found{len(names)}"
         names[name] = Match(branch, tuple(sorted(true_facts))) if branch else None
@@ -437,7 +439,8 @@ def _simplify(guard: Guard | bool, fact: Fact | None = None, value: bool = False
             inner = _simplify(guard.inner, fact, value)
             return not inner if isinstance(inner, bool) else Not(inner)
         case And() | Or():
-            left, right = _simplify(guard.left, fact, value), _simplify(guard.right, fact, value)
+            left = _simplify(guard.left, fact, value)
+            right = _simplify(guard.right, fact, value)
             decisive = isinstance(guard, Or)
             if left is decisive or right is decisive:
                 return decisive

@@ -58,7 +58,10 @@ class JobOperations:
     """The operations of one worker. Those that wait for the tasks of parts are generators: see :data:`Waiting`."""
 
     def __init__(self, host: ServiceHost, supervision: Supervision, job: Job) -> None:
-        self._host, self._supervision, self._job, self._sid = host, supervision, job, job.sid
+        self._host = host
+        self._supervision = supervision
+        self._job = job
+        self._sid = job.sid
         self._has_changed = False
         """Whether this worker has started or stopped any part."""
         self._is_aborted = False
@@ -104,11 +107,20 @@ class JobOperations:
         if outcome.code not in {"success", "failed", "down"} or self._host.started.has(self._sid):
             return outcome
         registrations = self._read_registrations()
-        if self._job.state in {"request_stop", "stopped"} and any(it.is_left_behind for it in registrations):
+        if self._job.state in {"request_stop", "stopped"} and any(
+            registration.is_left_behind for registration in registrations
+        ):
             for driver, part in self._open(self._job.config).select(Claiming):
                 with suppress(ServiceError):  # the next check tries again
                     driver.claim(part.sid, part.config, self._job.released_by)
-        holder = next((it.holder for it in registrations if it.holder not in {"", self._job.target}), "")
+        holder = next(
+            (
+                registration.holder
+                for registration in registrations
+                if registration.holder not in {"", self._job.target}
+            ),
+            "",
+        )
         # The master assigns the service to its holder, so that is a way off this node, too.
         return replace(outcome, holder=holder) if holder and self.flush() else outcome
 
@@ -128,12 +140,16 @@ class JobOperations:
     def _add_ties(self, found: Observation) -> Observation:
         """Add what keeps the service or its data on this node."""
         registrations = self._read_registrations()
-        if obstacle := next((it.obstacle for it in registrations if it.obstacle), ""):
+        if obstacle := next((registration.obstacle for registration in registrations if registration.obstacle), ""):
             self._host.report_problem(self._sid, MoveFailedError(obstacle, self._sid))
             return replace(found, has_local_data=True, is_pinned=True)
         # The master may have decided the move before the side effect was published.
         is_pinned = bool(list_unexplained(found.side_effects or (), self._job.holds, self._job.unrelated))
-        return replace(found, has_local_data=any(it.has_local_data for it in registrations), is_pinned=is_pinned)
+        return replace(
+            found,
+            has_local_data=any(registration.has_local_data for registration in registrations),
+            is_pinned=is_pinned,
+        )
 
     def _probe_locked(self, busy: Busy) -> Observation:
         """Observe a service that is locked outside hacore. Nothing counts as a failure, and nothing is recorded."""
@@ -217,7 +233,9 @@ class JobOperations:
         for part in unknown:
             # A part that hacore has started is left running. Any other is stopped before its start, so that one node
             # with a faulty agent does not keep the service down.
-            has_agent_answered = any(isinstance(it, Report) for it in part.last_seen.observations)  # or no stop would
+            has_agent_answered = any(
+                isinstance(observation, Report) for observation in part.last_seen.observations
+            )  # or no stop would
             jobs = _LEAVING_JOBS if part.is_recorded else {*_LEAVING_JOBS, "started"}
             can_stop = part.is_recorded or has_agent_answered or not part.is_answered  # the stop awaits the answer
             if self._job.state not in jobs or not can_stop:
@@ -236,7 +254,8 @@ class JobOperations:
 
     def _adopt(self, supervisor: Supervisor, config: Config) -> None:
         """Record a service and its parts as started if they were found here, unless the disk has these records."""
-        started, settings = self._host.started, split_config(config)[0]
+        started = self._host.started
+        settings = split_config(config)[0]
         is_saved = False
         with suppress(ServiceError):
             is_saved = started.read(self._sid) == settings and started.is_saved(self._sid)

@@ -29,6 +29,7 @@ from hacore.core.evidence.observations import Observations, PendingStart, Unknow
 from hacore.core.evidence.verdicts import Context, Judgement, judge
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, split_config
 from hacore.core.operations.service import Service, require_end
+from hacore.core.protocol.callbacks import do_nothing
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, WHOLE, Health, Job, RunningAction
 from hacore.core.protocol.table import Action
@@ -149,10 +150,12 @@ class PartMachine(StateMachine):
         return len(self.unclear) == MONITOR_TRIES
 
     def are_earlier_ready(self) -> bool:
-        return all(it.is_up and self.supervisor.get_check(it.name).state != checks.STARTING for it in self.earlier)
+        return all(
+            part.is_up and self.supervisor.get_check(part.name).state != checks.STARTING for part in self.earlier
+        )
 
     def have_later_ended(self) -> bool:
-        return all(it.has_ended for it in self.supervisor.parts[len(self.earlier) + 1 :])
+        return all(part.has_ended for part in self.supervisor.parts[len(self.earlier) + 1 :])
 
     def _is_overdue(self) -> bool:
         return self.task is not None and self.supervisor.now_s - self.task.began_s > EXPIRY_S
@@ -172,7 +175,7 @@ class PartMachine(StateMachine):
         protocol.RUN_REQUESTED: lambda part: "start" in part.supervisor.actions and not part.supervisor.is_aborting,
         protocol.END_REQUESTED: lambda part: part.supervisor.is_ending,
         protocol.EARLIER_READY: are_earlier_ready,
-        protocol.EARLIER_DOWN: lambda part: any(it.state in protocol.DOWN_STATES for it in part.earlier),
+        protocol.EARLIER_DOWN: lambda part: any(earlier.state in protocol.DOWN_STATES for earlier in part.earlier),
         protocol.LATER_ENDED: have_later_ended,
         protocol.TRIED: lambda part: part.was_tried,
     }
@@ -213,14 +216,18 @@ class PartMachine(StateMachine):
     def advance(self) -> bool:
         """Take one step, with the result of the task if that has ended. Returns whether the state has changed."""
         if (task := self.task) and task.is_done:
-            self.task, self.is_recorded = None, self.supervisor.service.is_recorded(self.part)
+            self.task = None
+            self.is_recorded = self.supervisor.service.is_recorded(self.part)
             if task.kind == "monitor":
                 observations, self.own_check = task.result or ([Unknown(str(task.problem))], self.own_check)
                 self.record_answer(observations)
             else:
                 failure = "refused" if isinstance(task.problem, StartRefusedError) else "failed"
-                self.event, self.problem = failure if task.problem else "done", task.problem or self.problem
-                self.unclear, self.seen_s, self.is_answered = [], -inf, task.kind == "stop"
+                self.event = failure if task.problem else "done"
+                self.problem = task.problem or self.problem
+                self.unclear = []
+                self.seen_s = -inf
+                self.is_answered = task.kind == "stop"
                 self.acted_s = self.supervisor.now_s
                 self._was_task_aborted = task.is_aborted
         before = self.state
@@ -240,16 +247,17 @@ class PartMachine(StateMachine):
         supervisor = self.supervisor
         # An agent may seem to be missing for a moment. In a group, that is no reason to retry each later member.
         is_in_doubt = self.name == WHOLE and (len(self.unclear) < MONITOR_TRIES - 1 or supervisor.job.state == "watch")
-        lacks_earlier = any(it.has_ended or it.last_seen.state == "stopped" for it in self.earlier)
+        lacks_earlier = any(part.has_ended or part.last_seen.state == "stopped" for part in self.earlier)
         context = Context(self.is_recorded or is_in_doubt, lacks_earlier)
         seen = self.last_seen = judge(self.part.sid, observations, context)
-        self.event, self.seen_s = seen.state, supervisor.now_s
+        self.event = seen.state
+        self.seen_s = supervisor.now_s
         self.unclear = [*self.unclear, seen][-MONITOR_TRIES:] if seen.state == "unknown" else []
         if len(self.unclear) == 1:
             supervisor.report_problem(ServiceError(seen.explain()))
         if seen.state == "running" and PendingStart() in seen.observations:
             self.event = "starting"
-        elif self.is_recorded and self._is_monitor_failing() and all(it.is_silent for it in self.unclear):
+        elif self.is_recorded and self._is_monitor_failing() and all(seen.is_silent for seen in self.unclear):
             self.event = "broken"
         self.is_answered = self._is_monitor_failing() or not self.unclear
 
@@ -257,7 +265,7 @@ class PartMachine(StateMachine):
         """Begin a monitor if the job needs evidence, or if that has aged while the job waits for another part."""
         supervisor = self.supervisor
         # The agent of a part that has not started may fail without the parts before it, so their answers come first.
-        pending = (not it.is_answered and (it.task or not it.is_recorded) for it in self.earlier)
+        pending = (not part.is_answered and (part.task or not part.is_recorded) for part in self.earlier)
         if self.task or (supervisor.is_ending if self.is_recorded else any(pending)):
             return
         is_suspect = self.may_have_exited or bool(self.unclear) or self.state == "starting"
@@ -296,7 +304,9 @@ class Supervisor:
     """The parts of one service on one node, and the request on which the service's worker waits."""
 
     def __init__(self, supervision: Supervision, service: Service, job: Job) -> None:
-        self.supervision, self.service, self.job = supervision, service, job
+        self.supervision = supervision
+        self.service = service
+        self.job = job
         self.parts: list[PartMachine] = []
         self.actions: Mapping[str, PartAction] = {}
         """Those that the current request allows: ``start`` and ``stop`` for a start or a repair, or ``stop`` alone."""
@@ -312,7 +322,9 @@ class Supervisor:
     def assign(self, service: Service, job: Job) -> None:
         """Follow the service's parts. Those whose settings at a start are the same keep their states."""
         known = {part.part.sid: part for part in self.parts}
-        is_new_job, self.service, self.job = job is not self.job, service, job
+        is_new_job = job is not self.job
+        self.service = service
+        self.job = job
         parts = []
         for part in service.parts:
             machine = known.get(part.sid)
@@ -320,7 +332,9 @@ class Supervisor:
                 machine = self.supervision.make_part(self, part)
             machine.part = part
             if is_new_job:  # it needs evidence of its own
-                machine.is_answered, machine.was_tried, machine.seen_s = False, False, -inf
+                machine.is_answered = False
+                machine.was_tried = False
+                machine.seen_s = -inf
                 if machine.task and machine.task.is_done and machine.task.kind == "monitor":
                     machine.task = None
             parts.append(machine)
@@ -348,7 +362,9 @@ class Supervisor:
 
     def find_failed(self) -> PartMachine | None:
         """Return the first part that the current job has found to have failed."""
-        failed = (it for it in self.parts if it.was_tried or (it.is_answered and it.state in {"failed", "stuck"}))
+        failed = (
+            part for part in self.parts if part.was_tried or (part.is_answered and part.state in {"failed", "stuck"})
+        )
         return next(failed, None)
 
     def report_problem(self, problem: Any) -> None:
@@ -363,7 +379,7 @@ class Supervisor:
         """
 
         def is_awaited(part: PartMachine, waited_s: float) -> bool:
-            is_decided = (is_hurried or self.find_failed()) and any(it.is_recorded for it in self.parts)
+            is_decided = (is_hurried or self.find_failed()) and any(part.is_recorded for part in self.parts)
             return not part.is_answered and (waited_s < PATIENCE_S or not is_decided)
 
         yield from self._drive(is_awaited)
@@ -407,13 +423,14 @@ class Supervisor:
 
     def is_start_due(self) -> bool:
         """Whether a part has ended that waits for no earlier one, or whose later parts run without it."""
-        return any(it.has_ended and (it.are_earlier_ready() or not it.have_later_ended()) for it in self.parts)
+        return any(part.has_ended and (part.are_earlier_ready() or not part.have_later_ended()) for part in self.parts)
 
     def _drive(self, is_awaited: Callable[[PartMachine, float], bool]) -> Waiting[None]:
         """Step through the table until no row changes a state, and no part is awaited after the time so far."""
         began_s = self.service.host.read_clock_s()
         while True:
-            self.now_s, has_changed = self.service.host.read_clock_s(), False
+            self.now_s = self.service.host.read_clock_s()
+            has_changed = False
             for part in self.parts:
                 has_changed |= part.advance()
                 self._follow_checks()  # already now, because the next part may have to wait for this one's check
@@ -502,9 +519,11 @@ class Supervision:
     make_part: Callable[[Supervisor, Part], PartMachine] = PartMachine
 
     def __init__(
-        self, begin: Callable[[PartTask], None], health: HealthTracker, notify: Callable[[str], None] = lambda _: None
+        self, begin: Callable[[PartTask], None], health: HealthTracker, notify: Callable[[str], None] = do_nothing
     ) -> None:
-        self.begin, self.health, self.notify = begin, health, notify
+        self.begin = begin
+        self.health = health
+        self.notify = notify
         self.services: dict[str, Supervisor] = {}
         """By service, unless all its parts had ended when its last worker did."""
         self.aborted_requests: Collection[str] = ()

@@ -193,7 +193,8 @@ def lease_rows(prefix: str) -> tuple[Row, ...]:
 
 def election_rows(state: str, prefix: str) -> tuple[Row, ...]:
     """Rows of a CRM that is not master. If it is eligible, it tries to take a manager lock that is free or expired."""
-    watching, lock_answered = f"{prefix}.watching", f"{prefix}.lock_answered"
+    watching = f"{prefix}.watching"
+    lock_answered = f"{prefix}.lock_answered"
     return (
         phase_row(f"crm.{prefix}.depart", state, DEPARTURE_PENDING, "wait.round_done"),
         phase_row(f"crm.{prefix}.quit", state, EXIT_REQUESTED, "exited", ends_round=True),
