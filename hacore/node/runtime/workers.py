@@ -58,7 +58,7 @@ from hacore.services.registry import describe_service, find_driver, list_parts
 TURN_WAIT_S = 0.25
 """How long the next routine monitor waits for its turn. Otherwise monitors that hang would delay all others."""
 OUTPUT_WAIT_S = 0.5
-"""For how long after a failure its outcome may wait for the last output of the service."""
+"""For how long after a failure its outcome may wait for the last output, unless a crash is restarted at once."""
 MAX_SILENCE_S = 60.0
 """For how long a thread may neither wait for a command nor pause, in addition to the timeouts of its service."""
 
@@ -101,9 +101,10 @@ class _LastOutput:
         public = known_secrets.make_public(reason)
         self._completed = replace(self.problem, reason=str(public), detail=public)
 
-    def complete(self) -> Problem:
+    def complete(self, *, may_wait: bool) -> Problem:
         """Return the problem with the output, or without it if that is not read in time."""
-        self._task.wait(self._until_s)
+        if may_wait:
+            self._task.wait(self._until_s)
         return self._completed
 
 
@@ -232,16 +233,17 @@ class Workers(LocalHost):
         if not is_check(job):
             with self._errors.catch():  # nothing may withhold the outcome
                 self._finish_job(job)
-        last_problem = self._take_problem(job.sid)
+        is_restart_due = outcome.code == "down" and not job.is_start_withheld
+        last_problem = self._take_problem(job.sid, may_wait=not is_restart_due)
         outcomes.append(replace(operations.finish(outcome), problem=last_problem))
         self._wake()
 
-    def _take_problem(self, sid: str) -> Problem | None:
+    def _take_problem(self, sid: str, *, may_wait: bool) -> Problem | None:
         """Return the last problem of the calling worker, with the output of its service, and forget it."""
         problem = self._problems.pop(sid, None)
         worker = threading.current_thread()
         if isinstance(worker, WorkerThread) and worker.last_output and worker.last_output.problem is problem:
-            return worker.last_output.complete()
+            return worker.last_output.complete(may_wait=may_wait)
         return problem
 
     def _notice_exit(self, sid: str) -> None:

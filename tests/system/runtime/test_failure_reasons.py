@@ -1,6 +1,7 @@
 """What leaves a worker about a failed service: its last output, and none of its secrets."""
 
 import os
+import threading
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -48,9 +49,25 @@ def test_crash_after_a_restart_of_the_lrm_shows_output_without_secret(node: Work
     node.restart_lrm()
     known_secrets._spellings.clear()
     node.write("crash")
-    problem = wait_until(lambda: node.run("watch").problem)
+    problem = wait_until(lambda: node.run("watch", is_start_withheld=True).problem)
     assert problem.explain().code is Cause.FAILED
     assert read_output(node) == "lost ***"
+
+
+def test_restart_of_a_first_crash_does_not_wait_for_output(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_answered = threading.Event()
+
+    def read_slowly(*_: object) -> str:
+        is_answered.wait(10.0)
+        return "late"
+
+    monkeypatch.setattr(workers, "read_last_output", read_slowly)
+    node.config = {"command": f"until test -e {node.home}/crash; do sleep 0.1; done"}
+    assert node.run("started").code == "success"
+    node.write("crash")
+    wait_until(lambda: node.run("watch").code == "down")
+    is_answered.set()
+    assert read_output(node) == ""
 
 
 def test_failed_agent_shows_output_without_secret(node: WorkerNode, secret_file: object) -> None:
