@@ -14,7 +14,7 @@ from typing import TypeAlias
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView, describe_failure
-from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.codes import Condition, WarningCode, join_texts
 from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY
@@ -359,7 +359,7 @@ def describe_move(sid: str, view: ClusterView) -> str:
 
 def _explain_failed_move(view: ClusterView, sid: str, record: ServiceRecord, target: str) -> str:
     if record.failed_target == target and record.move_problem:
-        return f"failed on {record.node}: {record.move_problem}"
+        return join_texts("; ", f"failed on {record.node}: {record.move_problem}", record.move_advice)
     for node in (record.node, target):
         if reason := find_last_reason(view.snapshot, sid, node):
             return f"failed on {node}: {reason}"

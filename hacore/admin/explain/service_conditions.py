@@ -273,7 +273,7 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
     service = view.services[sid]
     places = join_texts(" or ", service.node, service.target)
     failure = view.find_last_failure(sid)
-    cause = failure.describe_with_advice(sid) if failure else ""
+    cause = failure.describe(sid) if failure else ""
     if service.target:
         cause = join_texts("; ", "its node was changed during a live move", cause)
     remedy = f"fix the cause, then run `hacore stop {sid}`; start it again afterwards"
@@ -281,6 +281,8 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
     if service.requested == "disabled" and not view.manager.services[sid].stop_tried:
         remedy = ""
         outlook = "the stop is tried again"
+    if failure:
+        remedy = join_texts("; ", failure.advice, remedy)
     return WarningCode.SERVICE_ERROR(
         sid, f"{sid} could not be stopped, and may still run on {places}", remedy, cause, outlook
     )
@@ -338,7 +340,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
         yield WarningCode.MOVE_FAILED(
             sid,
             f"{sid} could not be moved to {record.failed_target}",
-            f"to try now, run `hacore move {sid} {service.returns_to}`",
+            join_texts("; ", record.move_advice, f"to try now, run `hacore move {sid} {service.returns_to}`"),
             cause=service.failed_move,
             outlook="the move is retried after a pause",
         )
@@ -389,7 +391,7 @@ def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> C
     return WarningCode.MOVE_FAILED(
         sid,
         f"{sid} could not be stopped for its move to {target}",
-        f"fix the cause, then run `hacore {command}`",
+        join_texts("; ", record.move_advice, f"fix the cause, then run `hacore {command}`"),
         cause=record.move_problem,
         outlook=f"it stays on {node} until you act",
     )

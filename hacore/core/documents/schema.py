@@ -333,6 +333,8 @@ class ServiceRecord(Struct, omit_defaults=True):
     """The node to which the last move has failed; kept during the next attempt."""
     move_problem: str = ""
     """Why that move has failed, for operators."""
+    move_advice: str = ""
+    """What an operator can do about that."""
     was_stopped_for_move: bool = False
     """Whether the service may have been stopped or paused for that move, so that each further attempt is an outage."""
     is_move_held: bool = False

@@ -312,10 +312,15 @@ def _has_move_interrupted(case: ServiceStep) -> bool:
 
 def _record_failed_move(case: ServiceStep) -> None:
     case.new.failed_target = case.old.target
-    case.new.move_problem = case.problem.explain().describe_with_advice(case.sid) if case.problem else ""
+    case.new.move_problem = ""
+    case.new.move_advice = ""
     if case.old.cancellation:
         case.new.cancellation = case.old.cancellation
         case.new.move_problem = f"it was cancelled, because {case.old.cancellation}"
+    elif case.problem:
+        reason = case.problem.explain()
+        case.new.move_problem = reason.describe(case.sid)
+        case.new.move_advice = reason.advice
     is_interrupted = _has_move_interrupted(case)
     case.new.was_stopped_for_move = is_interrupted or case.answer == "failed"
     failed_targets = {case.old.target}
@@ -431,6 +436,7 @@ def _begin_request(kept: ServiceRecord, old_state: str, request_id: str) -> Serv
         failed_cycles=kept.failed_cycles,
         failed_target=kept.failed_target if is_move_held or kept.state in {"migrate", "relocate"} else "",
         move_problem=kept.move_problem if is_move_held else "",
+        move_advice=kept.move_advice if is_move_held else "",
         is_move_held=is_move_held,
         is_cold_move=(old_state, kept.state) == ("stopped", "migrate"),
         maintenance_node=kept.maintenance_node,
