@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping
 from math import inf
 from typing import Annotated, Any, Literal, TypeAlias
@@ -22,7 +21,7 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 from hacore.services.registry import SERVICE_TYPES, find_driver
 from hacore.services.settings import Flag, SecretFile, convert_setting
-from hacore.spelling import suggest_closest
+from hacore.spelling import find_closest, suggest_closest
 
 _DURATION_SCHEMA = {"pattern": r"^([0-9]+(\.[0-9]+)? ?(d|h|min|ms|m|s|$) ?)+$", "minimum": 0}
 Duration: TypeAlias = Annotated[str | float, Meta(extra_json_schema=_DURATION_SCHEMA, description='such as "30s"')]
@@ -182,7 +181,7 @@ def read_table(table: JSON, keys: Keys, mistakes: Mistakes, *place: str | int) -
                 valid |= _read_value(name, value, keys[name].kind, mistakes, (*place, name))
         elif advice := _suggest_key(name, keys, place):
             mistakes.add(f"unknown key; {advice}", *place, name)
-            meant.update(keys if name == "config" else re.findall(r"\w+", advice))
+            meant.update(_list_meant_keys(name, keys))
         else:
             mistakes.add(f"unknown key; the keys are {', '.join(keys)}", *place, name)
     for name, key in keys.items():
@@ -206,6 +205,15 @@ def _read_value(name: str, value: JSON, kind: Any, mistakes: Mistakes, place: Pl
         parse_memory(str(value))
     convert_setting("", value, kind)
     return {name: value}
+
+
+def _list_meant_keys(name: str, keys: Keys) -> list[str]:
+    """Return the keys that an unknown one may stand for, so that they are not also reported as missing."""
+    if name == "config":
+        return [*keys]
+    if name == "resources":
+        return ["services"]
+    return find_closest(name.removesuffix("_s"), keys)
 
 
 def _suggest_key(name: str, keys: Keys, place: Place) -> str:

@@ -23,6 +23,11 @@ Place: TypeAlias = tuple[str | int, ...]
 class ClusterFileError(InvalidInputError, RefusedError):
     """The mistakes in a cluster file, and its changes that are refused. The message has one line for each."""
 
+    def __init__(self, message: str, without_path: str = "") -> None:
+        super().__init__(message)
+        self.without_path = without_path
+        """The message with only the numbers of the lines, for a temporary file."""
+
 
 class Mistakes:
     """Collects the mistakes in a cluster file, so that one run reports all of them.
@@ -66,7 +71,13 @@ class Mistakes:
         """Raise ClusterFileError if there are mistakes. They are sorted by their lines."""
         if not self._found:
             return
-        lines, messages = _find_lines(self._path.read_text(encoding="utf-8")) if self._path else {}, {}
+        message = self._describe(f"{self._path}:")
+        raise ClusterFileError(message, without_path=self._describe("line ")) from None
+
+    def _describe(self, line_prefix: str) -> str:
+        """Return one line per mistake, with ``line_prefix`` before the number of its line in the file."""
+        lines = _find_lines(self._path.read_text(encoding="utf-8")) if self._path else {}
+        messages = {}
         for found, text in self._found:
             place = found
             if place[:1] == ("rules",) and place[:2] not in lines and "/" in str(place[1]):  # a key of a service
@@ -74,9 +85,9 @@ class Mistakes:
             line, position = 0, "hacore" if self._path else ""
             if place[:2] in lines:
                 line = next(lines[place[:end]] for end in range(len(place), 0, -1) if place[:end] in lines)
-                position = f"{self._path}:{line}"
+                position = f"{line_prefix}{line}"
             messages[": ".join(filter(None, (position, format_key(place), text)))] = line
-        raise ClusterFileError("\n".join(sorted(messages, key=messages.__getitem__))) from None
+        return "\n".join(sorted(messages, key=messages.__getitem__))
 
 
 class _FirstError(Mistakes):

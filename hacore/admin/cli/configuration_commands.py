@@ -261,7 +261,7 @@ def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Appl
                 click.echo("applied")
                 return applied
         except ClusterFileError as problem:
-            print_error(problem, str(problem).replace(f"{path}:", "line "))
+            print_error(problem, problem.without_path)
         except HacoreError as problem:
             print_error(problem, str(problem))
         click.confirm("Edit again?", default=True, abort=True)

@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.request_conditions import explain_no_power_off
 from hacore.admin.explain.service_conditions import check_prerequisites
 from hacore.admin.explain.vocabulary import ServiceState, is_outdated
@@ -28,6 +29,10 @@ class Summary(Struct, frozen=True):
     """Whether all that have a node would be recovered if any one node failed now; None if that is unknown, or none
     is wanted."""
     text: str
+    """The headline, followed by the verdict."""
+    headline: str
+    verdict: str
+    """``can_lose_node`` as a sentence; "" if the headline is the whole answer."""
 
 
 def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
@@ -35,21 +40,22 @@ def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
     wanted = [sid for sid, service in view.services.items() if service.requested == "started"]
     counts = Counter(states[sid] for sid in wanted)
     can_lose = None
+    verdict = ""
     running = counts[ServiceState.RUNNING]
     unknown = counts[ServiceState.UNKNOWN]
     if (states and is_outdated(view)) or any(part.blocks for part in view.invalid):
-        text = "It is unknown which services run, and whether any would be recovered."
+        headline = "It is unknown which services run, and whether any would be recovered."
     elif not wanted:
-        text = "No service is meant to run." if states else "There are no services yet."
+        headline = "No service is meant to run." if states else "There are no services yet."
     elif view.manager.disarm:
         can_lose = False
-        text = "The cluster is paused: services are not monitored or recovered."
+        headline = "The cluster is paused: services are not monitored or recovered."
     else:
         verb = "is" if running == 1 else "are"
         doubt = f", and the state of {unknown} is unknown" if unknown else ""
         can_lose, verdict = _judge_tolerance(view, wanted)
-        text = f"{running} of {len(wanted)} services {verb} running{doubt}. {verdict}"
-    return Summary(running, len(wanted), can_lose, text)
+        headline = f"{running} of {len(wanted)} services {verb} running{doubt}."
+    return Summary(running, len(wanted), can_lose, join_texts(" ", headline, verdict), headline, verdict)
 
 
 def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None, str]:

@@ -24,7 +24,7 @@ function reportSections(report) {
   const services = Object.entries(report.services);
   const online = nodes.filter(([, it]) => it.state === "online");
   const were = isCurrent() ? "" : "were ";
-  const [answer, ...outlook] = report.summary.text.split(/(?<=\.) /);
+  const { headline, verdict } = report.summary;
   const isOld = !isCurrent() && !report.outdated.length;
   const notes = [
     ...report.warnings.slice(report.outdated.length).map((it) => note(it.text, "warning")),
@@ -35,8 +35,8 @@ function reportSections(report) {
   return [
     h(
       "section",
-      h("h1", isOld ? `${report.summary.running} of ${report.summary.wanted} services were running.` : answer),
-      !isOld && outlook.length > 0 && h("p", outlook.join(" ")),
+      h("h1", isOld ? `${report.summary.running} of ${report.summary.wanted} services were running.` : headline),
+      !isOld && verdict !== "" && h("p", verdict),
       !report.outdated.length && h("p.soft", `${online.length} of ${nodes.length} nodes ${were}online`),
       notes,
     ),
