@@ -42,6 +42,11 @@ class UpdateIncompleteError(OperationFailedError):
 class StoreError(HacoreError):
     """The store cannot be used. The message is one line, and says what to do."""
 
+    def __init__(self, problem: str = "", advice: str = "") -> None:
+        super().__init__(f"{problem}; {advice}" if advice else problem)
+        self.problem = problem
+        """The message without its advice, which may not hold for a command of several steps."""
+
 
 class StoreUnavailableError(StoreError):
     """The store did not answer, or is contended. The message states whether a change may have been written."""

@@ -319,7 +319,7 @@ def _open_client(path: Path, purpose: str) -> Iterator[PmxcfsClient]:
         with closing(PmxcfsClient(path)) as client:
             yield client
     except (PmxcfsNoAnswerError, OSError) as problem:
-        raise StoreError(f"cannot {purpose} the store {path}: {problem}; fix that and try again") from None
+        raise StoreError(f"cannot {purpose} the store {path}: {problem}", "fix that and try again") from None
 
 
 class PmxcfsStore:
@@ -449,15 +449,15 @@ class PmxcfsStore:
             else:
                 self._has_lost_writes = True
         raise StoreError(
-            f"the store {self._path} has lost confirmed writes up to revision {revision_of(self._head)}; "
-            "check that no service runs twice, then run `systemctl reload hacore` on all nodes"
+            f"the store {self._path} has lost confirmed writes up to revision {revision_of(self._head)}",
+            "check that no service runs twice, then run `systemctl reload hacore` on all nodes",
         )
 
     def _parse(self, head: str, base_text: str) -> Content:
         try:
             return Content.of(head, base_text)
         except ValueError as problem:
-            raise StoreError(f"the documents of {head} in {self._path} are damaged; {REPAIR_ADVICE}") from problem
+            raise StoreError(f"the documents of {head} in {self._path} are damaged", REPAIR_ADVICE) from problem
 
     def _is_complete(self, head: str, content: Content) -> bool:
         """Whether a head's content shows no loss of a transaction that this process has confirmed."""

@@ -352,4 +352,4 @@ def _suspend_settings(cluster: StoreConnection, settings: Mapping[str, list[str]
         try:
             write_configuration(cluster, partial(switch, is_on=True), is_undo=True)
         except StoreError as problem:
-            raise StoreUnavailableError(f"{problem}; automatic moves may still be off, so run `{repair}`") from None
+            raise StoreUnavailableError(str(problem), f"automatic moves may still be off, so run `{repair}`") from None

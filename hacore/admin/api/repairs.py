@@ -102,10 +102,10 @@ class Documents:
         answer = commit_change(self._store, seen, {key: new}, (*READ_KEYS, *locks))
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
-                f"the store did not answer: {answer.reason}; see `hacore cluster document {key}`; {OUTAGE_ADVICE}"
+                f"the store did not answer: {answer.reason}", f"see `hacore cluster document {key}`; {OUTAGE_ADVICE}"
             )
         if not isinstance(answer, Committed):
-            raise StoreUnavailableError("the cluster has changed meanwhile; nothing was written, try again")
+            raise StoreUnavailableError("the cluster has changed meanwhile", "nothing was written, try again")
         return bool(new != seen[key].value)
 
 

@@ -43,11 +43,12 @@ def open_as_operator(directory: Path) -> Store:
     backend = load_config(directory).store
     if not backend.exists(directory):
         raise StoreError(
-            f"no cluster in {directory}; give its directory (`hacore -C DIR ...` or HACORE_DIR), "
-            f"or create one: `hacore cluster create --help` for several machines, `hacore local up` for a trial here"
+            f"no cluster in {directory}",
+            "give its directory (`hacore -C DIR ...` or HACORE_DIR), "
+            "or create one: `hacore cluster create --help` for several machines, `hacore local up` for a trial here",
         )
     if is_keyless_witness(directory):
-        raise StoreError("this machine is a witness, which has no password for the store; run this on a node")
+        raise StoreError("this machine is a witness, which has no password for the store", "run this on a node")
     return backend.open(directory, OPERATOR_TIMEOUT_S)
 
 
@@ -88,7 +89,9 @@ def read_unchecked(store: Store, prefix: str = "") -> Snapshot:
     """Read the documents as they are, by default all. Raises StoreError if the store does not answer."""
     answer = store.read((prefix,))
     if isinstance(answer, Unavailable):
-        raise StoreUnavailableError(f"the store did not answer: {answer.reason}; nothing was changed; {OUTAGE_ADVICE}")
+        raise StoreUnavailableError(
+            f"the store did not answer: {answer.reason}", f"nothing was changed; {OUTAGE_ADVICE}"
+        )
     return answer
 
 
@@ -125,9 +128,9 @@ def update_all(
         names = " and ".join(f"'{key}'" for key in new)
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
-                f"the store did not answer: {answer.reason}; {names} may or may not have been changed; "
-                f"check it before you try again; {OUTAGE_ADVICE}"
+                f"the store did not answer: {answer.reason}",
+                f"{names} may or may not have been changed; check it before you try again; {OUTAGE_ADVICE}",
             )
     raise StoreUnavailableError(
-        f"{names} was changed by others {MAX_ATTEMPTS} times in a row; nothing was changed, try again"
+        f"{names} was changed by others {MAX_ATTEMPTS} times in a row", "nothing was changed, try again"
     )

@@ -126,7 +126,7 @@ def clear_update_marker(directory: Path, node: str) -> None:
         seen = read(store)
         answer = commit_change(store, seen, {UPDATE: None}) if seen[UPDATE].value == dump(Update(node)) else None
     if isinstance(answer, Unavailable):
-        raise StoreError(f"the store did not answer: {answer.reason}; {OUTAGE_ADVICE}")
+        raise StoreError(f"the store did not answer: {answer.reason}", OUTAGE_ADVICE)
     if not isinstance(answer, Committed):
         raise NotFoundError(f"no update of {node} is in progress")
 
@@ -229,7 +229,7 @@ class _NodeUpdate:
             answer = commit_change(self.store, snapshot, {UPDATE: marker}, (STATUS,))
             if isinstance(answer, Unavailable):
                 raise StoreError(
-                    f"the store did not answer: {answer.reason}; run `hacore node update {self.node} --clear`"
+                    f"the store did not answer: {answer.reason}", f"run `hacore node update {self.node} --clear`"
                 )
             if isinstance(answer, Committed):
                 break

@@ -37,7 +37,7 @@ def make_room(directory: Path, backend: EtcdBackend) -> Iterator[str]:
 
         health = read_etcd_member_health(connect([*backend.endpoints], OPERATOR_TIMEOUT_S))
         if not (urls := [member.url for member in health.members if not member.problem]):
-            raise StoreError("etcd does not list its members; run `hacore doctor`")
+            raise StoreError("etcd does not list its members", "run `hacore doctor`")
         cluster = connect(urls, OPERATOR_TIMEOUT_S)
         if not (health.has_space_alarm or _list_full_members(cluster)):
             return
@@ -78,8 +78,8 @@ def _call(gateway: Gateway, path: str, message: Message) -> dict[str, Any]:
     try:
         return gateway.call(f"/v3/{path}", message, idempotent=True)
     except NoAnswerError as problem:
-        raise StoreError(f"etcd has not answered: {problem}; repeat this command") from None
+        raise StoreError(f"etcd has not answered: {problem}", "repeat this command") from None
     except StoreError as problem:
         if "permission denied" in str(problem):
-            raise StoreError(f"this needs etcd's user root; put its password into DIR/{ROOT_PASSWORD_FILE}") from None
+            raise StoreError("this needs etcd's user root", f"put its password into DIR/{ROOT_PASSWORD_FILE}") from None
         raise

@@ -50,5 +50,5 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
         if isinstance(answer, Committed):
             record_change(store, Snapshot({}, 0), first, answer.revision)
     if isinstance(answer, Unavailable):
-        raise StoreError(f"cannot create a cluster in the store of {directory}: {answer.reason}; try again")
+        raise StoreError(f"cannot create a cluster in the store of {directory}: {answer.reason}", "try again")
     return isinstance(answer, Committed)

@@ -113,7 +113,7 @@ class RelayedStore:
         return self.ask("peers").peers or PeerDirectory()
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
-        raise StoreError(f"the relay at {self._path} only reads; run this as root")
+        raise StoreError(f"the relay at {self._path} only reads", "run this as root")
 
     def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
         return True
@@ -134,7 +134,9 @@ class RelayedStore:
             advice = "run this with sudo, or run `sudo usermod -aG hacore $USER` and log in again"
             raise RefusedError(f"only root and the group hacore may read the cluster; {advice}") from None
         except (OSError, msgspec.DecodeError) as problem:
-            raise StoreError(f"{self._path} does not answer: {problem}; see `systemctl status hacore-relay`") from None
+            raise StoreError(
+                f"{self._path} does not answer: {problem}", "see `systemctl status hacore-relay`"
+            ) from None
         if answer.error:
             raise StoreError(answer.error)
         return answer

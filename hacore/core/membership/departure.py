@@ -110,7 +110,7 @@ class _DepartureSteps(TakeoverSteps):
         # This write also makes the removal last. Without a later write, etcd 3.4.23 and 3.5.36 did not serve again
         # after a crash, probably for the reason in findings/etcd-forced-member-drops-a-confirmed-write.sh.
         if not (yield from poll(delete_claim, PEER_WAIT_S)):
-            raise StoreError("the other machine's etcd member does not answer; run `hacore status` there")
+            raise StoreError("the other machine's etcd member does not answer", "run `hacore status` there")
 
 
 def _copy_data() -> RequestGenerator[None]:

@@ -310,7 +310,7 @@ def _take_generation(peer_urls: Iterable[str]) -> RequestGenerator[None]:
         if (number := (yield from ask_for_generation(find_host(url)))) is not None:
             yield from write_generation(number)
             return
-    raise StoreUnavailableError("no etcd member has answered with the store's generation; repeat this command")
+    raise StoreUnavailableError("no etcd member has answered with the store's generation", "repeat this command")
 
 
 def _clear_outdated_mark() -> RequestGenerator[None]:

@@ -216,7 +216,7 @@ def restore_store(
     yield from write_documents(documents, command)
     # After an interruption, the store has the generation of the earlier attempt.
     if (number := (yield from etcd_member.ask_for_generation(""))) is None:
-        raise StoreUnavailableError("the store did not answer with its generation; try again")
+        raise StoreUnavailableError("the store did not answer with its generation", "try again")
     yield from etcd_member.write_generation(number)
     return voters
 
@@ -225,11 +225,11 @@ def write_documents(documents: Mapping[str, JSON], command: str) -> RequestGener
     """Write the documents, unless the store has a cluster. Raises StoreError."""
     snapshot = yield from CallStore(Read((MEMBERS,)))
     if not isinstance(snapshot, Snapshot):
-        raise StoreUnavailableError(f"the store did not answer: {snapshot.reason}; try again")
+        raise StoreUnavailableError(f"the store did not answer: {snapshot.reason}", "try again")
     if snapshot[MEMBERS].revision:
         return
     # The members come last, because no node starts without them. One transaction might be too large for etcd.
     for key in sorted(documents, key=lambda key: key == MEMBERS):
         if not isinstance((yield from CallStore(Transact({MEMBERS: 0}, {key: documents[key]}))), Committed):
-            raise StoreUnavailableError(f"the store has not confirmed the write of {key}; try again")
+            raise StoreUnavailableError(f"the store has not confirmed the write of {key}", "try again")
     yield from RecordCommand(command)

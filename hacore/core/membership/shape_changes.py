@@ -76,7 +76,7 @@ def offer_vote(endpoints: Sequence[str], name: str, address: str) -> RequestGene
     """On a node: list the member of a witness, in place of one with that name that does not work at this address."""
     yield from _refuse_endless_pair(name)
     if (generation := (yield from etcd_member.ask_for_generation(""))) is None:
-        raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
+        raise StoreUnavailableError("the store does not answer", "see `hacore status`, then repeat this command")
     for member in (yield from ListEtcdMembers(endpoints)):
         if member.name == name and not (yield from _is_working_at(address, member, generation)):
             yield from RemoveEtcdMember(endpoints, member.id)
@@ -122,7 +122,7 @@ def grant_vote(endpoints: Sequence[str], name: str, address: str) -> RequestGene
 def _refuse_endless_pair(name: str) -> RequestGenerator[None]:
     """Raise RefusedError for a third machine of a pair that lacks ETCD_KEY. Both others could still take over."""
     if not (snapshot := (yield from _read_shape())):
-        raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
+        raise StoreUnavailableError("the store does not answer", "see `hacore status`, then repeat this command")
     if snapshot[PAIR_KEY].value and not etcd_urls_of(snapshot) and name not in node_names_of(snapshot):
         raise RefusedError(
             f"this pair can get no third machine, because its document {ETCD_KEY} is missing or damaged, as after an "
@@ -178,7 +178,7 @@ def settle_pair(endpoints: Sequence[str]) -> RequestGenerator[None]:
     if (yield from poll(advance, CHANGE_TIMEOUT_S)):
         return
     if not awaited:
-        raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
+        raise StoreUnavailableError("the store does not answer", "see `hacore status`, then repeat this command")
     raise OperationFailedError(
         f"{', '.join(awaited)} may still take the store over, and the pair does not fail over until it has ended; "
         "run `systemctl start hacore hacore-takeover` there, then repeat this command"
@@ -203,7 +203,7 @@ def _change_voters(change: Callable[[Snapshot], dict[str, str]]) -> RequestGener
         return not etcd_urls_of(snapshot) or (yield from _write(snapshot, ETCD_KEY, change(snapshot)))
 
     if not (yield from poll(attempt, CHANGE_TIMEOUT_S)):
-        raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
+        raise StoreUnavailableError("the store does not answer", "see `hacore status`, then repeat this command")
 
 
 def _read_shape() -> RequestGenerator[Snapshot | None]:

@@ -55,5 +55,5 @@ def read_documents(directory: Path, *keys: str) -> Snapshot:
     with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
         answer = store.read(keys)
     if isinstance(answer, Unavailable):
-        raise StoreError(f"the store of {directory} does not answer: {answer.reason}; {OUTAGE_ADVICE}")
+        raise StoreError(f"the store of {directory} does not answer: {answer.reason}", OUTAGE_ADVICE)
     return answer

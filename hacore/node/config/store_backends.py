@@ -159,9 +159,9 @@ def read_password(path: Path) -> str:
     try:
         return path.read_text().rstrip("\n")
     except PermissionError:
-        raise StoreError(f"only root may read {path}; run this with sudo") from None
+        raise StoreError(f"only root may read {path}", "run this with sudo") from None
     except (OSError, UnicodeDecodeError) as problem:
-        raise StoreError(f"cannot read {path} ({problem}); fix the file, or set another one in hacore.toml") from None
+        raise StoreError(f"cannot read {path} ({problem})", "fix the file, or set another one in hacore.toml") from None
 
 
 STORE_ENGINES = Plugins(

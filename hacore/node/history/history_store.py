@@ -101,7 +101,7 @@ def append(store: Store, key: str, new: Sequence[Entry]) -> None:
 def _read(store: Store, prefix: str) -> Snapshot:
     answer = store.read((prefix,))
     if isinstance(answer, Unavailable):
-        raise StoreUnavailableError(f"the store did not answer: {answer.reason}; {OUTAGE_ADVICE}")
+        raise StoreUnavailableError(f"the store did not answer: {answer.reason}", OUTAGE_ADVICE)
     return answer
 
 

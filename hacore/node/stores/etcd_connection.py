@@ -56,7 +56,7 @@ def _read_files(paths: Sequence[Path | None]) -> list[bytes]:
         return [path.read_bytes() for path in filter(None, paths)]
     except OSError as error:
         raise StoreError(
-            f"{error.filename}: {error.strerror}; fix the file, or set another one in hacore.toml"
+            f"{error.filename}: {error.strerror}", "fix the file, or set another one in hacore.toml"
         ) from None
 
 

@@ -224,8 +224,8 @@ def refusal_error(endpoint: EtcdEndpoint, status: int, body: bytes) -> NoAnswerE
         if status >= http.client.INTERNAL_SERVER_ERROR:  # from a proxy in between
             return NoAnswerError(f"{endpoint.url}: HTTP {status}", sent=True)
         return StoreError(
-            f"{endpoint.url} does not answer like etcd's gateway (HTTP {status}); "
-            "check that this is the client port, and that etcd runs with --enable-grpc-gateway"
+            f"{endpoint.url} does not answer like etcd's gateway (HTTP {status})",
+            "check that this is the client port, and that etcd runs with --enable-grpc-gateway",
         )
     if _LEARNER in message:
         return NoAnswerError(f"{endpoint.url}: {message}", sent=False)

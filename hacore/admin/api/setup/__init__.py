@@ -178,10 +178,11 @@ def finish_patiently(finish: Callable[[], Setup]) -> Setup:
     while True:
         try:
             return finish()
-        except StoreError as problem:
+        except StoreError as error:
             if now_s() >= give_up_s:
-                reason = str(problem).partition("; ")[0]
-                raise OperationFailedError(f"the set-up is not complete: {reason}; repeat this command") from None
+                raise OperationFailedError(
+                    f"the set-up is not complete: {error.problem}; repeat this command"
+                ) from None
         time.sleep(RETRY_INTERVAL_S)
 
 

@@ -76,7 +76,7 @@ def test_set_up_waits_until_the_first_crm_has_the_key_for_pings(cluster: FakeClu
 
 
 def test_last_steps_wait_for_a_slow_store_and_do_not_deny_the_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    result, failures = setup.Setup("a", [], []), [StoreUnavailableError("no login yet; nothing was changed")] * 3
+    result, failures = setup.Setup("a", [], []), [StoreUnavailableError("no login yet", "nothing was changed")] * 3
 
     def finish() -> setup.Setup:
         if failures:
