@@ -482,11 +482,12 @@ class Crm(Daemon):
 
     def _report_expiries(self) -> dict[str, JSON]:
         """Report the expired locks that do not list the master."""
-        locks = {node: self.snapshot[agent_lock_key(node)] for node in sorted(self.watch.observations.expired)}
         master = Lock.from_document(self.snapshot[MANAGER_LOCK_KEY]).owner
-        report = {
-            node: lock.revision for node, lock in locks.items() if not Lock.from_document(lock).is_timed_by(master)
-        }
+        report = {}
+        for node in sorted(self.watch.observations.expired):
+            lock = self.snapshot[agent_lock_key(node)]
+            if not Lock.from_document(lock).is_timed_by(master):
+                report[node] = lock.revision
         key = expiry_key(self.node)
         return {key: report} if master and report != (self.snapshot[key].value or {}) else {}
 
@@ -594,12 +595,10 @@ class Crm(Daemon):
     @performs(protocol.WRITE_CHANGES)
     def _write(self) -> RequestGenerator[None]:
         self.power_offs.forget(self.chosen.holders)  # first: the write may succeed without an answer
-        yield from self.transact(
-            {
-                key: keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)
-                for key, value in self.chosen.writes.items()
-            }
-        )
+        writes = {}
+        for key, value in self.chosen.writes.items():
+            writes[key] = keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)
+        yield from self.transact(writes)
         if self.granted:
             for node in self.chosen.confirmed_off:  # as after a power-off, its lock need not expire
                 self.power_offs.record_confirmation(node, self.chosen.basis[agent_lock_key(node)])

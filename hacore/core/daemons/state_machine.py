@@ -132,7 +132,12 @@ class StateMachine:
 
     @classmethod
     def _find_bound(cls, mark: str) -> dict[Any, str]:
-        return {bound: method for method in dir(cls) for bound in getattr(getattr(cls, method), mark, ())}
+        """Return the names of the methods with this mark, by the fact or the action that each is bound to."""
+        methods = {}
+        for name in dir(cls):
+            for bound in getattr(getattr(cls, name), mark, ()):
+                methods[bound] = name
+        return methods
 
     @classmethod
     def _refuse_unbound(cls, table: Table) -> None:

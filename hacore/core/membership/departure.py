@@ -88,7 +88,10 @@ class _DepartureSteps(TakeoverSteps):
     def _try_to_claim(self) -> RequestGenerator[bool]:
         """Claim the departure if the vote is spare. Returns False while that cannot be decided."""
         answer = yield from CallStore(Read(("",)), self._address)
-        if not isinstance(answer, Snapshot) or is_peer_leaving(snapshot := leave_out_invalid(answer), self._node):
+        if not isinstance(answer, Snapshot):
+            return False
+        snapshot = leave_out_invalid(answer)
+        if is_peer_leaving(snapshot, self._node):
             return False
         members = yield from AskEtcdMembers(self._address)  # after the read, so that a peer that has left is not listed
         own = etcd_member.find_member(members, self._address)

@@ -185,7 +185,8 @@ def _keep_changed_settings(old: str, settings: str) -> str:
     if not old.startswith(HEADING):
         return HEADING + settings
     kept = [line for line in old.splitlines() if not line.startswith(IDENTITY_PREFIXES)]
-    return "\n".join([*kept, *(line for line in settings.splitlines() if line.startswith(IDENTITY_PREFIXES)), ""])
+    identity = [line for line in settings.splitlines() if line.startswith(IDENTITY_PREFIXES)]
+    return "\n".join([*kept, *identity, ""])
 
 
 def install_unit_settings() -> RequestGenerator[None]:
@@ -203,7 +204,11 @@ def read_setting(name: str) -> RequestGenerator[str]:
     """Return one of the member's settings; "" if hacore has set up no member."""
     text = yield from ReadFile(SETTINGS_FILE)
     lines = text.splitlines() if text.startswith(HEADING) else []
-    return dict(line.partition("=")[::2] for line in lines).get(name, "")
+    settings = {}
+    for line in lines:
+        key, _, value = line.partition("=")
+        settings[key] = value
+    return settings.get(name, "")
 
 
 def read_own_address() -> RequestGenerator[str]:
@@ -215,7 +220,8 @@ def move_to_address(address: str) -> RequestGenerator[None]:
     old = yield from read_own_address()
     yield from stop_unit("etcd", STOP_TIMEOUT_S)
     for path in (DECISION_FILE, SETTINGS_FILE):  # in this order, because the last one has the old address
-        if text := (yield from ReadFile(path)):
+        text = yield from ReadFile(path)
+        if text:
             for port in (CLIENT_PORT, PEER_PORT, FORCED_PORT):
                 text = text.replace(format_url(old, port), format_url(address, port))
             yield from write_durably(path, text)
@@ -265,9 +271,8 @@ def discard_failing_member(endpoints: Sequence[str], address: str) -> RequestGen
     if listed := find_member((yield from ListEtcdMembers(endpoints)), address):
         if (yield from _is_working(address, listed.id)):
             return
-        yield from RemoveEtcdMember(
-            endpoints, listed.id
-        )  # this needs a quorum, so it shows that the others have all data
+        # This needs a quorum, so it shows that the others have all data.
+        yield from RemoveEtcdMember(endpoints, listed.id)
     aside = yield from put_data_aside()
     yield from ReportStep(f"the data of the old etcd member is now in {aside}")
 
@@ -307,7 +312,8 @@ def add_learner(endpoints: Sequence[str], name: str, address: str) -> RequestGen
 def _take_generation(peer_urls: Iterable[str]) -> RequestGenerator[None]:
     """Record that the member, which has no data yet, belongs to the store of these members."""
     for url in peer_urls:
-        if (number := (yield from ask_for_generation(find_host(url)))) is not None:
+        number = yield from ask_for_generation(find_host(url))
+        if number is not None:
             yield from write_generation(number)
             return
     raise StoreUnavailableError("no etcd member has answered with the store's generation", "repeat this command")
@@ -400,7 +406,8 @@ def force_member() -> RequestGenerator[None]:
 def remove_learners(address: str) -> RequestGenerator[None]:
     """Remove the learners of a forced member, because their logs may have entries that it has dropped."""
     # etcd 3.4 and 3.5.16 keep those of their last snapshot: findings/etcd-forced-member-keeps-a-learner.sh.
-    for member in (yield from ListForcedEtcdMembers(address)):
+    members = yield from ListForcedEtcdMembers(address)
+    for member in members:
         if member.is_learner:
             yield from RemoveEtcdMember([format_url(address, FORCED_PORT)], member.id)
 

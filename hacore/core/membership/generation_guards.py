@@ -63,7 +63,8 @@ class StartGuard:
             self._highest_notice = 0  # it is on disk now, where a join may replace it
             snapshot = yield from ReadAnyStore("")
             yield from _give_way(generation_of(snapshot).number)
-            if serving := (yield from SendNotices(snapshot)):
+            serving = yield from SendNotices(snapshot)
+            if serving:
                 return f"waiting for the reset of {', '.join(serving)}, where hacore runs on an outdated store"
             return "; ".join((yield from generations.explain_refusal(snapshot, needs_note=True)) or ())
         except (HacoreError, OSError) as problem:

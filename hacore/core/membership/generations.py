@@ -156,6 +156,8 @@ def find_powered_nodes(own_node: str) -> RequestGenerator[list[str]]:
         fencing = msgspec.json.decode((yield from ReadFile(DEVICES_FILE)), type=dict[str, list[list[FenceDevice]]])
     except msgspec.DecodeError:
         return []
-    asked = [(node, device) for node in sorted(fencing.keys() - {own_node}) for device in chain(*fencing[node])]
+    asked = []
+    for node in sorted(fencing.keys() - {own_node}):
+        asked += [(node, device) for device in chain(*fencing[node])]
     states = yield from QueryDevices([device for _, device in asked])
     return [node for (node, _), state in zip(asked, states, strict=True) if state == "on"]

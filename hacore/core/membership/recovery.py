@@ -145,7 +145,8 @@ class _RecoverySteps(TakeoverSteps):
 
 def _refuse_powered(own_node: str) -> RequestGenerator[None]:
     """Raise RefusedError if a device reports another node on. A machine behind a cut link answers no ping."""
-    if powered := (yield from generations.find_powered_nodes(own_node)):
+    powered = yield from generations.find_powered_nodes(own_node)
+    if powered:
         raise RefusedError(
             f"the fence device of {powered[0]} reports on, so that machine may be running but cut off; switch it off. "
             f"If the device no longer belongs to it, delete {generations.DEVICES_FILE}"
@@ -193,7 +194,7 @@ SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS)
 
 
 def select_documents(snapshot: Snapshot) -> dict[str, JSON]:
-    """Return the documents of a backup, besides the members: the configuration, and no replica as current."""
+    """Return the documents of a backup, besides the list of nodes: the configuration, and no replica as current."""
     return {key: snapshot[key].value for key in SAVED_KEYS if snapshot[key].revision} | distrust_replicas(snapshot)
 
 
@@ -228,7 +229,7 @@ def write_documents(documents: Mapping[str, JSON], command: str) -> RequestGener
         raise StoreUnavailableError(f"the store did not answer: {snapshot.reason}", "try again")
     if snapshot[MEMBERS].revision:
         return
-    # The members come last, because no node starts without them. One transaction might be too large for etcd.
+    # The list of nodes comes last, because no node starts without it. One transaction might be too large for etcd.
     for key in sorted(documents, key=lambda key: key == MEMBERS):
         if not isinstance((yield from CallStore(Transact({MEMBERS: 0}, {key: documents[key]}))), Committed):
             raise StoreUnavailableError(f"the store has not confirmed the write of {key}", "try again")

@@ -56,7 +56,8 @@ def join_etcd_member(endpoints: Sequence[str], name: str, address: str, *, repla
     """
     yield from _refuse_endless_pair(name)
     if replaces:
-        for member in (yield from ListEtcdMembers(endpoints)):
+        members = yield from ListEtcdMembers(endpoints)
+        for member in members:
             if member.name == name and find_host(member.peer_url) != address:
                 yield from RemoveEtcdMember(endpoints, member.id)
         yield from etcd_member.discard_failing_member(endpoints, address)
@@ -147,7 +148,8 @@ def enter_voter(name: str, address: str) -> RequestGenerator[None]:
 
 def remove_voter(endpoints: Sequence[str], name: str) -> RequestGenerator[None]:
     """Remove the etcd member with this name, if there is one, and record that the machine needs no vote."""
-    for member in (yield from ListEtcdMembers(endpoints)):
+    members = yield from ListEtcdMembers(endpoints)
+    for member in members:
         if member.name == name:
             yield from RemoveEtcdMember(endpoints, member.id)
     yield from _change_voters(lambda seen: {other: url for other, url in etcd_urls_of(seen).items() if other != name})
@@ -158,7 +160,8 @@ def settle_pair(endpoints: Sequence[str]) -> RequestGenerator[None]:
     awaited: list[str] = []
 
     def advance() -> RequestGenerator[bool]:
-        if not (snapshot := (yield from _read_shape())):
+        snapshot = yield from _read_shape()
+        if not snapshot:
             return False
         if not etcd_urls_of(snapshot):
             return True
@@ -191,14 +194,16 @@ def _begin_pair(endpoints: Sequence[str], snapshot: Snapshot) -> RequestGenerato
     if third := hosts - {*map(find_host, endpoints_of(snapshot))}:
         yield from ReportStep(f"the two nodes are no pair, because etcd has a member at {min(third)}")
         return True
-    if is_written := (yield from _write(snapshot, PAIR_KEY, True)):
+    is_written = yield from _write(snapshot, PAIR_KEY, True)
+    if is_written:
         yield from ReportStep("the two nodes are a pair, which relies on fence devices: docs/howto/two-machines.md")
     return is_written
 
 
 def _change_voters(change: Callable[[Snapshot], dict[str, str]]) -> RequestGenerator[None]:
     def attempt() -> RequestGenerator[bool]:
-        if not (snapshot := (yield from _read_shape())):
+        snapshot = yield from _read_shape()
+        if not snapshot:
             return False
         return not etcd_urls_of(snapshot) or (yield from _write(snapshot, ETCD_KEY, change(snapshot)))
 

@@ -186,7 +186,8 @@ class TakeoverSteps:
         if (yield from HasPath(etcd_member.OUTDATED_FILE)):
             return (yield from _compare_with_peer(PairObservation(is_outdated=True, noted=noted)))
         read = Read((MEMBERS, PAIR_KEY, SETTINGS, STATUS, heartbeat_key("")))
-        if isinstance(answer := (yield from CallStore(read, self._address, timeout_s=CALL_TIMEOUT_S)), Snapshot):
+        answer = yield from CallStore(read, self._address, timeout_s=CALL_TIMEOUT_S)
+        if isinstance(answer, Snapshot):
             self._snapshot = answer
             return (yield from self._observe_working_member(noted))
         return (yield from self._observe_outage(noted))
@@ -291,7 +292,8 @@ class TakeoverSteps:
         writes = confirm_others_off(snapshot, self._node)
         if (yield from etcd_member.may_be_old()):
             writes |= distrust_replicas(snapshot)
-        if number := (yield from etcd_member.read_new_generation()):
+        number = yield from etcd_member.read_new_generation()
+        if number:
             generation = raise_generation(snapshot, self._node, number)
             yield from etcd_member.write_generation(generation.number)
             writes[GENERATION_KEY] = dump(generation)
@@ -301,7 +303,8 @@ class TakeoverSteps:
                 own_url = etcd_member.format_url(self._address, CLIENT_PORT)
                 writes[ETCD_KEY] = {name: url if url == own_url else "" for name, url in urls.items()}
         for key, value in writes.items():  # one by one, because etcd limits the size of a transaction
-            if not isinstance((yield from CallStore(Transact({}, {key: value}), *forced)), Committed):
+            answer = yield from CallStore(Transact({}, {key: value}), *forced)
+            if not isinstance(answer, Committed):
                 raise StoreError(f"the forced etcd member has not confirmed the write of {key}")
 
     def _rejoin(self) -> RequestGenerator[None]:

@@ -70,13 +70,10 @@ def export(table: Table) -> dict[str, JSON]:
 
 def digest(tables: Iterable[Table]) -> str:
     """Sixteen hexadecimal digits that change whenever the behaviour of a table does. Descriptions do not count."""
-    semantics = [
-        [
-            *([state.name, state.public_name, state.final] for state in table.states),
-            *map(_row_semantics, table.rows),
-        ]
-        for table in tables
-    ]
+    semantics = []
+    for table in tables:
+        states = [[state.name, state.public_name, state.final] for state in table.states]
+        semantics.append([*states, *map(_row_semantics, table.rows)])
     return hashlib.sha256(json.dumps(semantics).encode()).hexdigest()[:16]
 
 

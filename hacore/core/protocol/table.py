@@ -302,8 +302,10 @@ class Table(Immutable, eq=False, dict=True):
     def _find_problems(self) -> Iterator[str]:
         names = [state.name for state in self.states]
         ids = [row.id for row in self.rows]
-        yield from (f"state {name} is declared twice" for name in sorted({n for n in names if names.count(n) > 1}))
-        yield from (f"row id {row} is used twice" for row in sorted({i for i in ids if ids.count(i) > 1}))
+        for name in _list_duplicates(names):
+            yield f"state {name} is declared twice"
+        for row_id in _list_duplicates(ids):
+            yield f"row id {row_id} is used twice"
         for state in self.states:
             rows = self.by_state[state.name]
             if state.parent and state.parent not in names:
@@ -333,6 +335,10 @@ class Table(Immutable, eq=False, dict=True):
             read = [fact.name for fact in row.guard.facts() if fact.source is FactSource.READ]
             if read:
                 yield f"row {row.id} has an effect, yet {read[0]} was merely read: decide on it in a separate row"
+
+
+def _list_duplicates(names: list[str]) -> list[str]:
+    return sorted({name for name in names if names.count(name) > 1})
 
 
 # ----------------------------------------------------------------------------------------------- decision trees
@@ -395,20 +401,22 @@ def build_tree(rows: Iterable[Row]) -> Branch:
     """Build the decision tree that finds the first row whose guard holds."""
     nodes: dict[tuple[tuple[Guard | bool, str], ...], DecisionNode] = {}
 
-    def first(guards: Iterable[tuple[Guard | bool, Row]]) -> Branch:
+    def build_branch(guards: Iterable[tuple[Guard | bool, Row]]) -> Branch:
         possible = tuple((guard, row) for guard, row in guards if guard is not False)
-        if not possible or isinstance(possible[0][0], bool):
-            return possible[0][1] if possible else None
+        if not possible:
+            return None
+        first_guard, first_row = possible[0]
+        if isinstance(first_guard, bool):
+            return first_row
         case = tuple((guard, row.id) for guard, row in possible)
         if case not in nodes:  # different values often leave the same rows
-            fact = next(possible[0][0].facts())
-            yes, no = (
-                first((_simplify(guard, fact, value), row) for guard, row in possible) for value in (True, False)
-            )
-            nodes[case] = DecisionNode(fact, yes, no)
+            fact = next(first_guard.facts())
+            if_true = build_branch((_simplify(guard, fact, True), row) for guard, row in possible)
+            if_false = build_branch((_simplify(guard, fact, False), row) for guard, row in possible)
+            nodes[case] = DecisionNode(fact, if_true, if_false)
         return nodes[case]
 
-    return first((_simplify(row.guard), row) for row in rows)
+    return build_branch((_simplify(row.guard), row) for row in rows)
 
 
 def compile_to_function(tree: Branch, evaluators: Mapping[Fact, Callable[[T], object]]) -> Callable[[T], Match | None]:

@@ -109,10 +109,14 @@ class _WaitingNode:
         return _run_guard(self._directory, self._guard.explain_wait(notices))
 
 
+def _never_wait() -> str:
+    return ""
+
+
 def choose_guard(directory: Path, node: str, *, is_reload: bool) -> Callable[[], str]:
     """Return a function that returns why the node's daemons must not start now, or "" if they may."""
     if not has_generations(directory):
-        return str
+        return _never_wait
     if is_reload:
         return lambda: _run_guard(directory, guards.explain_reload_wait())
     return _WaitingNode(directory, node).explain_wait

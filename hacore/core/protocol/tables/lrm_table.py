@@ -5,6 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
+from itertools import combinations
+
 from hacore.core.protocol.notation import (
     device_action,
     device_fact,
@@ -311,9 +313,10 @@ STATES = (
 
 def renewal_rows(state: str) -> tuple[Row, ...]:
     """Rows that begin a guarded round: check for a fence mark, renew the lock, move the watchdog's deadline."""
-    renewing, lock_answered, deadline_answered, working = (
-        f"{state}.{phase}" for phase in ("renewing", "lock_answered", "deadline_answered", "working")
-    )
+    renewing = f"{state}.renewing"
+    lock_answered = f"{state}.lock_answered"
+    deadline_answered = f"{state}.deadline_answered"
+    working = f"{state}.working"
     return (
         phase_row(
             f"lrm.{state}.fenced",
@@ -341,9 +344,11 @@ def renewal_rows(state: str) -> tuple[Row, ...]:
 
 def work_rows(state: str, job_guard: Guard) -> tuple[Row, ...]:
     """Rows that publish outcomes and start workers, one at a time; the status is read again before each step."""
-    working, spawning, publishing, publish_answered, round_done = (
-        f"{state}.{phase}" for phase in ("working", "spawning", "publishing", "publish_answered", "round_done")
-    )
+    working = f"{state}.working"
+    spawning = f"{state}.spawning"
+    publishing = f"{state}.publishing"
+    publish_answered = f"{state}.publish_answered"
+    round_done = f"{state}.round_done"
     return (
         phase_row(f"lrm.{state}.report", working, RESULTS_NEW, publishing),
         phase_row(f"lrm.{state}.job", working, job_guard, spawning, CHOOSE_JOB),
@@ -729,7 +734,7 @@ LRM = Table(
     STATES,
     (*RESUME_ROWS, *UNGUARDED_SHUTDOWN_ROWS, *WAIT_ROWS, *ACTIVE_ROWS, *MAINTENANCE_ROWS, *LOST_ROWS, *OUTAGE_ROWS),
     assumptions=(
-        *(~(one & other) for i, one in enumerate(MODE_FACTS) for other in MODE_FACTS[i + 1 :]),
+        *(~(one & other) for one, other in combinations(MODE_FACTS, 2)),
         ~(POLICY_FREEZE & POLICY_MIGRATE),
         ~(RELEASABLE & ACTIVE_SERVICES),
         ~(RELEASABLE & ~NO_FREEZE_PENDING),
