@@ -277,6 +277,8 @@ DOCUMENT_TYPES = (
     ),
     _describe_report(node_reports.DISK_NAMES_REPORT, "The stable names of disks that services use by an unstable one."),
     _describe_report(node_reports.LOAD_REPORT, "The size and the usage of the node and its services."),
+    _describe_report(node_reports.TASK_REPORTS["crm"], "Its failing tasks that safety needs.", "the node's CRM"),
+    _describe_report(node_reports.TASK_REPORTS["lrm"], "Its failing tasks that safety needs."),
     _describe_report(node_reports.REPLICAS_REPORT, "The node's view of replicated data."),
     _describe_report(
         node_reports.LOST_MACHINES_REPORT, "The old machines that have returned after a recovery.", "the node's CRM"

@@ -21,6 +21,7 @@ REBOOTED = Snapshot(
 
 def test_all_reports_and_nothing_else_end_with_the_node() -> None:
     reports = [value for value in vars(node_reports).values() if isinstance(value, NodeReport)]
+    reports += node_reports.TASK_REPORTS.values()
     assert set(list_report_keys("n1")) == {report.key("n1") for report in reports}
 
 
