@@ -77,6 +77,7 @@ from hacore.core.protocol.requests import (
     Start,
     Stop,
     StopCopy,
+    StopMembers,
     Transact,
     Unavailable,
     WallClock,
@@ -170,6 +171,7 @@ class RequestHandler(PeerNetwork, Replicas):
             Probe: lambda worker, request: self._await(worker, self._get_operations(worker).probe(request)),
             Start: partial(self._prepare_start, self._start),
             RestartMembers: self._start,
+            StopMembers: self._stop_members,
             Stop: self._stop,
             AbortOperation: self._unlock,
             RemoveLock: self._unlock,
@@ -633,6 +635,10 @@ class RequestHandler(PeerNetwork, Replicas):
         if worker.machine.job.purpose is not Purpose.SHUTDOWN:
             self.checker.on_service_action(worker.node, request.sid, "stop")
         return self._await(worker, self._get_operations(worker).stop(request))
+
+    def _stop_members(self, worker: SimProcess, request: StopMembers) -> object:
+        self.checker.on_service_action(worker.node, request.sid, "stop")
+        return self._await(worker, self._get_operations(worker).stop_members(request))
 
     def _move(self, worker: SimProcess, request: Migrate) -> bool:
         """Move a service, or only its data, to a target that is reachable. Returns whether it has left its node."""

@@ -188,6 +188,7 @@ REQUEST_OF_ACTION = {
     "SPAWN_WORKER": "Spawn",
     "START_SERVICE": "Start",
     "RESTART_MEMBERS": "RestartMembers",
+    "STOP_MEMBERS": "StopMembers",
     "STOP_SERVICE": "Stop",
     "STOP_FOR_RESTART": "Stop",
     "FLUSH_WRITES": "Flush",

@@ -115,6 +115,7 @@ def _build_semantics(c: Context) -> TableSemantics:
             protocol.EARLIER_READY: unknown_if(~_any_earlier(p, lambda q: ~_is_up(c, q))),
             protocol.EARLIER_DOWN: _any_earlier(p, lambda q: c.part[q].isin(*sorted(protocol.DOWN_STATES))),
             protocol.LATER_ENDED: ~_any_later(p, lambda q: ~_has_ended(c, q)),
+            protocol.STOPS_ONLY: UNKNOWN,
             protocol.TRIED: UNKNOWN,
         },
         effects={protocol.START_PART: start, protocol.STOP_PART: stop},

@@ -56,6 +56,7 @@ def _list_facts(c: Cluster, job: Expr, runs: Expr) -> dict[Fact, Truth]:
         protocol.BROKEN: unknown_if(may_break),
         protocol.UNFLUSHED: unknown_if(may_break),
         protocol.REPAIRABLE: unknown_if(may_break & runs),
+        protocol.KNOWN_DOWN: unknown_if(may_break),
         protocol.MEMBER_FAILED: unknown_if(may_break),
         protocol.START_WITHHELD: unknown_if(may_break),
         protocol.BUSY: unknown_if(may_be_locked),

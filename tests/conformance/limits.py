@@ -66,6 +66,8 @@ OPEN_FACTS = {
     "The model has no defects, and no locks on services.": """
         lrm.WATCHDOG_DEFECT worker.BROKEN worker.BUSY worker.OPERATION_RUNS worker.URGENT worker.RECOVERED
         worker.UNFLUSHED service.CLEANUP_FAILED""",
+    "Any start may be withheld, and any member of a group may fail.": """
+        worker.START_WITHHELD worker.KNOWN_DOWN worker.MEMBER_FAILED""",
     "The note only prevents a repetition.": "service.BLOCKED_REPORTED service.START_RECORDED service.STOP_TRIED",
     "Neither the reason for the state new nor the end of a release matters for safety.": """
         service.ARRIVED service.RELEASE_OUTDATED""",

@@ -52,6 +52,7 @@ NOT_MODELLED = {
     *("RECORD_ARRIVAL", "RECORD_FAILED_CYCLE", "REPORT_FOUND_ELSEWHERE", "REPORT_COPY"),
     *("RECORD_FAILED_MOVE", "RECORD_FAILED_STOP", "ABORT_OPERATION", "REMOVE_LOCK", "SEND_DATA", "FLUSH_WRITES"),
     *("REPORT_FAILURE", "END_RELEASES", "NOTE_REASON", "REPORT_WAIT", "END_WAIT"),
+    "STOP_MEMBERS",  # the earlier members keep running, and a group runs if any member does
     "END_UPKEEP",  # in the model, the upkeep may be left out at any time
     "LIST_PEERS",  # in the model, each lock request may list any nodes
 }

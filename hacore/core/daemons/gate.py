@@ -94,6 +94,8 @@ class GateTurn(Struct):
 
     def find_crash_pause(self) -> JobWait | None:
         service = self.service
+        if service.crashed_s is not None and service.report.is_restart_requested(self.duties):
+            return None  # an operator waits for this start
         loop = service.report.get_crash_loop(self.duties)
         if loop.is_down:
             crashes = loop.crashes

@@ -195,6 +195,9 @@ class JobQueue:
             turn.is_check_due = not restart and (is_awaited or service.is_check_due(duties, turn.round_start_s))
             if not (restart or turn.is_check_due or service.is_start_due):
                 return
+        elif record.state == "started" and (service.is_start_due or not service.is_watched):
+            # An update during a group's pause ends with a new request, while the earlier members still run.
+            turn.is_check_due = service.is_known_down(duties) and service.is_check_due(duties, turn.round_start_s)
         tries = service.failed_starts.count_for(record.request_id)
         if job := duties.make_job(service.sid, record, executed=result != "", tries=tries, restart=restart):
             service.record_due(record.request_id, turn.now_s)
@@ -226,9 +229,7 @@ class JobQueue:
 
     def _is_restart_due(self, service: LocalService, duties: NodeDuties) -> bool:
         """Whether an operator has requested a restart since the service was started, and a start could follow."""
-        wanted = duties.resource_or_default(service.sid).restart_version
-        is_outdated = wanted > 0 and service.report.get_version(duties) < wanted
-        return is_outdated and not self.node_checks.find_failing(service.sid)
+        return service.report.is_restart_requested(duties) and not self.node_checks.find_failing(service.sid)
 
     # ---------------------------------------------------------------------------------- what held starts wait for
 
@@ -283,8 +284,11 @@ class JobQueue:
         """Mark the job as running, and return it as its worker must get it."""
         if is_shutdown and job.state not in {"started", "watch", "stopped"}:
             job = replace(job, is_urgent=True)
+        service = self.services[job.sid]
+        if job.wants_running and service.is_known_down(duties):
+            job = replace(job, is_known_down=True)
         if not job.is_start_withheld:  # only now, because that write would otherwise delay the job
-            self.services[job.sid].report.record_wait(None, duties)
+            service.report.record_wait(None, duties)
         self.starting = job
         self.services.begin_job(job, round_start_s)
         return job

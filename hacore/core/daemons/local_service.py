@@ -120,6 +120,10 @@ class LocalService(Struct):
         """Whether an exit that a job finds now is another crash, because the service is not known to be down."""
         return self.is_watched and not loop.is_down and not self.failed_starts.count
 
+    def is_known_down(self, duties: NodeDuties) -> bool:
+        """Whether a crash was found, and no restart has followed."""
+        return self.is_start_due or self.report.get_crash_loop(duties).is_down
+
     def is_check_due(self, duties: NodeDuties, now_s: float) -> bool:
         interval_s = self.timing.monitor_s
         if self.is_self_reporting:
@@ -213,7 +217,9 @@ class LocalService(Struct):
 
     def _record_run(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
         """Count an unexpected exit if the job has found one."""
-        has_crashed = _has_found_exit(job, outcome) and self.is_exit_new(self.report.get_crash_loop(duties))
+        is_further_part = self.is_watched and outcome.code == "held" and outcome.failed_member != ""
+        is_new = is_further_part or self.is_exit_new(self.report.get_crash_loop(duties))
+        has_crashed = is_new and _has_found_exit(job, outcome)
         if has_crashed:
             self.report.count_exit(outcome.failed_member)
         is_own_stop = job.state in {"relocate", "request_stop"}  # even a stop that fails may end a part

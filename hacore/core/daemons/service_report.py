@@ -107,6 +107,11 @@ class ServiceReport(Struct):
     def get_side_effects(self, duties: NodeDuties) -> list[str]:
         return duties.lrm_status.side_effects.get(self.sid, []) if self.side_effects is UNSET else self.side_effects
 
+    def is_restart_requested(self, duties: NodeDuties) -> bool:
+        """Whether an operator has requested a restart since the service was started here."""
+        wanted = duties.resource_or_default(self.sid).restart_version
+        return wanted > 0 and self.get_version(duties) < wanted
+
     def is_awaited(self, duties: NodeDuties) -> bool:
         """Whether the start of another service waits for a check of this one."""
         requests = duties.ordered_starts.requests.get(self.sid)
@@ -140,7 +145,10 @@ class ServiceReport(Struct):
         """Keep the version that was started, and that a required service or a member of it has begun a new run."""
         if outcome.code == "success" and (outcome.started or job.state == "new"):
             self.version = job.version
-        if self.sid in duties.required_by and (outcome.started or outcome.failed_member) and outcome.code != "held":
+        is_repaired = (outcome.failed_member and outcome.code != "held") or (
+            job.is_known_down and outcome.code == "success"
+        )
+        if self.sid in duties.required_by and (outcome.started or is_repaired):
             self.start_id = f"{outcome.request_id} at {now_s:.3f}"
 
     def record_result(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:

@@ -22,6 +22,7 @@ from hacore.core.protocol.requests import (
     RestartMembers,
     Start,
     Stop,
+    StopMembers,
     ask,
 )
 from hacore.core.protocol.table import Action, Fact, Table
@@ -78,8 +79,6 @@ class Worker(StateMachine):
             last_state = self.state
             yield from self.step()
         yield from self._report_end(last_state)
-        if self.state == "held":
-            self.failed_member = self.failed_member or self.observation.failed_member
         job = self.job
         busy = None if self.unlocked else self.observation.busy
         is_absent = job.state == "new" and self.observation.state == "stopped"
@@ -147,6 +146,7 @@ class Worker(StateMachine):
         protocol.RESTART_DUE: lambda worker: worker.job.restart,
         protocol.CRASH_LOOPING: _is_crash_looping,
         protocol.START_WITHHELD: lambda worker: worker.job.is_start_withheld,
+        protocol.KNOWN_DOWN: lambda worker: worker.job.is_known_down,
         protocol.MEMBER_FAILED: lambda worker: worker.observation.failed_member,
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
@@ -186,6 +186,11 @@ class Worker(StateMachine):
     def _restart_members(self) -> RequestGenerator[None]:
         yield from self._report_failed_member()
         yield RestartMembers(self.job.sid, self.job.config)
+
+    @performs(protocol.STOP_MEMBERS)
+    def _stop_members(self) -> RequestGenerator[None]:
+        yield from self._report_failed_member()
+        yield StopMembers(self.job.sid, self.job.config)
 
     def _report_failed_member(self) -> RequestGenerator[None]:
         if self.observation.failed_member and not self.failed_member:

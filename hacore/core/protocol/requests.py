@@ -315,6 +315,8 @@ class Job(Immutable, omit_defaults=True):
     """Whether the service has exited so often lately that one more unexpected exit counts as a failed start."""
     is_start_withheld: bool = False
     """See the worker's fact START_WITHHELD."""
+    is_known_down: bool = False
+    """See the worker's fact KNOWN_DOWN."""
     is_exit_expected: bool = False
     """Whether the service may have been ended on purpose since its last check, as by a shutdown of its node."""
     shared_storage: bool = True
@@ -625,6 +627,13 @@ class Start(Request[None]):
 
 class RestartMembers(Start):
     """Stop and start the members of a group as the part table has them due, and leave the others alone."""
+
+
+class StopMembers(Request[None]):
+    """Stop the failed members of a group, and those after them. Use :class:`Probe` to check the result."""
+
+    sid: str
+    config: Mapping[str, JSON]
 
 
 class Stop(Request[bool]):

@@ -48,6 +48,7 @@ from hacore.core.protocol.requests import (
     RestartMembers,
     Start,
     Stop,
+    StopMembers,
 )
 from hacore.core.supervision.parts import Supervision, Supervisor, Waiting, select_settings
 
@@ -280,6 +281,12 @@ class JobOperations:
             stop=partial(self._stop_part, service), start=partial(self._start_part, service, ports)
         )
         self._is_aborted = supervisor.is_aborting and not all(part.has_completed_start for part in supervisor.parts)
+
+    def stop_members(self, request: StopMembers) -> Waiting[None]:
+        """See :class:`StopMembers`."""
+        # This is not noted as a change, because the next probe must still find the start of these members due.
+        supervisor = self._supervise(self._select_config(request.config))
+        yield from supervisor.stop_failed(partial(self._stop_part, supervisor.service))
 
     def _stop_part(self, service: Service, part: Part) -> None:
         self._stopped.add(part.sid)

@@ -172,7 +172,8 @@ class PartMachine(StateMachine):
         protocol.ACTION_DONE: lambda part: part.event == "done",
         protocol.ACTION_FAILED: lambda part: part.event == "failed",
         protocol.START_REFUSED: lambda part: part.event == "refused",
-        protocol.RUN_REQUESTED: lambda part: "start" in part.supervisor.actions and not part.supervisor.is_aborting,
+        protocol.RUN_REQUESTED: lambda part: part.supervisor.is_starting and not part.supervisor.is_aborting,
+        protocol.STOPS_ONLY: lambda part: part.supervisor.is_repair_split,
         protocol.END_REQUESTED: lambda part: part.supervisor.is_ending,
         protocol.EARLIER_READY: are_earlier_ready,
         protocol.EARLIER_DOWN: lambda part: any(earlier.state in protocol.DOWN_STATES for earlier in part.earlier),
@@ -314,6 +315,8 @@ class Supervisor:
         """By part: the timeout of its stop in the current request."""
         self.record_id = job.request_id
         """The request id in the service's record, under which reports are published. It may be newer than the job's."""
+        self.is_repair_split: bool = False
+        """Whether the current request is a repair that leaves its starts to a later job."""
         self._published: Mapping[str, Health] = {}
         self._action_published_for = ""
         """The :attr:`record_id` at the last report, if that had a slow action."""
@@ -347,7 +350,12 @@ class Supervisor:
 
     @property
     def is_ending(self) -> bool:
-        return self.actions.keys() == {"stop"}
+        return self.actions.keys() == {"stop"} and not self.is_repair_split
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether the current request is a start or a repair."""
+        return "start" in self.actions or self.is_repair_split
 
     @property
     def is_aborting(self) -> bool:
@@ -403,6 +411,14 @@ class Supervisor:
             yield from self._drive(is_awaited)
         finally:
             self.actions = {}
+
+    def stop_failed(self, stop: PartAction) -> Waiting[None]:
+        """Stop the parts that a repair would restart."""
+        self.is_repair_split = True
+        try:
+            yield from self.change(stop=stop)
+        finally:
+            self.is_repair_split = False
 
     def stop(self, timeout_s: float | None) -> Waiting[None]:
         """Stop all parts, and wait for what the service has declared. Raises :class:`ServiceError` if any is left.

@@ -39,6 +39,7 @@ from hacore.core.protocol.requests import (
     Spawn,
     Start,
     Stop,
+    StopMembers,
     run_requests,
 )
 from hacore.core.supervision.jobs import JobOperations
@@ -267,6 +268,7 @@ class Workers(LocalHost):
             RemoveLock: operations.unlock,
             Start: operations.start,
             RestartMembers: operations.start,
+            StopMembers: operations.stop_members,
             Stop: operations.stop,
             Flush: operations.flush,
             CanMigrate: lambda _: describe_service(job.sid, job.config).can_migrate,
@@ -279,7 +281,7 @@ class Workers(LocalHost):
     def _answer(self, sid: str, handler: Callable[[Any], object], request: Request[Any]) -> object:
         """Answer a worker's request, unless the worker is cancelled before the answer is ready."""
         raise_if_cancelled()
-        if isinstance(request, Start | Stop | Migrate):
+        if isinstance(request, Start | Stop | StopMembers | Migrate):
             self._exits.forget(sid)
         if isinstance(request, Start | Migrate):
             self.unfinished[sid] = request

@@ -75,6 +75,7 @@ from hacore.core.protocol.requests import (
     Snapshot,
     Start,
     Stop,
+    StopMembers,
 )
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.observer import MasterTransaction
@@ -530,9 +531,11 @@ class OperationChecker(TruthChecker):
             self._lost_at_boot[request.target].discard(request.sid)
         elif type(request) is CollectOutcomes and any(isinstance(news, HangNotice) for news in answer):
             self._hung_nodes.add(process.node.name)
-        if isinstance(request, Probe | Start | Stop) and request.sid.startswith("group:"):
+        if isinstance(request, Probe | Start | Stop | StopMembers) and request.sid.startswith("group:"):
             self._follow_worker(process, request)
-        if type(request) is Start or (type(request) is RestartMembers and process.machine.failed_member):
+        if type(request) is Start or (
+            type(request) is RestartMembers and (process.machine.failed_member or process.machine.job.is_known_down)
+        ):
             self._dependencies.record_start(request)
         elif type(request) is RowFired and request.decisions:
             self._rows[process.node] = request.decisions
@@ -540,7 +543,7 @@ class OperationChecker(TruthChecker):
             rows = self._rows.pop(process.node, ())
             self._check_decision(MasterTransaction(process.machine.snapshot, rows, writes[STATUS]))
 
-    def _follow_worker(self, worker: SimProcess, request: Probe | Start | Stop) -> None:
+    def _follow_worker(self, worker: SimProcess, request: Probe | Start | Stop | StopMembers) -> None:
         """Check that a worker stops no member of a group that works."""
         node = worker.node.name
         sid = request.sid

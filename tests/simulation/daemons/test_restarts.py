@@ -4,6 +4,7 @@ from itertools import pairwise
 
 import pytest
 
+from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import Start
@@ -32,6 +33,9 @@ class RestartCluster(SimulatedCluster):
 
     def is_back(self) -> bool:
         return self.part in self.services.running_parts("n2", self.sid)
+
+    def runs_only_first_part(self) -> bool:
+        return {*self.services.running_parts("n2", self.sid)} == {GROUP_PARTS[0]}
 
     def measure_restart_s(self) -> float:
         """Let the service crash, and return the simulated time until it runs again."""
@@ -114,3 +118,55 @@ def test_failover_has_no_delay() -> None:
     cluster = RestartCluster("request", restart_delay_s=600)
     cluster.power_off("n2")
     cluster.wait_for_recovery(cluster.sid, "n2", 60)
+
+
+@pytest.mark.parametrize("kind", ["request", "repair"])
+def test_restart_by_an_operator_ends_the_delay(kind: str) -> None:
+    cluster = RestartCluster(kind, restart_delay_s=600)
+    cluster.crash(cluster.sid, cluster.part)
+    cluster.run(10)
+    cluster.change(cluster.sid, version=1, restart_version=1)
+    cluster.wait_until(30, cluster.is_back)
+
+
+@pytest.mark.parametrize("kind", ["repair", "repair in an outage"])
+def test_members_after_the_failed_one_do_not_run_during_the_pause(kind: str) -> None:
+    cluster = RestartCluster(kind, restart_delay_s=60)
+    cluster.crash(cluster.sid, GROUP_PARTS[1])
+    cluster.run(10)
+    assert cluster.list_events("member_failed") == ["member_failed"]
+    cluster.assert_never(45, lambda: not cluster.runs_only_first_part())
+    cluster.wait_until(20, cluster.is_back)
+    assert cluster.list_events("member_failed") == ["member_failed"]
+
+
+def test_repair_waits_for_a_failing_node_check() -> None:
+    cluster = RestartCluster("repair")
+    cluster.set_rules(gateway=NodeCheck([cluster.sid], CheckOfNode("ping", interval_s=3, retries=2)))
+    cluster.services.check_outcomes.update({(node, "gateway"): "failed" for node in cluster.nodes})
+    cluster.run(20)
+    cluster.crash(cluster.sid, GROUP_PARTS[1])
+    cluster.run(30)
+    assert cluster.runs_only_first_part()
+    assert cluster.show(cluster.sid).node_check
+    cluster.services.check_outcomes.clear()
+    cluster.wait_for_running(cluster.sid)
+
+
+def test_crash_of_another_member_begins_a_new_pause() -> None:
+    cluster = RestartCluster("repair", restart_delay_s=60)
+    cluster.crash(cluster.sid, cluster.part)
+    cluster.run(50)
+    cluster.crash(cluster.sid, GROUP_PARTS[1])
+    assert cluster.wait_until(80, cluster.is_back) >= 60
+    assert [part.exits for part in cluster.show(cluster.sid).members] == [0, 1, 1]
+
+
+def test_group_is_checked_during_a_pause_that_outlasts_an_update() -> None:
+    cluster = RestartCluster("repair", restart_delay_s=60)
+    cluster.crash(cluster.sid, cluster.part)
+    cluster.run(10)
+    cluster.update_lrm("n2")
+    cluster.assert_never(30, cluster.is_back)
+    assert cluster.show(cluster.sid).members[0].state == "running"
+    cluster.wait_until(60, cluster.is_back)

@@ -17,8 +17,8 @@ There are three kinds of start: the master requests one, a check repairs a group
 while the store is down. All three pass the rows of the state *due*, so a pause holds for each of them.
 
 1. An obstacle either *blocks* every job, or only *delays* the due one. Its row notes the reason for operators.
-2. A service whose start is delayed is still checked, because the other members of a group keep running. Such a check
-   has its start *withheld*: it only records a crash, and the start is the next job.
+2. A service whose start is delayed is still checked, because the earlier members of a group keep running. Such a check
+   has its start *withheld*: it records a crash and stops what has failed, and the start is a later job.
 3. Any other check restarts what it finds crashed, so that a first crash waits for no further round. The gate therefore
    decides in advance: a check has its start withheld if a pause would follow the crash that it may find.
 4. Only a request waits for a search, for the start order, or for a new run of the node checks. The other starts
@@ -32,7 +32,9 @@ MAY_START = read_fact(
     "MAY_START", "The job starts, repairs or checks a service that must run, and no search for it has found it running."
 )
 UNANSWERED = read_fact("UNANSWERED", "The job executes a request of the master that has no answer yet.")
-CHECK_DUE = read_fact("CHECK_DUE", "The job is a check or an upkeep, and the service must be probed now.")
+CHECK_DUE = read_fact(
+    "CHECK_DUE", "A probe is due, and the service was started here, or parts of it may have outlasted a crash."
+)
 
 COPY_STOPPING = local_fact("COPY_STOPPING", "A second copy of the service is being stopped here.")
 STOP_PAUSE = local_fact("STOP_PAUSE", "The same job could not stop the service, and the pause after that still lasts.")
@@ -70,7 +72,7 @@ GATE = Table(
             "working": "Its job has a worker.",
             "blocked": "It must get no job for now.",
             "delayed": "Its job must wait, but a check need not.",
-            "held": "Its job waits, and no check is due.",
+            "held": "Its job waits, and it gets no check now.",
         }
     ),
     (
@@ -87,12 +89,22 @@ GATE = Table(
         state_row(
             "gate.due.search",
             _REQUESTED_START & AWAITS_SEARCH,
-            "delayed",
+            "held",
             NOTE_REASON,
+            REPORT_WAIT,
             END_UPKEEP,
+            ends_round=True,
             why="it may run already, as after an update, and must then be monitored at once",
         ),
-        state_row("gate.due.start_order", _REQUESTED_START & AWAITS_EARLIER, "delayed", NOTE_REASON, END_UPKEEP),
+        state_row(
+            "gate.due.start_order",
+            _REQUESTED_START & AWAITS_EARLIER,
+            "held",
+            NOTE_REASON,
+            REPORT_WAIT,
+            END_UPKEEP,
+            ends_round=True,
+        ),
         state_row(
             "gate.due.next_round", FAILED_THIS_ROUND, "blocked", ends_round=True, why="even if the timing has no pauses"
         ),
@@ -102,9 +114,11 @@ GATE = Table(
         state_row(
             "gate.due.new_check",
             _REQUESTED_START & AWAITS_CHECKS,
-            "delayed",
+            "held",
             NOTE_REASON,
+            REPORT_WAIT,
             END_UPKEEP,
+            ends_round=True,
             why="the service may have failed with its mount",
         ),
         state_row("gate.due.dependents", AWAITS_DEPENDENTS, "delayed", NOTE_REASON),

@@ -39,6 +39,7 @@ ACTION_DONE = local_fact("ACTION_DONE", "The start has just returned, or the sto
 ACTION_FAILED = local_fact("ACTION_FAILED", "The start or stop has just failed, perhaps halfway.")
 START_REFUSED = local_fact("START_REFUSED", "The start has just failed before it has started anything.")
 RUN_REQUESTED = local_fact("RUN_REQUESTED", "The worker is starting or repairing the service.")
+STOPS_ONLY = local_fact("STOPS_ONLY", "That repair leaves its starts to a later job.")
 END_REQUESTED = local_fact("END_REQUESTED", "The worker is stopping the service.")
 EARLIER_READY = local_fact(
     "EARLIER_READY",
@@ -112,7 +113,12 @@ PART = Table(
         state_row("part.unknown.wait", ALWAYS, "unknown"),
         *_observation_rows("stopped"),
         state_row("part.stopped.no_answer", NO_ANSWER, "unknown", why="old evidence shows no end"),
-        state_row("part.stopped.start", RUN_REQUESTED & EARLIER_READY & LATER_ENDED & ~TRIED, "launching", START_PART),
+        state_row(
+            "part.stopped.start",
+            RUN_REQUESTED & ~STOPS_ONLY & EARLIER_READY & LATER_ENDED & ~TRIED,
+            "launching",
+            START_PART,
+        ),
         state_row("part.stopped.wait", ALWAYS, "stopped"),
         state_row("part.launching.done", ACTION_DONE, "starting"),
         state_row("part.launching.refused", START_REFUSED, "stopped", REPORT_FAILURE),

@@ -57,8 +57,9 @@ CRASH_LOOPING = local_fact(
     "CRASH_LOOPING", "With one more unexpected exit, the service has exited another crash_limit times in a row."
 )
 START_WITHHELD = local_fact(
-    "START_WITHHELD", "The job is a check or an upkeep, and the gate table does not let it restart what has crashed."
+    "START_WITHHELD", "The gate table lets the job check the service, but not restart what has crashed."
 )
+KNOWN_DOWN = local_fact("KNOWN_DOWN", "An earlier job has found a crash, and no restart has followed.")
 MEMBER_FAILED = device_fact("MEMBER_FAILED", "A member of the group has failed, and does not merely await its start.")
 STOP_DONE = local_fact("STOP_DONE", "The stop or the flush was reported to have succeeded.")
 UNFLUSHED = device_fact("UNFLUSHED", "A stop here has left out the flush, and no flush has followed.")
@@ -90,6 +91,7 @@ STOP_SERVICE = service_action("STOP_SERVICE", "Stop the service here, by force a
 STOP_FOR_RESTART = service_action("STOP_FOR_RESTART", "Stop the service here, but leave out the flush.")
 FLUSH_WRITES = service_action("FLUSH_WRITES", "Wait for the writes that earlier stops have left.")
 RESTART_MEMBERS = service_action("RESTART_MEMBERS", "Stop and start the members that are not as requested.")
+STOP_MEMBERS = service_action("STOP_MEMBERS", "Stop the failed members, and those after them.")
 MOVE_SERVICE = service_action("MOVE_SERVICE", "Move the running service to the target, after any flush due.")
 SEND_DATA = service_action("SEND_DATA", "Move the data of the stopped service to the target.")
 ABORT_OPERATION = service_action("ABORT_OPERATION", "End the operation that has locked the service.")
@@ -110,7 +112,7 @@ WORKER = Table(
                 "stopping": "The stop or the flush was requested.",
                 "moving": "The move was requested.",
                 "sending": "The move of the stopped service's data was requested.",
-                "repairing": "The restart of some members of a group was requested.",
+                "repairing": "The restart or stop of some members of a group was requested.",
                 "cleaning": "The stop of a broken service, or the flush for a live move, was requested.",
                 "undoing": "The stop after a failed start was requested.",
             }
@@ -175,9 +177,10 @@ WORKER = Table(
         state_row("worker.begin.found_down", WANT_MONITORED & ~RUNNING, "down"),
         state_row(
             "worker.begin.hold_repair",
-            NEEDS_REPAIR & MEMBER_FAILED & START_WITHHELD,
-            "held",
-            why="the other members keep running",
+            NEEDS_REPAIR & START_WITHHELD & (MEMBER_FAILED | KNOWN_DOWN),
+            "repairing",
+            STOP_MEMBERS,
+            why="a server must not run without its disk during the pause",
         ),
         state_row(
             "worker.begin.repair",
@@ -259,6 +262,7 @@ WORKER = Table(
         state_row("worker.sending.failed", ALWAYS, "failed", why="the service stays where its data is"),
         state_row("worker.repairing.up", RUNNING & ~BROKEN, "success"),
         state_row("worker.repairing.busy", OPERATION_RUNS, "busy", why="it was locked just now"),
+        state_row("worker.repairing.held", START_WITHHELD & REPAIRABLE & ~MEMBER_FAILED, "held"),
         state_row("worker.repairing.clean_up", ALWAYS, "cleaning", STOP_FOR_RESTART),
         state_row(
             "worker.cleaning.stuck",

@@ -27,6 +27,7 @@ from hacore.core.protocol.requests import (
     RowFired,
     Start,
     Stop,
+    StopMembers,
 )
 from hacore.core.protocol.tables.worker_table import WORKER
 from tests.unit.core.daemons.drive import drive, fired_rows, select
@@ -47,6 +48,7 @@ class FakeService:
     """The move is reported as successful, although the service still runs here."""
     broken: bool = False
     repairable: bool = False
+    is_member_stopped: bool = False
     starts_partly: bool = False
     vanishes: bool = False
     """After a stop that has failed, no probe finds the service."""
@@ -64,8 +66,9 @@ class FakeService:
     def observe(self) -> Observation:
         busy = Busy(PACKAGE_UPGRADE if self.upgrading else "backup", not self.abandoned) if self.locked else None
         state: Any = "broken" if self.broken else "running" if self.runs else "stopped"
-        member = "proc:db" if self.broken and self.repairable else ""
-        found = Observation(state, member, bool(member), busy=busy, is_unflushed=self.is_unflushed)
+        is_repairable = self.broken and self.repairable
+        member = "proc:db" if is_repairable and not self.is_member_stopped else ""
+        found = Observation(state, member, is_repairable, busy=busy, is_unflushed=self.is_unflushed)
         return replace(found, has_local_data=self.has_local_data, is_pinned=self.is_pinned)
 
     def answer(self, request: Request[Any]) -> Any:
@@ -80,6 +83,8 @@ class FakeService:
                 if self.stops or self.vanishes:
                     self.runs = self.broken = False
                 return self.stops
+            case StopMembers():
+                self.is_member_stopped = self.stops
             case Flush():
                 return self.stops
             case CanMigrate() | AbortOperation() | RemoveLock():
@@ -117,7 +122,11 @@ START, STOP, MIGRATE, FLUSH, REPAIR, UNDO = (Start,), (Stop,), (Migrate,), (Flus
 ENDED, EXITED, REPAIRED = ("service_stopped",), ("service_exited",), ("member_failed",)
 WITHHELD = {"is_start_withheld": True}
 CASES = [
-    WorkerCase("begin.hold_repair", "watch", "held", MEMBER_FAILED, WITHHELD),
+    WorkerCase("begin.hold_repair", "watch", "held", MEMBER_FAILED, WITHHELD, (StopMembers,), REPAIRED),
+    WorkerCase("repairing.held", "watch", "held", MEMBER_FAILED | {"is_member_stopped": True},
+               WITHHELD | {"is_known_down": True}, (StopMembers,)),
+    WorkerCase("repairing.clean_up", "watch", "unknown", MEMBER_FAILED | STUCK, WITHHELD, (StopMembers, Stop),
+               REPAIRED),
     WorkerCase("begin.hold_start", "started", "held", job=WITHHELD),
     WorkerCase("cleaning.hold_start", "started", "held", BROKEN, WITHHELD, STOP),
     WorkerCase("begin.busy", "request_stop", "busy", LOCKED | {"upgrading": True}, URGENT),
@@ -231,7 +240,7 @@ def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
         tuple(type(each) for each in asked if not isinstance(each, CanMigrate | RowFired | EmitEvent | Probe))
         == case.requests
     )
-    member = "proc:db" if "member_failed" in case.events or case.row == "begin.hold_repair" else ""
+    member = "proc:db" if "member_failed" in case.events else ""
     expected = Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
     assert replace(outcome, busy=None) == replace(expected, is_absent=case.state == "new" and not case.service)
     assert tuple(each.event for each in select(asked, EmitEvent)) == case.events
@@ -374,7 +383,8 @@ def test_failed_stop_of_a_waiting_group_is_not_reported_as_a_stop() -> None:
 @pytest.mark.parametrize("failed_member", ["proc:db", ""])
 def test_only_the_repair_of_a_failed_member_is_paused(failed_member: str) -> None:
     found = Observation("broken", failed_member, is_repairable=True)
-    outcome, asked = run_probed("watch", found, Observation("running"), is_start_withheld=True)
+    after = Observation("broken", is_repairable=True) if failed_member else Observation("running")
+    outcome, asked = run_probed("watch", found, after, is_start_withheld=True)
     assert (outcome.code, outcome.failed_member) == ("held" if failed_member else "success", failed_member)
     assert bool(select(asked, RestartMembers)) == (not failed_member)
 
