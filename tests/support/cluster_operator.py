@@ -128,6 +128,7 @@ class ServiceOptions(Waiting, Rules, total=False):
     priority: int
     rebalance: bool
     crash_limit: int
+    restart_delay: float
     stop_timeout: float
     health_command: str
     health_http: str

@@ -1,4 +1,4 @@
-"""Real nodes show a start that hangs, and end it for an operator's stop or move."""
+"""Real nodes show a start that hangs or is delayed, and end that wait for an operator's command."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -59,3 +59,23 @@ def test_move_ends_a_start_and_stop_ends_a_repair(cluster: ProcessCluster, tmp_p
         *("stop db.node2", "start db.node2", "stop db.node2", "stop disk.node2"),
     ]
     assert cluster.operator.status().services[SID].action is None
+
+
+def test_delayed_repair_stops_the_later_members_at_once(cluster: ProcessCluster, tmp_path: Path) -> None:
+    member = {"agent": "test:slow"}
+    config = {"members": ["ocf:ip", "ocf:disk", "ocf:db"], "ip": member, "disk": member, "db": member}
+    update(cluster.store, RESOURCES, lambda _: {SID: Resource("node1", config=config)})
+    cluster.bring_up()
+    cluster.wait_for("the start", lambda: cluster.operator.status().services[SID].running)
+    cluster.operator.set(SID, restart_delay=3600)
+
+    (tmp_path / "calls").unlink()
+    (tmp_path / "up-disk.node1").unlink()
+    cluster.wait_for("the pause", lambda: cluster.operator.status().services[SID].wait)
+    shown = cluster.operator.status().services[SID]
+    assert [part.state for part in shown.members] == ["running", "failed", "waiting"]
+    assert (tmp_path / "calls").read_text().splitlines() == ["stop db.node1", "stop disk.node1"]
+
+    cluster.operator.set(SID, restart_delay=0)
+    cluster.wait_for("the repair", lambda: cluster.operator.status().services[SID].running)
+    assert (tmp_path / "calls").read_text().splitlines()[2:] == ["start disk.node1", "start db.node1"]
