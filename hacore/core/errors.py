@@ -3,12 +3,30 @@
 Every layer derives its own errors from these, so that no layer has to translate them.
 """
 
+from collections.abc import Collection
+from typing import Self
+
 OUTAGE_ADVICE = "if that lasts, run `hacore doctor`"
 """Ends the messages about a store that does not answer."""
 
 
 class HacoreError(Exception):
     """The base class. Each message names the subject, the problem and, if there is one, the command that helps."""
+
+    _subject: str | None = None
+    _without_subject = ""
+
+    @classmethod
+    def about(cls, subject: str, text: str) -> Self:
+        """Return the error with the message ``SUBJECT: TEXT``."""
+        error = cls(f"{subject}: {text}")
+        error._subject = subject
+        error._without_subject = text
+        return error
+
+    def describe(self, named: Collection[object]) -> str:
+        """Return the message, without a leading subject that the caller has ``named`` already."""
+        return self._without_subject if self._subject in named else str(self)
 
 
 class InvalidInputError(HacoreError, ValueError):

@@ -98,17 +98,18 @@ def _has_zero_byte(value: object) -> bool:
 
 def convert_setting(subject: str, value: object, kind: Any, sid: str = "") -> Any:
     """Return the value as ``kind``. Raises :class:`ServiceError` about the subject, or about its wrong entry."""
+    label = f"{subject}: " if subject else ""
     try:
         return msgspec.convert(value, kind)
     except (msgspec.ValidationError, UnicodeEncodeError) as problem:
         description = _find_description(kind)
-        text = f"{subject} must be {description}" if description else f"{subject}: {problem}"
+        text = f"{subject} must be {description}".lstrip() if description else f"{label}{problem}"
     plain = get_args(kind)[0] if get_origin(kind) is Annotated else kind
     if get_origin(plain) is dict and isinstance(value, Mapping):
         name_kind, entry_kind = get_args(plain)
         for name, entry in value.items():
-            convert_setting(f"{subject}: the name {name!r}", name, name_kind, sid)
-            convert_setting(f"{subject}: {name}", entry, entry_kind, sid)
+            convert_setting(f"{label}the name {name!r}", name, name_kind, sid)
+            convert_setting(f"{label}{name}", entry, entry_kind, sid)
     raise ServiceError(text, sid)
 
 

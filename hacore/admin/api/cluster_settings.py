@@ -15,7 +15,7 @@ import msgspec
 from hacore.core.documents.schema import CLUSTER_SETTINGS, Setting, SettingField, Settings, dump
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError
-from hacore.core.protocol.durations import PRESETS, SETTING_NAMES, Timing, TimingError
+from hacore.core.protocol.durations import PRESETS, SETTING_NAMES, Timing, check_timing_value
 from hacore.core.protocol.requests import JSON
 from hacore.node.config.machine import load_config
 from hacore.spelling import find_closest
@@ -61,24 +61,30 @@ def parse_setting(name: str, value: JSON) -> JSON:
     if value is None:
         return None
     field = SETTINGS[name]
+    stored = _convert_value(name, value)
     try:
-        stored = parse_duration(value) if field.is_duration else msgspec.convert(value, field.type)
         field.setting.check(name, stored)
         if not name.startswith(TIMING):
             msgspec.convert({field.name: stored}, Settings)
         elif name != PRESET:
+            check_timing_value(field.name, stored, label=name)
             Timing.from_settings({field.name: stored})
-    except TimingError as problem:
-        raise InvalidInputError(str(problem).replace(field.name, name)) from None
-    except InvalidInputError as problem:
-        raise InvalidInputError(f"{name}: {problem}") from None
     except ValueError as problem:
-        if not str(problem).startswith("Expected"):
-            raise InvalidInputError(str(problem)) from None
+        raise InvalidInputError(str(problem)) from None
+    return stored
+
+
+def _convert_value(name: str, value: JSON) -> JSON:
+    """Return a value with the type of its setting. Raises InvalidInputError."""
+    field = SETTINGS[name]
+    try:
+        return parse_duration(value) if field.is_duration else msgspec.convert(value, field.type)
+    except InvalidInputError as problem:
+        raise InvalidInputError.about(name, str(problem)) from None
+    except msgspec.ValidationError:
         kinds: dict[type, str] = {bool: "true or false", int: "a whole number", float: "a number", str: "text"}
         wanted = " or ".join(field.setting.choices) or kinds[field.type]
         raise InvalidInputError(f"{name} is {json.dumps(value, default=repr)}, but must be {wanted}") from None
-    return stored
 
 
 def _explain_unknown(name: str) -> str:

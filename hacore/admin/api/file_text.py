@@ -54,10 +54,8 @@ class Mistakes:
         try:
             yield
         except (HacoreError, msgspec.ValidationError) as problem:
-            text = str(problem).partition(" - at `$")[0]
-            for step in place:
-                text = text.removeprefix(f"{step}: ")
-            self.add(text.lstrip(": "), *place)
+            text = problem.describe(place) if isinstance(problem, HacoreError) else str(problem)
+            self.add(text.partition(" - at `$")[0], *place)  # msgspec appends its own notation of the place
 
     def add(self, text: str, *place: str | int) -> None:
         if place not in self.unread:

@@ -72,9 +72,9 @@ def _check_name(sid: str, name: str) -> None:
         try:
             wanted = str(ip_address(given))
         except ValueError as problem:
-            raise InvalidInputError(f"{sid}: {problem}") from None
+            raise InvalidInputError.about(sid, str(problem)) from None
     if given != wanted:
-        raise InvalidInputError(f"{sid}: write {name} as {kind}:{wanted}")
+        raise InvalidInputError.about(sid, f"write {name} as {kind}:{wanted}")
 
 
 def _list_command_lines(part: Part) -> Iterator[str]:
@@ -98,8 +98,8 @@ def _list_command_lines(part: Part) -> Iterator[str]:
 
 def _check_line(sid: str, line: str, kinds: set[str], user: str) -> None:
     if policy := re.search(r"\b(?:docker|podman)\s.*--restart[=\s'\"]+(always|unless-stopped|on-failure)", line):
-        raise RefusedError(
-            f"{sid}: only hacore may start it, but it sets the restart policy {policy[1]}; remove --restart"
+        raise RefusedError.about(
+            sid, f"only hacore may start it, but it sets the restart policy {policy[1]}; remove --restart"
         )
     if NOTHING in kinds or _QUADLET_LINE.fullmatch(line):
         return

@@ -88,6 +88,8 @@ class ServiceError(HacoreError):
     ) -> None:
         self.reason = text if isinstance(text, Reason) else Reason(code, subject, text, output, advice)
         super().__init__(self.reason)
+        self._subject = self.reason.subject
+        self._without_subject = self.reason.describe_with_advice(self.reason.subject)
 
 
 class NotInstalledError(ServiceError):

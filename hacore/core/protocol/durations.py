@@ -168,6 +168,23 @@ DERIVED_NAMES = ("kill_s", "reset_s", "feed_s", "long_hardware_s", "long_lead_s"
 _MAY_BE_ZERO = {*DERIVABLE_NAMES, "outage_s", "pause_s", "election_s", "failback_delay_s", "margin_s", "drift"}
 
 
+def check_timing_value(name: str, value: object, label: str = "") -> None:
+    """Raise TimingError if a setting is out of its range. With ``label``, the message calls it that."""
+    label = label or name
+    if isinstance(value, bool) or not isinstance(value, int | float) or not -MAX_VALUE < value < MAX_VALUE:
+        raise TimingError(f"{label} is {value!r}, but must be a number, and less than {MAX_VALUE:g}")
+    if name in COUNTS and (not isinstance(value, int) or value < 1):
+        raise TimingError(f"{label} is {value!r}, but must be a whole number of at least 1")
+    if name in _MAY_BE_ZERO and value < 0:
+        raise TimingError(f"{label} is {value:g}, but must be at least 0")
+    if name not in _MAY_BE_ZERO and value <= 0:
+        raise TimingError(f"{label} is {value:g}, but must be more than 0")
+    if name == "round_s" and not MIN_ROUND_S <= value <= MAX_ROUND_S:
+        raise TimingError(f"round_s is {value:g}, but must be from {MIN_ROUND_S:g} to {MAX_ROUND_S:g}")
+    if name == "drift" and value >= 0.1:  # noqa: PLR2004 - a clock that wrong is broken
+        raise TimingError(f"drift is {value:g}: a clock that runs wrong by a tenth cannot be used")
+
+
 class Timing(Immutable):
     """The settings, followed by the values derived from them. Times are in seconds.
 
@@ -240,7 +257,7 @@ class Timing(Immutable):
 
     def __post_init__(self) -> None:
         for name, value in self.settings().items():
-            self._check_setting(name, value)
+            check_timing_value(name, value)
         put = force_setattr
         put(self, "outage_s", max(self.outage_s, self.pause_s))
         put(self, "heartbeat_s", max(self.round_s, self.heartbeat_s or self._derive_heartbeat_s()))
@@ -270,20 +287,6 @@ class Timing(Immutable):
         if self.watchdog_s or self.offline_s or self.offline_delay_s:  # these may have room only for round_s
             return self.round_s
         return min(self.outage_s / HEARTBEATS_PER_OUTAGE, MAX_DERIVED_HEARTBEAT_S)
-
-    def _check_setting(self, name: str, value: object) -> None:
-        if isinstance(value, bool) or not isinstance(value, int | float) or not -MAX_VALUE < value < MAX_VALUE:
-            raise TimingError(f"{name} is {value!r}, but must be a number, and less than {MAX_VALUE:g}")
-        if name in COUNTS and (not isinstance(value, int) or value < 1):
-            raise TimingError(f"{name} is {value!r}, but must be a whole number of at least 1")
-        if name in _MAY_BE_ZERO and value < 0:
-            raise TimingError(f"{name} is {value:g}, but must be at least 0")
-        if name not in _MAY_BE_ZERO and value <= 0:
-            raise TimingError(f"{name} is {value:g}, but must be more than 0")
-        if name == "round_s" and not MIN_ROUND_S <= value <= MAX_ROUND_S:
-            raise TimingError(f"round_s is {value:g}, but must be from {MIN_ROUND_S:g} to {MAX_ROUND_S:g}")
-        if name == "drift" and value >= 0.1:  # noqa: PLR2004 - a clock that wrong is broken
-            raise TimingError(f"drift is {value:g}: a clock that runs wrong by a tenth cannot be used")
 
     @classmethod
     def from_settings(cls, settings: Mapping[str, Any]) -> Timing:
