@@ -25,7 +25,7 @@ def describe_values(entry: Entry) -> str:
     """Return what follows the sentence of an entry: the old and new values of a change; "" for other entries."""
     if entry.event not in {"added", "changed", "removed"}:
         return ""
-    values = [_describe_value(path, text) for path, text in entry.about.items() if path not in {"", "restart_version"}]
+    values = [_describe_value(entry, path) for path in entry.about if path not in {"", "restart_version"}]
     with suppress(LookupError, ValueError, TypeError, AttributeError):  # no rule, or an invalid one
         values = _describe_rule(*json.loads(entry.about[WHOLE_RULE]))
     return f": {', '.join(values)}" if values else ""
@@ -38,10 +38,12 @@ def _describe_rule(*stored: JSON) -> list[str]:
     return [f"{key} = {' -> '.join(texts)}" for key, texts in sides.items() if len({*texts}) == len(tables)]
 
 
-def _describe_value(path: str, text: str) -> str:
-    """``text`` is one value, or "OLD -> NEW"."""
+def _describe_value(entry: Entry, path: str) -> str:
+    """Describe one value of the entry, or its old and new side."""
+    text = entry.about[path]
     name = re.sub(r"^member_health\.([^.]+)", r"\1.health", re.sub(r"^fencing\b", "fence_devices", path))
-    name, sides = name.removeprefix("config."), text.split(" -> ")
+    name = name.removeprefix("config.")
+    sides = entry.values.get(path, [text])
     if name.endswith("_s"):
         sides = [format_duration(float(it)) if re.fullmatch(r"\d+(\.\d+)?", it) else it for it in sides]
     elif path == "state":

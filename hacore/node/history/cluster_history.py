@@ -75,6 +75,8 @@ class Entry(Struct, frozen=True, omit_defaults=True):
     """When the node last wrote its heartbeat before a decision, or renewed its lock before an outage; by its clock."""
     user: str = ""
     """The login name of the operator."""
+    values: dict[str, list[str]] = {}
+    """The old and the new side of each changed value in ``about``. Entries of 0.3.0 lack them."""
 
     @property
     def states(self) -> list[str]:

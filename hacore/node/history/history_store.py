@@ -210,12 +210,13 @@ def _describe(base: Entry, key: str, old: JSON, new: JSON) -> Iterator[Entry]:
             yield from _describe_part(base, key, name, (old or {}).get(name), new.get(name))
     elif key == SETTINGS:
         if differences := _list_differences(*_add_defaults(Settings, old or {}, new or {})):
-            yield replace(base, about={"": "the settings", **differences})
+            yield _describe_differences(base, "the settings", differences)
     elif key == UPDATE and isinstance(new or old, dict) and (updated := shorten((new or old).get("node", ""))):
         yield replace(base, event=_choose_event(old, new), node=updated, about={"": f"the update of {updated}"})
     elif key != DYNAMIC_STATS:  # measurements, which a tool may write all the time
         differences = _list_differences(old, new, partial(hide_document, key))
-        yield replace(base, event=_choose_event(old, new), about={"": f"the document {shorten(key)}", **differences})
+        entry = replace(base, event=_choose_event(old, new))
+        yield _describe_differences(entry, f"the document {shorten(key)}", differences)
 
 
 def _find_new_commands(old: JSON, new: JSON) -> list[str]:
@@ -238,14 +239,27 @@ def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> It
         old, new = map(_without_bookkeeping, _add_defaults(Resource, old, new))
     if differences := _list_differences(old, new):
         if key == RULES and len(both := json.dumps([mask_secrets(old), mask_secrets(new)])) <= MAX_RULE_LENGTH:
-            differences = {WHOLE_RULE: both}
+            differences = {WHOLE_RULE: [both]}
         services = [name] if key == RESOURCES else _get_field(new or old, "resources")
-        yield replace(
+        entry = replace(
             base,
             event=_choose_event(old, new),
             services=[shorten(sid) for sid in services[:MAX_DIFFERENCES]] if isinstance(services, list) else [],
-            about={"": shorten(name if key == RESOURCES else f"the rule {name}"), **differences},
         )
+        yield _describe_differences(entry, shorten(name if key == RESOURCES else f"the rule {name}"), differences)
+
+
+def _describe_differences(base: Entry, subject: str, differences: Mapping[str, list[str]]) -> Entry:
+    """Return the entry with the sides of each difference, and with the one line for each that 0.3.0 reads."""
+    about = {"": subject}
+    values = {}
+    for path, sides in differences.items():
+        if len(sides) == 1:
+            about[path] = sides[0]
+        else:
+            about[path] = shorten(" -> ".join(sides))
+            values[path] = sides
+    return replace(base, about=about, values=values)
 
 
 def _add_defaults(kind: type[Resource] | type[Settings], old: JSON, new: JSON) -> tuple[JSON, JSON]:
@@ -270,14 +284,14 @@ def _get_field(value: JSON, name: str) -> JSON:
     return value.get(name) if isinstance(value, dict) else None
 
 
-def _list_differences(old: JSON, new: JSON, hide: Callable[[JSON], JSON] = mask_secrets) -> dict[str, str]:
+def _list_differences(old: JSON, new: JSON, hide: Callable[[JSON], JSON] = mask_secrets) -> dict[str, list[str]]:
     """Return the values that differ, by dotted path; only one side if the whole was added or removed."""
     found, differences = list(_find_differences([(old, hide(old)), (new, hide(new))], ())), {}
     for path, before, after in found[:MAX_DIFFERENCES]:
-        text = {"added": after, "removed": before, "changed": f"{before} -> {after}"}[_choose_event(old, new)]
-        differences[shorten(path or "value")] = shorten(text)
+        sides = {"added": [after], "removed": [before], "changed": [before, after]}[_choose_event(old, new)]
+        differences[shorten(path or "value")] = [shorten(side) for side in sides]
     if more := found[MAX_DIFFERENCES:]:
-        differences["..."] = f"and {len(more)} more"
+        differences["..."] = [f"and {len(more)} more"]
     return differences
 
 
