@@ -100,7 +100,7 @@ def _drop_retries(history: ClusterHistory, entries: Sequence[Entry]) -> list[Ent
         if not (is_failure or _is_move_to_next_attempt(history, entry)):
             attempts.pop(services, None)
             continue
-        kind = (entry.node, entry.about.get("problem")) if is_failure else "move"
+        kind = (entry.node, frozenset(entry.about.items())) if is_failure else "move"
         if alike := attempts.setdefault(services, {}).setdefault(kind, []):
             del kept[alike[-1]]
             kept[index] = replace(entry, about=entry.about | {"times": str(len(alike) + 1)})

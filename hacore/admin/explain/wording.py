@@ -15,10 +15,11 @@ from msgspec.structs import replace
 from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS, format_command
 from hacore.core.documents.schema import join_names
+from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import HISTORY
 from hacore.node.history.cluster_history import MOVING_STATES, TAKEOVER_EVENT, ClusterHistory, Entry
 from hacore.node.history.event_types import EVENTS, format_event
-from hacore.node.history.observer import BY_OPERATOR, SILENCE
+from hacore.node.history.observer import SILENCE
 
 SENTENCES = {
     "document_error": "a part of the configuration is invalid, and is left out: {problem}",
@@ -132,8 +133,9 @@ def format_clock(at_s: float) -> str:
 
 def format_moment(at_s: float, now_s: float) -> str:
     """Return "at 03:12:40 UTC"; with the date, unless that is today."""
-    day, clock = format_time(at_s).split(" ", 1)
-    return f"at {clock}" if format_time(now_s).startswith(day) else f"at {clock} on {day}"
+    day = datetime.fromtimestamp(at_s, UTC).date()
+    moment = f"at {format_clock(at_s)} UTC"
+    return moment if day == datetime.fromtimestamp(now_s, UTC).date() else f"{moment} on {day}"
 
 
 def format_time(at_s: float) -> str:
@@ -157,7 +159,7 @@ def is_internal(history: ClusterHistory, entry: Entry) -> bool:
     if entry.event != "service_state" or entry.moved_to:
         return entry.event in INTERNAL_EVENTS
     if entry.new_state == "request_stop":
-        return entry.cause in {"", BY_OPERATOR}
+        return not entry.cause or entry.code is Cause.REQUESTED
     if entry.new_state == "freeze":
         return not _explain_decision(entry)
     return entry.new_state not in {"stopped", "error"}
@@ -208,7 +210,7 @@ def _describe_change(entry: Entry) -> str:
     subject = entry.about.get("", "")
     if entry.event == "command":
         return subject if subject.startswith(("joined ", "restored ")) else f"ran `hacore {format_command(subject)}`"
-    if subject == f"the update of {entry.node}":
+    if entry.code is Cause.NODE_UPDATE:
         return f"ended {subject}" if entry.event == "removed" else f"began {subject}"
     is_restart = entry.event == "changed" and "restart_version" in entry.about
     if is_restart and entry.about.keys() == {"", "restart_version"}:
@@ -263,7 +265,7 @@ def explain_mark(mark: Entry | None) -> str:
     """Return why a node was marked for fencing, as a clause that begins with a comma; "" if the history lacks that."""
     if not (mark and mark.cause):
         return ""
-    if mark.since_s and mark.cause.endswith(SILENCE):
+    if mark.since_s and mark.code is Cause.NODE_SILENT:
         return f", {mark.cause} at {format_clock(mark.since_s)}"
     return f", {mark.cause}"
 

@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import HISTORY, Snapshot
 
 FAILOVERS, CHANGES, MOVES, NODES, SERVICES = (
@@ -77,6 +78,8 @@ class Entry(Struct, frozen=True, omit_defaults=True):
     """The login name of the operator."""
     values: dict[str, list[str]] = {}
     """The old and the new side of each changed value in ``about``. Entries of 0.3.0 lack them."""
+    code: Cause = Cause.OTHER
+    """The kind of its cause, for readers that word some kinds differently. Entries of 0.3.0 lack it."""
 
     @property
     def states(self) -> list[str]:

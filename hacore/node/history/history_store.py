@@ -38,6 +38,7 @@ from hacore.core.documents.schema import (
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import valid_value
 from hacore.core.errors import OUTAGE_ADVICE, StoreUnavailableError
+from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Snapshot, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore.node.history.cluster_history import (
@@ -212,7 +213,8 @@ def _describe(base: Entry, key: str, old: JSON, new: JSON) -> Iterator[Entry]:
         if differences := _list_differences(*_add_defaults(Settings, old or {}, new or {})):
             yield _describe_differences(base, "the settings", differences)
     elif key == UPDATE and isinstance(new or old, dict) and (updated := shorten((new or old).get("node", ""))):
-        yield replace(base, event=_choose_event(old, new), node=updated, about={"": f"the update of {updated}"})
+        about = {"": f"the update of {updated}"}
+        yield replace(base, event=_choose_event(old, new), node=updated, about=about, code=Cause.NODE_UPDATE)
     elif key != DYNAMIC_STATS:  # measurements, which a tool may write all the time
         differences = _list_differences(old, new, partial(hide_document, key))
         entry = replace(base, event=_choose_event(old, new))

@@ -38,9 +38,8 @@ from hacore.node.history.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES
 
 MAX_SERVICES = 100
 """How many services with the same decision share an entry."""
-SILENCE, BY_OPERATOR = "stopped answering", "an operator requested it"
-_REQUESTED = Reason(Cause.REQUESTED, "", BY_OPERATOR)
-"""The causes that readers of the history recognise."""
+SILENCE = "stopped answering"
+_REQUESTED = Reason(Cause.REQUESTED, "", "an operator requested it")
 
 
 class SubjectChange(Struct, frozen=True):
@@ -97,8 +96,10 @@ class MasterTransaction(Struct, frozen=True):
                 fencing_causes[node] = cause
             moved_to = new["node"] if new["node"] != node else ""
             if moved_to or change.states[1:]:
-                cause = "; ".join(reason.text for reason in _explain_change(change, snapshot, after))
+                reasons = _explain_change(change, snapshot, after)
+                cause = "; ".join(reason.text for reason in reasons)
                 entry = change.make_entry(base, "service_state", node, {"moved_to": moved_to, "cause": cause})
+                entry = replace(entry, code=reasons[0].code if reasons else Cause.OTHER)
                 alike.setdefault(msgspec.json.encode(entry), (entry, []))[1].append(change.subject)
         for change in _list_changes(self.rows, TABLES["node"]):
             if change.states[1:]:
@@ -118,7 +119,10 @@ class MasterTransaction(Struct, frozen=True):
 
 def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fencing_causes: dict[str, str]) -> Entry:
     node, states, about = change.subject, change.states, {}
-    absence = "was shut down" if lrm_of(snapshot, node).mode == "shutdown" else SILENCE
+    is_shut_down = lrm_of(snapshot, node).mode == "shutdown"
+    absence = "was shut down" if is_shut_down else SILENCE
+    if states[-1] == "fence" and not is_shut_down and node not in fencing_causes:
+        base = replace(base, code=Cause.NODE_SILENT)
     if "fence" in states:
         cause, machine = fencing_causes.pop(node, f"after it {absence}"), machine_of(snapshot, node)
         if states[-1] == "fence":
