@@ -7,8 +7,10 @@ from hacore.admin.explain.vocabulary import COMMANDS
 from hacore.admin.explain.wording import ROW_REASONS, SENTENCES, describe_entry, is_internal
 from hacore.core.documents.instructions import INSTRUCTION_TYPES
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.requests import EmitEvent
 from hacore.node.history.cluster_history import CHANGES, DOCUMENT_BY_EVENT, ClusterHistory, Entry
 from hacore.node.history.event_types import EVENTS, INFO, STATE_SEVERITY
+from hacore.node.history.observer import DaemonObserver
 
 
 def test_each_shown_event_has_a_plain_sentence() -> None:
@@ -47,3 +49,12 @@ def test_failure_has_its_reason_and_is_listed_once_until_a_start() -> None:
         "proc:a could not be started on n1: not found",
         "proc:a had a problem on n1: not found",
     ]
+
+
+def test_aborted_start_is_not_listed_as_a_problem() -> None:
+    observer = DaemonObserver("n1")
+    failure = EmitEvent("operation_failed", {"sid": "ocf:a", "problem": "was aborted"})
+    abort = EmitEvent("start_aborted", {"sid": "ocf:a"})
+    entries = [*observer.observe(failure, None, 1.0), *observer.observe(abort, None, 2.0)]
+    shown = report_history(ClusterHistory(entries), "", 0.0, None).entries
+    assert [entry.event for entry in shown] == ["start_aborted"]
