@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hacore.admin.explain.codes import Condition, WarningCode, join_texts
+from hacore.admin.explain.codes import Condition, Remedy, WarningCode, advise_command, join_remedies, join_texts
 from hacore.admin.explain.document_repair import advise_repair
 from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNOBSERVED, WAITING, is_unmonitored
 from hacore.core.documents.node_reports import (
@@ -463,11 +463,11 @@ class ClusterView(Struct, frozen=True, dict=True):
     def _has_lock(self, node: str) -> bool:
         return Lock.from_document(self.snapshot[agent_lock_key(node)]).owner == node
 
-    def advise_fencing(self, node: str, purpose: str) -> str:
+    def advise_fencing(self, node: str, purpose: str) -> Remedy:
         """Return the advice to fence the node for this purpose, or a warning if that would cost the quorum."""
         if explain_quorum_cost(self.snapshot, self.manager, self.votes, node):
-            return f"do not fence or reset {node}, because the store's quorum needs it"
-        return f"{purpose}, run `hacore node fence {node}`"
+            return Remedy(f"do not fence or reset {node}, because the store's quorum needs it")
+        return advise_command(f"{purpose}, run", f"node fence {node}")
 
     def list_voters_on(self, node: str) -> list[str]:
         """Return the names of etcd's voting members that have the node's name, or one of its addresses."""
@@ -880,13 +880,14 @@ def _advise_on_failure(sid: str, reason: Reason | None) -> str:
 
 
 def describe_failure(
-    sid: str, text: str, reason: Reason | None = None, outlook: str = "", remedy: str = ""
+    sid: str, text: str, reason: Reason | None = None, outlook: str = "", remedy: str | Remedy = ""
 ) -> Condition:
     """Return the condition of a service that does not work. ``remedy`` follows the advice of the reason."""
     cause = ""
     if reason:
         cause = reason.describe(sid)
-        remedy = join_texts("; ", reason.advice, remedy)
+    if reason and reason.advice:
+        remedy = join_remedies(reason.advice, remedy)
     return WarningCode.SERVICE_PROBLEM(sid, text, remedy or _advise_on_failure(sid, reason), cause, outlook)
 
 

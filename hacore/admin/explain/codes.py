@@ -63,10 +63,18 @@ class WarningCode(StrEnum):
         return code
 
     def __call__(
-        self, subject: str, problem: str, remedy: str = "", cause: str = "", outlook: str = "", *, about: str = ""
+        self,
+        subject: str,
+        problem: str,
+        remedy: str | Remedy = "",
+        cause: str = "",
+        outlook: str = "",
+        *,
+        about: str = "",
     ) -> Condition:
         """Return the condition with this code."""
-        return Condition(self, subject, problem, remedy, cause, outlook, about=about)
+        advice = join_remedies(remedy)
+        return Condition(self, subject, problem, advice.text, cause, outlook, about=about, commands=advice.commands)
 
     @property
     def is_warning(self) -> bool:
@@ -304,6 +312,27 @@ class WarningCode(StrEnum):
     """The size of an etcd member, corosync's timeouts or the members of pmxcfs cannot be read."""
 
 
+class Remedy(Struct, frozen=True):
+    """Advice for an operator, with its :attr:`Condition.commands`."""
+
+    text: str = ""
+    commands: tuple[str, ...] = ()
+
+
+def advise_command(before: str, command: str, after: str = "") -> Remedy:
+    """Return the advice to run ``hacore COMMAND``, between these words."""
+    return Remedy(f"{before} `hacore {command}`{after}", (command,))
+
+
+def join_remedies(*parts: str | Remedy) -> Remedy:
+    """Join the pieces of advice that are not empty."""
+    joined = Remedy()
+    for part in parts:
+        remedy = Remedy(part) if isinstance(part, str) else part
+        joined = Remedy(join_texts("; ", joined.text, remedy.text), joined.commands + remedy.commands)
+    return joined
+
+
 class Condition(Struct, frozen=True):
     """Something that is wrong, or in progress. Only the code and the subject are stable; the wording may change."""
 
@@ -323,6 +352,9 @@ class Condition(Struct, frozen=True):
     about: str = ""
     """The nodes or other services in which all of the cause lies; "" if it may be particular to the subject.
     Services with the same code and the same value here have the same problem."""
+    commands: tuple[str, ...] = ()
+    """The commands in the remedy that release a blocked service, such as a fencing, as the words after ``hacore``.
+    The remedy states when they are safe."""
 
     def __post_init__(self) -> None:
         force_setattr(self, "text", join_texts("; ", self.reason, self.outlook, self.remedy))

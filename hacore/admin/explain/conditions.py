@@ -17,7 +17,14 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from hacore.admin.explain.cluster_view import ClusterView, InvalidDocument
-from hacore.admin.explain.codes import Condition, Conditions, Severity, Subject, WarningCode
+from hacore.admin.explain.codes import (
+    Condition,
+    Conditions,
+    Severity,
+    Subject,
+    WarningCode,
+    advise_command,
+)
 from hacore.admin.explain.etcd_conditions import IF_OWN_ETCD, check_expiry, check_votes, find_etcd_conditions
 from hacore.admin.explain.node_conditions import check_leases, check_node
 from hacore.admin.explain.service_conditions import (
@@ -119,7 +126,7 @@ def _check_cluster(view: ClusterView) -> Conditions:
         yield WarningCode.DISARMED(
             "",
             problem,
-            "when done, run `hacore cluster resume`",
+            advise_command("when done, run", "cluster resume"),
             outlook="no service is monitored, started, stopped or recovered",
         )
     for node in list_old_nodes(view.snapshot):
@@ -133,7 +140,7 @@ def _check_cluster(view: ClusterView) -> Conditions:
         yield WarningCode.SHUT_DOWN(
             "",
             "the cluster is shut down",
-            "to start them now, run `hacore cluster shutdown --cancel`",
+            advise_command("to start them now, run", "cluster shutdown --cancel"),
             outlook="services stay stopped until the next boot",
         )
     if not view.invalid_timing and (progress := TimingChange(view.snapshot).describe()):

@@ -5,7 +5,15 @@ from __future__ import annotations
 from shlex import quote
 
 from hacore.admin.explain.cluster_view import ClusterView, NodeLock, NodeStatus
-from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Conditions, WarningCode, join_texts
+from hacore.admin.explain.codes import (
+    OFFLINE_STATES,
+    Condition,
+    Conditions,
+    Remedy,
+    WarningCode,
+    advise_command,
+    join_remedies,
+)
 from hacore.admin.explain.vocabulary import NodeState, find_node_state
 from hacore.core.documents.node_reports import (
     DEVICES_REPORT,
@@ -55,9 +63,9 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
             remedy = "wait for its reboot, switch it on, or run `systemctl start hacore` there"
         yield WarningCode.NODE_OFFLINE(name, f"{name} is offline", remedy, cause)
     elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
-        remedy = "fix any stop that fails; " + view.advise_fencing(name, "if the shutdown does not end")
+        advice = join_remedies("fix any stop that fails", view.advise_fencing(name, "if the shutdown does not end"))
         yield WarningCode.NODE_SHUTTING_DOWN(
-            name, f"{name} is stopping its services for a shutdown, so they may be down", remedy
+            name, f"{name} is stopping its services for a shutdown, so they may be down", advice
         )
     yield from _check_maintenance(view, name, node)
     if node.member:
@@ -115,7 +123,7 @@ def check_mounts(snapshot: Snapshot, name: str) -> Conditions:
 def _check_defects(view: ClusterView, name: str) -> Conditions:
     """Yield what keeps a node from working, although it may be online."""
     reason = view.manager.spared.get(name)
-    fencing = ""
+    fencing = Remedy()
     outlook = f"{name} is not fenced, because {reason}" if reason else ""
     has_services = any(
         record.node == name and record.state in _GUARDED_STATES for record in view.manager.services.values()
@@ -124,13 +132,13 @@ def _check_defects(view: ClusterView, name: str) -> Conditions:
     if has_services and (hangs or reason):
         fencing = view.advise_fencing(name, "to recover its services elsewhere now")
     if defect := describe_defects(view.snapshot, name):
-        remedy = join_texts("; ", "run `hacore doctor` there", fencing)
+        remedy = join_remedies("run `hacore doctor` there", fencing)
         yield WarningCode.NODE_DEFECTIVE(name, f"{name} cannot run services", remedy, defect, outlook)
     if not view.is_online(name):
         return
     if hangs and not defect:
         cause = " and ".join(map(describe_hang, hangs))
-        remedy = join_texts("; ", "check its storage and its journal", fencing)
+        remedy = join_remedies("check its storage and its journal", fencing)
         yield WarningCode.NODE_HANGING(name, f"services on {name} may be down", remedy, cause, outlook)
     for daemon, effect in _EFFECTS_OF_STALLS.items():
         if not defect and view.is_stalled(name, daemon):
@@ -175,7 +183,7 @@ def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Condition
     return WarningCode.NODE_FENCING(
         name,
         problem,
-        f"switch {peers} on, or check that {name} is off and run `hacore node fence {name} --already-off`",
+        advise_command(f"switch {peers} on, or check that {name} is off and run", f"node fence {name} --already-off"),
         cause,
         outlook,
     )

@@ -10,7 +10,17 @@ from math import inf
 from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView, ReplicaStatus, SecondCopy, ServiceStatus, describe_failure
-from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Conditions, WarningCode, format_age, join_texts
+from hacore.admin.explain.codes import (
+    OFFLINE_STATES,
+    Condition,
+    Conditions,
+    Remedy,
+    WarningCode,
+    advise_command,
+    format_age,
+    join_remedies,
+    join_texts,
+)
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, STORED_SERVICE_WORDS, find_node_state, is_stopped_for_reboot
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNOBSERVED, is_ready
 from hacore.core.documents.disk_names import list_unstable_names
@@ -32,7 +42,6 @@ from hacore.core.protocol.reasons import Cause, Reason
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
 STABLE_NAMES = "a name in /dev/disk/by-id or /dev/disk/by-uuid, or that of the DRBD, LVM or multipath device"
-_REPAIR_ADVICE = "if that lasts, repair {node}, or power it off and run `hacore node fence {node} --already-off`"
 
 
 def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
@@ -261,12 +270,19 @@ def _is_unavailable(view: ClusterView, node: str) -> bool:
     return bool(describe_defects(view.snapshot, node) or HANGS_REPORT.read(view.snapshot, node))
 
 
-def _advise_thaw(view: ClusterView, node: str) -> str:
-    """Return what ends the freeze of a service whose LRM cannot do that; "" if it can."""
+def _advise_repair(node: str) -> Remedy:
+    return advise_command(f"if that lasts, repair {node}, or power it off and run", f"node fence {node} --already-off")
+
+
+def _advise_thaw(view: ClusterView, node: str) -> Remedy:
+    """Return what ends the freeze of a service whose LRM cannot do that; no advice if it can."""
     if _is_unavailable(view, node) or view.nodes[node].lock.owner != node:
-        return _REPAIR_ADVICE.format(node=node)
+        return _advise_repair(node)
     blocker = view.restart_blockers.get(node)
-    return f"that restart waits, because {_describe_error(view, blocker).text}" if blocker else ""
+    if not blocker:
+        return Remedy()
+    error = _describe_error(view, blocker)
+    return Remedy(f"that restart waits, because {error.text}", error.commands)
 
 
 def _describe_error(view: ClusterView, sid: str) -> Condition:
@@ -276,13 +292,13 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
     cause = failure.describe(sid) if failure else ""
     if service.target:
         cause = join_texts("; ", "its node was changed during a live move", cause)
-    remedy = f"fix the cause, then run `hacore stop {sid}`; start it again afterwards"
+    remedy = advise_command("fix the cause, then run", f"stop {sid}", "; start it again afterwards")
     outlook = "nothing, until you act"
     if service.requested == "disabled" and not view.manager.services[sid].stop_tried:
-        remedy = ""
+        remedy = Remedy()
         outlook = "the stop is tried again"
     if failure:
-        remedy = join_texts("; ", failure.advice, remedy)
+        remedy = join_remedies(failure.advice, remedy)
     return WarningCode.SERVICE_ERROR(
         sid, f"{sid} could not be stopped, and may still run on {places}", remedy, cause, outlook
     )
@@ -291,17 +307,18 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
 def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
     """Return why a new service is not started on a node that is offline or unknown."""
     node = service.node
-    add_again = f"`hacore remove {sid} --leave-running` and add it on another node"
+    remedy = advise_command("run", f"remove {sid} --leave-running", " and add it on another node")
     if node not in view.nodes:
         name = node or "its node"
         return WarningCode.NO_SUITABLE_NODE(
-            sid, f"{sid} is not started", f"run {add_again}", cause=f"{name} is not a node of this cluster"
+            sid, f"{sid} is not started", remedy, cause=f"{name} is not a node of this cluster"
         )
-    command = f"`hacore node fence {node} --already-off`" if service.followed else add_again
+    if service.followed:
+        remedy = advise_command("run", f"node fence {node} --already-off")
     return WarningCode.WAITS_FOR_NODE(
         sid,
         f"{sid} waits for {node}, where it may already run",
-        f"if {node} is off, run {command}",
+        replace(remedy, text=f"if {node} is off, {remedy.text}"),
         about="" if service.followed else node,
     )
 
@@ -322,7 +339,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
         )
     elif busy and is_request_open:
         reset = view.advise_fencing(service.node, "if it hangs")
-        remedy = f"if dpkg asks a question there, answer it; {reset}" if busy.is_upgrade else ""
+        remedy = join_remedies("if dpkg asks a question there, answer it", reset) if busy.is_upgrade else ""
         yield WarningCode.WAITS_FOR_OPERATION(sid, f"{left_alone} until its {busy.operation} has ended", remedy)
     elif record and record.failed_stops:
         yield view.describe_stuck(sid, f"{sid} cannot be stopped on {service.node}", view.find_last_failure(sid))
@@ -404,6 +421,7 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
     )
     problem = f"{sid} is not started on {service.node}"
     about = ""
+    remedy: str | Remedy
     if running:
         cause = f"{sid} already runs on {', '.join(running)}"
         remedy = f"stop it on {', '.join(running)}, or run `hacore remove {sid}` and add it with --node {running[0]}"
@@ -416,7 +434,7 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
         remedy = "run `hacore doctor` there"
     elif missing:
         cause = f"{', '.join(missing)} has not reported yet whether it runs there"
-        remedy = _REPAIR_ADVICE.format(node=missing[0])
+        remedy = _advise_repair(missing[0])
         about = " ".join([service.node, *missing])
     else:
         return
@@ -488,7 +506,9 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Con
         if cause and not service.shortage:
             is_forbidden = get_reason(view.rejections[sid], STRICT_RULE)
             fix = "change that rule with `hacore edit`" if is_forbidden else "make another node available"
-            remedy = f"{fix}, or run `hacore stop {sid}`, or end the drain with `hacore node resume {node}`"
+            remedy = advise_command(
+                f"{fix}, or run", f"stop {sid}", f", or end the drain with `hacore node resume {node}`"
+            )
         problem = f"{sid} has not left {node}, which is being drained"
         yield WarningCode.BLOCKS_MAINTENANCE(sid, problem, remedy, cause, about="" if cause else node)
     if record.state in {"migrate", "relocate"} and service.last_failure and not service.problem:
@@ -518,9 +538,10 @@ def check_side_effects(view: ClusterView) -> Conditions:
         node = found.node
         holds = [*view.resources[sid].holds, *found.names]
         options = " ".join(f"--holds {shlex.quote(name)}" for name in holds)
-        remedy = f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`"
+        remedy = Remedy(f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`", (found.command,))
         if not view.is_online(node):
-            remedy += f"; if {node} is powered off, run `hacore node fence {node} --already-off`"
+            confirmation = advise_command(f"if {node} is powered off, run", f"node fence {node} --already-off")
+            remedy = join_remedies(remedy, confirmation)
         yield WarningCode.SIDE_EFFECT(
             sid, f"{sid} leaves {node} only if that node is reset or switched off", remedy, cause=found.describe(sid)
         )

@@ -43,9 +43,13 @@ class Unowned(Struct, frozen=True):
         return f"{' and '.join(self.names)} appeared on {self.node} while {sid} was starting, and may belong to it"
 
     @property
-    def advice(self) -> str:
+    def command(self) -> str:
         """The command that releases all services which were starting at that time."""
-        return f"if that belongs to no service, run `hacore node dismiss {join(self.names)}`"
+        return f"node dismiss {join(self.names)}"
+
+    @property
+    def advice(self) -> str:
+        return f"if that belongs to no service, run `hacore {self.command}`"
 
 
 def list_declared(resources: Mapping[str, Resource], node: str) -> set[str]:

@@ -11,7 +11,6 @@ Rules and memory are interpreted here once more, because the code of placement m
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
@@ -437,8 +436,8 @@ class OperationChecker(TruthChecker):
         followed[key] += 1
         if followed[key] > MAX_REPEATS:
             return False
-        commands = re.findall(r"`hacore ([^`]*)`", condition.text)
-        return any([self._type_command(*command.split()) for command in commands])  # noqa: C419 - run all of them
+        results = [self._type_command(*command.split()) for command in condition.commands]
+        return any(results)
 
     def _fix_cause(self, view: ClusterView, sid: str, conditions: Collection[Condition]) -> bool:
         """End the fault that a warning has named without a command, as when a fencing would cost the quorum."""

@@ -280,3 +280,10 @@ def test_group_that_is_starting_shows_its_progress() -> None:
     example = replace(with_members(lrm={"health": {"2": {"proc:b": {"state": "waiting"}}}}), record=UNANSWERED)
     assert [member.state for member in example.build_view().services[WEB].members] == ["running", "waiting"]
     assert [it.code for it in example.list_conditions()] == [WarningCode.IN_TRANSITION]
+
+
+def test_commands_are_those_that_the_operator_reads() -> None:
+    releasing = r"`hacore ((?:node fence|node dismiss|stop |cluster resume|cluster shutdown|remove \S+ --leave)[^`]*)`"
+    for _, example in [*EXAMPLES.items(), *FURTHER_EXAMPLES]:
+        for condition in find_conditions(example.build_view()):
+            assert list(condition.commands) == re.findall(releasing, condition.text)

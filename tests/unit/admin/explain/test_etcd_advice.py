@@ -150,7 +150,7 @@ def test_plan_warns_of_a_failing_device_that_the_watchdog_replaces(cluster: Fake
 def test_pair_does_not_fence_a_node_that_it_cannot_switch_off() -> None:
     for errors, advice in ((("",), "hacore node fence"), (("wrong password",), "do not fence")):
         view = Example(fence_pair("fence_ipmilan", errors=errors)).build_view()
-        assert advice in view.advise_fencing("node1", "")
+        assert advice in view.advise_fencing("node1", "").text
 
 
 @pytest.mark.parametrize(
