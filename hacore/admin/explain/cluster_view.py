@@ -251,6 +251,7 @@ class SecondCopy(Struct, frozen=True):
     count: int
     members: list[str] = []
     is_on_own_node: bool = False
+    advice: str = ""
 
 
 class ReplicaStatus(Struct, frozen=True):
@@ -401,6 +402,7 @@ class ClusterView(Struct, frozen=True, dict=True):
                 copy.count,
                 copy.members,
                 copy.is_on_own_node,
+                copy.advice,
             )
             for node in sorted(self.state.node_names)
             for sid, copy in COPIES_REPORT.read(self.snapshot, node).items()

@@ -573,7 +573,7 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
         yield WarningCode.SECOND_COPY_RUNNING(
             sid,
             f"{name} runs on {node} and CANNOT BE STOPPED",
-            f"stop it there now, or power {node} off",
+            join_remedies(f"stop it there now, or power {node} off", copy.advice),
             cause=copy.problem or "the stop was interrupted",
         )
     elif copy.may_run:

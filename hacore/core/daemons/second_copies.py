@@ -252,15 +252,20 @@ class SecondCopies(Struct):
         last = self.reports.get(outcome.sid, CopyReport("gone", 0.0, 0))
         is_new = state == "found"
         if state != last.state and is_new != last.may_run:
-            reason = outcome.problem.explain().describe_with_advice(outcome.sid) if outcome.problem else ""
+            reason = outcome.problem.explain().describe(outcome.sid) if outcome.problem else ""
+            advice = outcome.problem.explain().advice if outcome.problem else ""
             at_s = yield from ask(WallClock())
             count = last.count + 1 if is_new else last.count
             members = [*found] if is_new else last.members
             is_on_own_node = is_on_own_node if is_new else last.is_on_own_node
-            self.reports[outcome.sid] = CopyReport(state, round(at_s, 1), count, reason, members, is_on_own_node)
+            self.reports[outcome.sid] = CopyReport(
+                state, round(at_s, 1), count, reason, members, is_on_own_node, advice
+            )
             about = {"sid": outcome.sid, "to": state}
             if is_on_own_node:
                 about["own_node"] = "yes"
             if reason:
                 about["problem"] = reason
+            if advice:
+                about["advice"] = advice
             yield EmitEvent("second_copy", about)

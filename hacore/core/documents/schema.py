@@ -556,6 +556,8 @@ class CopyReport(Struct, omit_defaults=True):
     """Of a group: the members that were found."""
     is_on_own_node: bool = False
     """Whether the service belonged on the node, but hacore had not started it there."""
+    advice: str = ""
+    """What an operator can do about the problem."""
 
     @property
     def may_run(self) -> bool:

@@ -132,7 +132,7 @@ class EventType(Enum):
     second_copy = (
         "A service that hacore has not started here was `found`, was `stopped`, is `stuck`, or is `gone` without "
         "hacore's stop. With `own_node`, the service belongs on this node.",
-        "sid to own_node problem",
+        "sid to own_node problem advice",
         NOTICE,
     )
     replica_state = (
