@@ -112,7 +112,7 @@ def format_problem(condition: Condition, *related: Condition, label: str = "") -
     everything = condition, *related
     fields = [
         ("Cause", condition.cause),
-        *(("Also", it.problem if it.cause in condition.cause else it.reason) for it in related),
+        *(("Also", other.problem if other.repeats_cause_of(condition) else other.reason) for other in related),
         *(("Next", it.outlook) for it in everything),
         *(("Do", it.remedy) for it in everything),
     ]

@@ -11,7 +11,6 @@ from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.status_reader import ClusterStatus, build_status
 from hacore.admin.cli.output import format_fields, format_paragraph, format_problems, format_table, wrap
 from hacore.admin.explain.cluster_view import (
-    ActionStatus,
     ClusterView,
     NodeStatus,
     PartStatus,
@@ -101,14 +100,8 @@ def _remark(view: ClusterView, sid: str) -> str:
         "restart requested": service.restart == "requested",
     }
     busy = [f"busy: {service.busy.operation}"] if service.busy else []
-    action = [_describe_action(service.action)] if service.action else []
+    action = [service.action.describe()] if service.action else []
     return ", ".join([*action, *(text for text, applies in remarks.items() if applies), *busy])
-
-
-def _describe_action(action: ActionStatus) -> str:
-    name = join_texts(" of ", action.kind, action.member)
-    limit = "" if action.limit_s is None else f" (limit {action.limit_s:g} s)"
-    return f"{name}: {action.age_s:.0f} s{limit}"
 
 
 def _remark_on_node(status: ClusterStatus, name: str) -> str:

@@ -167,6 +167,12 @@ class ActionStatus(Struct, frozen=True):
     limit_s: float | None
     """Its timeout; None if the type has none."""
 
+    def describe(self) -> str:
+        """Return what runs, with its age and its limit."""
+        name = join_texts(" of ", self.kind, self.member)
+        limit = "" if self.limit_s is None else f" (limit {self.limit_s:g} s)"
+        return f"{name}: {self.age_s:.0f} s{limit}"
+
 
 class ServiceStatus(Struct, frozen=True):
     """A service. ``state`` is the stored state, such as ``started`` for "must run"; None without a record.
@@ -890,7 +896,8 @@ def describe_failure(
         cause = reason.describe(sid)
     if reason and reason.advice:
         remedy = join_remedies(reason.advice, remedy)
-    return WarningCode.SERVICE_PROBLEM(sid, text, remedy or _advise_on_failure(sid, reason), cause, outlook)
+    condition = WarningCode.SERVICE_PROBLEM(sid, text, remedy or _advise_on_failure(sid, reason), cause, outlook)
+    return replace(condition, failure=reason)
 
 
 def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> Condition:

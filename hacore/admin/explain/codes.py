@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from hacore.core.errors import RefusedError
+from hacore.core.protocol.reasons import Reason
 
 OFFLINE_STATES = frozenset({"unknown", "gone"})
 
@@ -355,6 +356,8 @@ class Condition(Struct, frozen=True):
     commands: tuple[str, ...] = ()
     """The commands in the remedy that release a blocked service, such as a fencing, as the words after ``hacore``.
     The remedy states when they are safe."""
+    failure: Reason | None = None
+    """The report of the service's node from which the cause is taken, if there is one."""
 
     def __post_init__(self) -> None:
         force_setattr(self, "text", join_texts("; ", self.reason, self.outlook, self.remedy))
@@ -363,6 +366,15 @@ class Condition(Struct, frozen=True):
     def reason(self) -> str:
         """The problem and its cause, for a command that waits and prints each change."""
         return join_texts(": ", self.problem, self.cause)
+
+    def repeats_cause_of(self, other: Condition) -> bool:
+        """Whether the cause of the other condition has the same source, so that it need not be shown again."""
+        if self.subject != other.subject:
+            return False
+        if self.code is WarningCode.NODE_UNSUITABLE:  # these list the rejected nodes, too
+            is_stranded = other.code is WarningCode.NO_SUITABLE_NODE and bool(other.remedy)
+            return is_stranded or other.code is WarningCode.BLOCKS_MAINTENANCE
+        return self.failure is not None and self.failure == other.failure
 
     def is_about(self, kind: Subject, name: str) -> bool:
         return self.code.subject is kind and self.subject == name

@@ -29,6 +29,19 @@ OPENINGS = {
     ServiceState.UNKNOWN: "it is unknown whether {sid} runs on {node}",
     ServiceState.UNMANAGED: "{sid} is unmanaged",
 }
+SERVICE_OPENING_CODES = {
+    ServiceState.UNKNOWN: {WarningCode.REPORT_OUTDATED},
+    ServiceState.WAITING: {WarningCode.WAITS_FOR_SERVICE, WarningCode.WAITS_FOR_NODE},
+    ServiceState.FAILED: {WarningCode.SERVICE_PROBLEM, WarningCode.SERVICE_ERROR, WarningCode.CRASH_LOOP},
+}
+"""The conditions that describe a state better than its usual opening, and so replace that."""
+NODE_OPENING_CODES = {
+    NodeState.OFFLINE: WarningCode.NODE_OFFLINE,
+    NodeState.BEING_FENCED: WarningCode.NODE_FENCING,
+    NodeState.STOPPING: WarningCode.NODE_SHUTTING_DOWN,
+    NodeState.DRAINING: WarningCode.NODE_MAINTENANCE,
+    NodeState.DRAINED: WarningCode.NODE_MAINTENANCE,
+}
 
 
 class Answer(Struct, frozen=True):
@@ -81,25 +94,24 @@ def _build_answer(
     return Answer(text, state, codes, past.at_s, tuple(timeline), tuple(past.missing))
 
 
-def _describe(opening: str, conditions: Iterable[Condition], subject: str = "", past: str = "") -> list[str]:
+def _describe(
+    opening: str, conditions: Iterable[Condition], subject: str = "", past: str = "", stated: Sequence[Condition] = ()
+) -> list[str]:
     """Return the opening, the past, and for each subject its problems, what comes next, and what to do.
 
-    Nothing is stated twice. The problems of ``subject`` come first, and call it "it".
+    The problems of ``subject`` come first. Those that the opening has ``stated`` only add their advice.
     """
     sentences = [opening, past]
+    described = list(stated)
     by_subject = {subject: list[Condition]()}
     for condition in conditions:
         by_subject.setdefault(condition.subject, []).append(condition)
-    for name, group in by_subject.items():
+    for group in by_subject.values():
         for condition in group:
-            is_known = any(condition.cause in sentence for sentence in sentences)
-            reason = condition.problem if is_known else condition.reason
-            if condition.problem.lower().startswith(sentences[0].lower()):
-                sentences[0] += reason[len(sentences[0]) :]
-            elif name == subject != "" and reason.startswith(f"{name} "):
-                sentences.append("it" + reason.removeprefix(name))
-            elif reason.lower() not in opening.lower():  # the summary has a pause and a shutdown
-                sentences.append(reason)
+            if condition not in stated:
+                is_known = any(map(condition.repeats_cause_of, described))
+                sentences.append(condition.problem if is_known else condition.reason)
+                described.append(condition)
         advice = {"Next": [condition.outlook for condition in group], "Do": [condition.remedy for condition in group]}
         for label, texts in advice.items():
             if text := join_texts("; ", *dict.fromkeys(texts)):
@@ -123,10 +135,13 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
     template = OPENINGS.get(state, "{sid} is {state} on {node}")
     if state is ServiceState.FAILED and any(condition.is_about(Subject.SERVICE, sid) for condition in reasons):
         template = "{sid} has FAILED"  # the reasons name the nodes
-    if state is ServiceState.WAITING and any(condition.problem.startswith(f"{sid} waits") for condition in reasons):
-        template = "{sid} waits"  # that reason completes the sentence
     opening = template.format(sid=sid, state=state, node=service.node, target=service.target)
+    stated = [condition for condition in reasons if condition.code in SERVICE_OPENING_CODES.get(state, ())][:1]
+    if stated:
+        opening = f"FAILED: {stated[0].reason}" if state is ServiceState.FAILED else stated[0].reason
     advice = []
+    if service.action:
+        advice.append(f"time so far for the {service.action.describe()}")
     if state in {ServiceState.STOPPED, ServiceState.UNMANAGED} and service.requested not in {"started", None}:
         opening += f", as requested{_describe_request(history, sid, now_s)}"
         advice.append(f"to start it, run `hacore start {sid}`")
@@ -138,7 +153,8 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
     else:
         failures = history.find(sid, "operation_failed", *FAILURE_EVENTS)[-2:]
         past = Incident("", now_s, describe_course(history, [*history.find(sid, "service_state")[-1:], *failures], sid))
-    return _build_answer(view, [*_describe(opening, reasons, sid, past.text), *advice], state, obstacles, past)
+    sentences = _describe(opening, reasons, sid, past.text, stated)
+    return _build_answer(view, [*sentences, *advice], state, obstacles, past)
 
 
 def _is_implied(condition: Condition, others: Iterable[Condition]) -> bool:
@@ -146,7 +162,7 @@ def _is_implied(condition: Condition, others: Iterable[Condition]) -> bool:
     if condition.remedy:
         return False
     if condition.code is WarningCode.NODE_UNSUITABLE:
-        return any(other.cause == condition.cause and other.code is not condition.code for other in others)
+        return any(map(condition.repeats_cause_of, others))
     if condition.code is WarningCode.NODE_FENCING and not condition.cause:
         return any(other.code is WarningCode.WAITS_FOR_FENCING for other in others)
     return condition.code is WarningCode.IN_TRANSITION
@@ -172,7 +188,8 @@ def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answ
     gaps = describe_gaps(history, 0.0, FAILOVERS, NODES)
     nothing = Incident("" if own else "No fencing, reset or outage of it is known.", view.time_of_day_s, missing=gaps)
     past = explain_node_past(history, node, view.nodes[node].state == "fence", view.time_of_day_s) or nothing
-    sentences = _describe(opening, own, node, past.text)
+    stated = [condition for condition in own if condition.code is NODE_OPENING_CODES.get(state)][:1]
+    sentences = _describe(stated[0].reason if stated else opening, own, node, past.text, stated)
     return _build_answer(view, sentences, state, [condition for condition in own if condition.code.is_waited_for], past)
 
 
@@ -193,7 +210,13 @@ def _explain_cluster(view: ClusterView) -> Answer:
         else:
             described[condition.code].add(condition.subject)
             shown.append(condition)
-    sentences = _describe(summarize(view, states).text, drop_explained_transitions(shown))
+    summary = summarize(view, states)
+    # A pause, or else a shutdown, is the reason that the summary gives for its negative verdict.
+    summarized = None
+    if summary.can_lose_node is False and (view.manager.disarm or view.manager.shutdown):
+        summarized = WarningCode.DISARMED if view.manager.disarm else WarningCode.SHUT_DOWN
+    stated = [condition for condition in shown if condition.code is summarized]
+    sentences = _describe(summary.text, drop_explained_transitions(shown), stated=stated)
     if others:
         sentences.append(f"there are such reasons for {join_names(sorted(others))}, too")
     if not obstacles:
