@@ -183,9 +183,12 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         if self._find_node(sid) != self.node:
             return Starters((), managed=managed)
         settings = map(str.split, self._run_tool(sid, CALL_TIMEOUT_S, "config").splitlines())
-        starter = f"Proxmox starts it when its node boots; run {self.tool} set {_guest_id(sid)} --onboot 0"
-        has_onboot = ["onboot:", "1"] in settings
-        return Starters((starter,) if has_onboot else (), managed=managed, outlasts_stop=has_onboot)
+        if ["onboot:", "1"] not in settings:
+            return Starters((), managed=managed)
+        advice = f"run {self.tool} set {_guest_id(sid)} --onboot 0"
+        return Starters(
+            ("Proxmox starts it when its node boots",), advice=(advice,), managed=managed, outlasts_stop=True
+        )
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return a start in progress, or else the guest's control group and its status. Only ``stopped`` is stopped."""

@@ -68,21 +68,25 @@ def list_guests() -> dict[int, str]:
 
 
 def check_starters(names: Collection[str] | None = None) -> Starters:
-    """Search these containers and guests; without ``names``, all of them."""
-    found, stops = [], list[tuple[str, ...]]()
+    """Search these containers and guests; without ``names``, all of them. Each starter has one piece of advice."""
+    found = []
+    advice = []
+    stops: list[tuple[str, ...]] = []
     has_container = names is None or any(name.startswith("container:") for name in names)
     containers = list_containers() if has_container else []
     for container in containers:
         engine, name, policy = container.engine, container.name, container.policy
         if policy not in {"", "no", "never"} and (names is None or not {*container.names}.isdisjoint(names)):
             fix = f"remove that setting, and run `{engine} update --restart=no {name}`"
-            found.append(f"the container {name} has the restart policy {policy}; {fix}")
+            found.append(f"the container {name} has the restart policy {policy}")
+            advice.append(fix)
             stops += [(engine, "stop", name)] if container.is_running else []
     for link in sorted(LIBVIRT_DIR.glob("*/autostart/*.xml")):
         if (name := read_guest_name(link)) and (names is None or f"guest:{name}" in names):  # a pool has no such name
-            found.append(f"libvirt starts the guest {name} at boot; run `virsh autostart --disable {name}`")
+            found.append(f"libvirt starts the guest {name} at boot")
+            advice.append(f"run `virsh autostart --disable {name}`")
             stops += [("virsh", "destroy", name)] if f"guest:{name}" in list_guests().values() else []
-    return Starters(tuple(found), tuple(stops))
+    return Starters(tuple(found), tuple(stops), advice=tuple(advice))
 
 
 def check_compose_file(directory: str, file: str) -> Starters:
@@ -92,8 +96,8 @@ def check_compose_file(directory: str, file: str) -> Starters:
     # Compose contacts the engine without need, which would make systemd start it.
     resolved = _read_output(command, {"DOCKER_HOST": "unix:///dev/null"})
     policies = re.findall(r"(?m)^(?: {4}restart| {8}condition): \W?(always|unless-stopped|on-failure|any)", resolved)
-    found = (f"its Compose file sets the restart policy {policy}; remove that setting" for policy in policies)
-    return Starters(tuple(found))
+    found = (f"its Compose file sets the restart policy {policy}" for policy in policies)
+    return Starters(tuple(found), advice=("remove that setting",) if policies else ())
 
 
 def read_guest_name(path: Path) -> str:

@@ -314,8 +314,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         if not sid.startswith("unit:"):
             return Starters(())
         parts = list_own_parts(_WRAPPER, _LINKS)
-        advice = find_starters(parts, {name: _START_LINKS[name] for name in list_relevant(parts, _START_LINKS)})
-        return Starters(advice.found, commands=advice.commands)
+        return find_starters(parts, {name: _START_LINKS[name] for name in list_relevant(parts, _START_LINKS)})
 
     def observe(self, sid: str, config: Config) -> Observations:
         service = _find_service(sid, config)

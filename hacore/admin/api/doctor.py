@@ -13,7 +13,7 @@ from hacore.admin.api.node_queries import ask_peers, query_devices
 from hacore.admin.api.status_reader import StatusReader, diagnose_outage
 from hacore.admin.api.store_access import connect_store, is_keyless_witness
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.codes import Condition, WarningCode, join_texts
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.admin.machine.shared_volumes import find_autoactivation
@@ -187,14 +187,14 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
         if risk:
             fix = 'use shared storage as in docs/howto/production.md; for Proxmox, see "Disks" in docs/howto/proxmox.md'
             yield WarningCode.LOCAL_DATA(sid, risk, fix)
-        if search.found:
-            yield WarningCode.SERVICE_OTHER_STARTER(
-                sid, str(search.explain(sid, node_names_of(snapshot))), "do that on every node"
-            )
+        if refusal := search.explain(sid, node_names_of(snapshot)):
+            remedy = join_texts("; ", refusal.advice, "do that on every node")
+            yield WarningCode.SERVICE_OTHER_STARTER(sid, refusal.describe(), remedy)
     for conflict in change_checks.find_disk_conflicts(resources, resources):
         yield WarningCode.SERVICE_DISK_CONFLICT("", conflict, change_checks.DISK_ADVICE)
-    for starter in check_starters().found:
-        fix = "do that if it belongs to a service of hacore, which could run twice"
+    starters = check_starters()
+    for starter, advice in zip(starters.found, starters.advice, strict=True):
+        fix = f"if it belongs to a service of hacore, which could run twice, {advice}"
         yield WarningCode.AUTOSTART_FOUND("", starter, fix)
     try:
         for sid, volume, fix in find_autoactivation(parts):

@@ -148,16 +148,18 @@ class Starters(Struct, frozen=True):
     """The result of a search for anything but hacore that would start a service on this node."""
 
     found: tuple[str, ...]
-    """Each starter, and how to disable it: clauses for operators, without the service's id."""
+    """Each starter, as a clause for operators, without the service's id."""
     stop_commands: tuple[tuple[str, ...], ...] = ()
     """A command for each container or guest that has such a starter, and is running."""
     commands: tuple[str, ...] = ()
-    """The shell commands with which an operator removes the starters from a node, if ``found`` does not name them."""
+    """The shell commands with which an operator removes the starters from a node, after ``advice``."""
     managed: tuple[str, ...] = ()
     """What the service's type starts and stops itself, such as ``unit:nginx.service`` or ``mount:/srv``. These cause no
     warning about other services: see :mod:`hacore.core.evidence.side_effects`."""
     outlasts_stop: bool = False
     """Whether a starter is certain to remain after the service's stop, so that a restart would leave it down."""
+    advice: tuple[str, ...] = ()
+    """How to disable the starters, as imperatives."""
 
     @classmethod
     def join(cls, searches: Iterable[Starters]) -> Starters:
@@ -167,16 +169,19 @@ class Starters(Struct, frozen=True):
         stops = dict.fromkeys(command for result in results for command in result.stop_commands)
         commands = dict.fromkeys(command for result in results for command in result.commands)
         managed = tuple(name for result in results for name in result.managed)
-        return cls(
-            tuple(found), tuple(stops), tuple(commands), managed, any(result.outlasts_stop for result in results)
-        )
+        outlasts_stop = any(result.outlasts_stop for result in results)
+        advice = dict.fromkeys(step for result in results for step in result.advice)
+        return cls(tuple(found), tuple(stops), tuple(commands), managed, outlasts_stop, tuple(advice))
 
     def explain(self, sid: str, nodes: Collection[str] = ()) -> Reason | None:
         """Return why the service is refused; None if no starter was found. ``nodes``: all nodes, if they are known."""
         if not self.found:
             return None
         place = ", ".join(sorted(nodes)) or "every node"
-        advice = f"on {place}, run `{' && '.join(self.commands)}`" if self.commands else ""
+        steps = list(self.advice)
+        if self.commands:
+            steps.append(f"on {place}, run `{' && '.join(self.commands)}`")
+        advice = "; ".join(steps)
         return Reason(Cause.OTHER, sid, f"only hacore may start it, but {'; '.join(self.found)}", advice=advice)
 
 

@@ -61,7 +61,7 @@ def find_starters(parts: Sequence[str], links: Mapping[str, StartLinks]) -> Star
     commands = tuple(shlex.join(("systemctl", verb, *names)) for verb, names in steps.items() if names)
     edits = [search.explain_edit(name) for name in chain if search.list_fixed_starters(name)]
     losses = [search.explain_other_parts(name) for name in chain if name not in parts]
-    return Starters((*found, *filter(None, (*edits, *losses))), commands=commands)
+    return Starters(tuple(found), commands=commands, advice=tuple(filter(None, (*edits, *losses))))
 
 
 class _Search:

@@ -43,6 +43,7 @@ from hacore.core.operations.driver import (
     Uses,
     as_service_error,
 )
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, Busy
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
@@ -320,7 +321,7 @@ class _Service:
     def observe_strangers(self) -> list[Leftover]:
         """Return the containers of the service that run here outside hacore."""
         strangers = self.find_strangers()
-        return [Leftover(_describe_strangers(self.engine, strangers))] if strangers else []
+        return [Leftover(str(_describe_strangers(self.engine, strangers)))] if strangers else []
 
     def end(self) -> list[Container]:
         """Kill all processes, remove all addresses, and verify both; return the containers that have ended."""
@@ -390,11 +391,14 @@ def _find_mounted(containers: list[Container]) -> str:
 
 def _find_starters(engine: Engine) -> Starters:
     strangers = [stranger for stranger in engine.list_strangers() if stranger.is_running or not stranger.is_one_off]
-    found = (_describe_strangers(engine, strangers),) if strangers else ()
+    if not strangers:
+        return Starters(())
+    reason = _describe_strangers(engine, strangers)
     commands = tuple((engine.program, "stop", stranger.name) for stranger in strangers if stranger.is_running)
-    return Starters(found, commands)
+    return Starters((reason.text,), commands, advice=(reason.advice,))
 
 
-def _describe_strangers(engine: Engine, strangers: list[Stranger]) -> str:
+def _describe_strangers(engine: Engine, strangers: list[Stranger]) -> Reason:
     names = [stranger.name for stranger in strangers]
-    return f"{names[0]} was created outside hacore; run `{engine.program} rm --force {' '.join(names)}`"
+    advice = f"run `{engine.program} rm --force {' '.join(names)}`"
+    return Reason(Cause.OTHER, "", f"{names[0]} was created outside hacore", advice=advice)

@@ -148,7 +148,7 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
             return Starters((), managed=managed)
         fix = f"save it with `virsh dumpxml --inactive --security-info {name}`, and {_advise_undefine(name)}"
         stops = (("virsh", "--connect", LOCAL_URI, "destroy", name),) if guest.find_processes() else ()
-        return Starters((f"libvirt has a definition of {name}; {fix}",), stops, (), managed, outlasts_stop=True)
+        return Starters((f"libvirt has a definition of {name}",), stops, (), managed, outlasts_stop=True, advice=(fix,))
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         guest_advice.check_installation(LibvirtGuest(sid, config))

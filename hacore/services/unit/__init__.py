@@ -188,16 +188,18 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         reader = self._open(sid, config)
         parts, links = _read_startable(reader)
         starters = find_starters(parts, links)
-        found = starters.found
-        if found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
+        advice = starters.advice
+        if starters.found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
             real_id = f"unit:{parts[0].removesuffix('.service')}"
-            found += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
+            advice += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
         managed = tuple(f"unit:{name}" for name in reader.properties)
         # systemd extends a stop to the units that require the stopped one, or are part of it.
         bound = {name: (*it.required_by, *it.consists_of) for name, it in links.items()}
         stopped = follow(reader.properties, lambda name: bound.get(name, ()))
         outlasts_stop = bool(_find_remaining_starters(parts, links, stopped).found)
-        return Starters(found, commands=starters.commands, managed=managed, outlasts_stop=outlasts_stop)
+        return Starters(
+            starters.found, advice=advice, commands=starters.commands, managed=managed, outlasts_stop=outlasts_stop
+        )
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check that the unit is installed, and is neither masked nor enabled."""

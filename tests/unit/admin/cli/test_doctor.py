@@ -4,7 +4,6 @@ import json
 import time
 from collections.abc import Callable
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 
@@ -16,6 +15,7 @@ from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.node_lifecycle import Registration
+from hacore.core.operations.driver import Starters
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError, etcd
@@ -298,7 +298,10 @@ def test_failed_query_of_a_device_counts_unless_the_doctor_repeats_it(
 
 OTHER_CASES: dict[str, tuple[str, Change]] = {
     "config_invalid without access": ("fail", answering(machine_checks, "lock_holder_pid", PermissionError(13, "no"))),
-    "autostart_found": ("warn", answering(doctor, "check_starters", SimpleNamespace(found=["a guest starts"]))),
+    "autostart_found": (
+        "warn",
+        answering(doctor, "check_starters", Starters(("a guest starts",), advice=("disable it",))),
+    ),
     "store_filling on a full etcd": ("warn", fill_etcd),
     "store_fragile corosync_little_headroom": ("warn", pretend_pmxcfs),
     "store_too_slow corosync_too_slow": ("fail", lambda host: pretend_pmxcfs(host, token_s=100.0)),

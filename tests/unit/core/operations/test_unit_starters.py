@@ -68,11 +68,11 @@ def test_unit_that_is_enabled_for_another_leaves_that_one_alone() -> None:
 def test_link_that_no_command_removes_needs_an_edit(source: str, edit: str) -> None:
     unit = StartLinks(started_by=("graphical.target",), install_source=source)
     advice = advise({"it.service": unit}, {"graphical.target": StartLinks(is_boot_target=True)})
-    assert advice.found[-1] == f"remove {edit} on every node, and run `systemctl daemon-reload`"
+    assert advice.advice[-1] == f"remove {edit} on every node, and run `systemctl daemon-reload`"
     assert advice.commands == ("systemctl stop it.service",)
 
 
 def test_advice_names_the_other_instances_of_a_wrapper() -> None:
     wrapper = StartLinks(started_by=BOOT, enabled_for=BOOT, consists_of=("it.service", "management.service"))
     advice = advise({"it.service": WANTED}, {"other.service": wrapper})
-    assert "without other.service, systemd no longer runs management.service" in advice.found[-1]
+    assert "without other.service, systemd no longer runs management.service" in advice.advice[-1]
