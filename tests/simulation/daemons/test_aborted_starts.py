@@ -4,6 +4,7 @@ import pytest
 
 from hacore.admin.cli.status_text import format_status
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.why import explain
 from hacore.core.documents.schema import RULES, dump
 from hacore.core.protocol.requests import Stop
 from hacore.core.supervision import parts
@@ -84,6 +85,7 @@ def test_status_shows_the_age_of_the_start_without_further_writes() -> None:
     (health,) = cluster.read("lrm/n1")["health"].values()
     view = ClusterView(cluster.snapshot, health[SERVER]["action"]["began_at_s"] + 12)
     assert f"start of {SERVER}: 12 s (limit 20 s)" in format_status(view, ClusterHistory(), verbose=False)
+    assert f"start of {SERVER}: 12 s (limit 20 s)" in explain(view, ClusterHistory(), GROUP).text
 
 
 def test_side_effect_during_the_stop_of_an_aborted_start_prevents_the_move() -> None:

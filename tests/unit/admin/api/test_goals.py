@@ -9,6 +9,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.schema import Resource, ServiceRecord
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import WHOLE, Health, Problem
 from tests.unit.core.manager.cluster_state import WEB, ClusterState
 
@@ -86,3 +87,15 @@ def test_shutdown_fails_only_if_a_service_cannot_be_stopped(record: ServiceRecor
     assert check_goal(stop_all_services, make_view(cluster)).done is False, "it was cancelled"
     cluster.status.shutdown = True
     assert check_goal(stop_all_services, make_view(cluster)).done is done
+
+
+def test_advice_for_a_failed_move_outlasts_the_report_of_the_node() -> None:
+    cluster = make_cluster(ServiceRecord("migrate", "n1", "1", target="n2"))
+    reason = Reason(Cause.OTHER, WEB, "no route", advice="open the port")
+    cluster.lrms["n1"].problems[WEB] = Problem(str(reason), 1.0, detail=reason)
+    cluster.answer("error", "1")
+    cluster.status = cluster.decide_status()
+    cluster.lrms["n1"].problems.clear()
+    record = cluster.status.services[WEB]
+    assert (record.move_problem, record.move_advice) == ("no route", "open the port")
+    assert "no route; open the port" in check_goal(partial(arrive, WEB, "n2"), make_view(cluster)).text

@@ -287,3 +287,11 @@ def test_commands_are_those_that_the_operator_reads() -> None:
     for _, example in [*EXAMPLES.items(), *FURTHER_EXAMPLES]:
         for condition in find_conditions(example.build_view()):
             assert list(condition.commands) == re.findall(releasing, condition.text)
+
+
+def test_advice_for_a_failed_move_is_part_of_the_remedy() -> None:
+    record = {"failed_target": "node2", "move_problem": "no route", "move_advice": "open the port"}
+    view = replace(EXAMPLES[WarningCode.MOVE_FAILED], record=record).build_view()
+    (failure,) = (condition for condition in find_conditions(view) if condition.code is WarningCode.MOVE_FAILED)
+    assert failure.cause == "no route"
+    assert "open the port" in failure.remedy
