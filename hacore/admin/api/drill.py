@@ -20,6 +20,7 @@ from hacore.admin.api.status_reader import find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
 from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import join_texts
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_ready
 from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.schema import resources_of, settings_of
@@ -297,7 +298,7 @@ def _check_visit(before: ClusterView, view: ClusterView, sid: str, node: str) ->
         raise OperationFailedError(problem.reason)
     for part, health in lrm.health.get(view.manager.services[sid].request_id, {}).items():
         subject = part or sid
-        text = f"{subject} on {node}: {health.state}: {health.reason}".removesuffix(": ")
+        text = join_texts(": ", f"{subject} on {node}", health.state, health.reason)
         if health.state in {STARTING, "waiting"}:
             pending.append(text)
         elif health.state not in {HEALTHY, UNMONITORED}:

@@ -269,7 +269,8 @@ def run_after_moves(before: ClusterView, view: ClusterView) -> Obstacles:
 
 def describe_services(sids: Iterable[str], view: ClusterView) -> str:
     """Return the sentence for services that are in their requested states."""
-    states = {sid: REQUEST_WORDS[view.resources[sid].state].replace("started", "running") for sid in sids}
+    words = {**REQUEST_WORDS, "started": "running"}
+    states = {sid: words[view.resources[sid].state] for sid in sids}
     if len(states) == 1:
         ((sid, state),) = states.items()
         required_by = view.resources.keys() & view.dependents.get(sid, ())
