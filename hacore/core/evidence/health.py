@@ -17,8 +17,7 @@ from contextlib import suppress
 
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, Check, CheckCounter, CheckResult, parse_check
 from hacore.core.errors import InvalidInputError
-from hacore.core.protocol.callbacks import do_nothing
-from hacore.core.protocol.requests import JSON, Health
+from hacore.core.protocol.requests import JSON, Health, do_nothing
 
 
 class Monitor:

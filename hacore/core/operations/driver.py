@@ -24,9 +24,8 @@ from msgspec import Struct
 from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import Observations, Software, Unknown
-from hacore.core.protocol.callbacks import do_nothing
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, Busy, EmitEvent
+from hacore.core.protocol.requests import JSON, Busy, EmitEvent, do_nothing
 
 Config = Mapping[str, JSON]
 

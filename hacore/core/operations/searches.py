@@ -42,9 +42,8 @@ def is_present(host: ServiceHost, job: Job, working: Iterable[Job]) -> bool:
     candidates = list_overlapping(host.started)
     if any(_is_found(host, *other) for other in candidates) or _is_found(host, job.sid, job.config, job.holds):
         return True
-    if not job.here and any(
-        records.has(job.sid) or list_overlapping(records) for records in (host.started, host.unflushed)
-    ):
+    kinds = (host.started, host.unflushed)
+    if not job.here and any(records.has(job.sid) or list_overlapping(records) for records in kinds):
         pass_full_barrier(host, job)
     return False
 

@@ -58,6 +58,10 @@ Handlers: TypeAlias = dict[type[Request[Any]], Callable[[Any], Any]]
 """The function that answers each type of request."""
 
 
+def do_nothing(*_: object) -> None:
+    """Ignore a notification. This is the default of optional callbacks."""
+
+
 def run_requests(
     requests: RequestGenerator[A], handlers: Handlers, record: Callable[[Request[Any], object], None] | None = None
 ) -> A:

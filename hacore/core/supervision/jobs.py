@@ -108,20 +108,12 @@ class JobOperations:
         if outcome.code not in {"success", "failed", "down"} or self._host.started.has(self._sid):
             return outcome
         registrations = self._read_registrations()
-        if self._job.state in {"request_stop", "stopped"} and any(
-            registration.is_left_behind for registration in registrations
-        ):
+        is_left_behind = any(ties.is_left_behind for ties in registrations)
+        if self._job.state in {"request_stop", "stopped"} and is_left_behind:
             for driver, part in self._open(self._job.config).select(Claiming):
                 with suppress(ServiceError):  # the next check tries again
                     driver.claim(part.sid, part.config, self._job.released_by)
-        holder = next(
-            (
-                registration.holder
-                for registration in registrations
-                if registration.holder not in {"", self._job.target}
-            ),
-            "",
-        )
+        holder = next((ties.holder for ties in registrations if ties.holder not in {"", self._job.target}), "")
         # The master assigns the service to its holder, so that is a way off this node, too.
         return replace(outcome, holder=holder) if holder and self.flush() else outcome
 
@@ -234,9 +226,8 @@ class JobOperations:
         for part in unknown:
             # A part that hacore has started is left running. Any other is stopped before its start, so that one node
             # with a faulty agent does not keep the service down.
-            has_agent_answered = any(
-                isinstance(observation, Report) for observation in part.last_seen.observations
-            )  # or no stop would
+            # An agent that has not answered its monitor would not answer a stop either.
+            has_agent_answered = any(isinstance(seen, Report) for seen in part.last_seen.observations)
             jobs = _LEAVING_JOBS if part.is_recorded else {*_LEAVING_JOBS, "started"}
             can_stop = part.is_recorded or has_agent_answered or not part.is_answered  # the stop awaits the answer
             if self._job.state not in jobs or not can_stop:

@@ -29,9 +29,8 @@ from hacore.core.evidence.observations import Observations, PendingStart, Unknow
 from hacore.core.evidence.verdicts import Context, Judgement, judge
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, split_config
 from hacore.core.operations.service import Service, require_end
-from hacore.core.protocol.callbacks import do_nothing
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, WHOLE, Health, Job, RunningAction
+from hacore.core.protocol.requests import JSON, WHOLE, Health, Job, RunningAction, do_nothing
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import part_table as protocol
 
