@@ -375,3 +375,35 @@ def test_only_operators_abort_a_start_and_those_of_its_dependents(
     duties = node_duties(record, record_in("request_stop"), configured=configured)
     duties.status.dependent_stops["proc:1"] = "proc:0"
     assert duties.must_abort_start("proc:0") == duties.must_abort_start("proc:1") == must_abort
+
+
+@pytest.mark.parametrize(
+    ("record", "is_aborted"),
+    [
+        (record_in("migrate", target="n2"), True),
+        (record_in("relocate", target="n2"), True),
+        (record_in("request_stop"), False),
+    ],
+)
+def test_drain_aborts_a_start_only_for_a_move(record: ServiceRecord, is_aborted: bool) -> None:
+    duties = node_duties(record)
+    assert not duties.must_abort_start("proc:0")
+    duties.status.maintenance = ["n1"]
+    assert duties.must_abort_start("proc:0") == is_aborted
+
+
+def test_shutdown_of_the_cluster_aborts_a_start_once_its_stop_is_requested() -> None:
+    duties = node_duties(record_in("request_stop"), STARTED)
+    duties.status.shutdown = True
+    assert [duties.must_abort_start(f"proc:{number}") for number in range(3)] == [True, False, False]
+
+
+def test_removed_or_cyclic_requirement_aborts_no_start() -> None:
+    duties = node_duties(record_in("request_stop"), configured={"proc:1": Resource("n1")})
+    duties.status.dependent_stops = {"proc:0": "proc:1", "proc:1": "proc:0"}
+    assert not duties.must_abort_start("proc:0")
+
+
+def test_service_runs_elsewhere_if_another_node_has_started_it_or_it_is_removed() -> None:
+    duties = node_duties(record_in("started", running=True), ELSEWHERE, record_in("started", "n2", running=True))
+    assert [duties.runs_elsewhere(f"proc:{number}") for number in range(4)] == [False, False, True, True]

@@ -15,7 +15,17 @@ from hacore.core.daemons.second_copies import PresenceChecks
 from hacore.core.documents.schema import CrashLoop, LrmStatus, Resource, ServiceRecord, Settings, Status
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import ExitNotice, Job, Outcome, Problem, Purpose, ServiceNews
+from hacore.core.protocol.requests import (
+    PACKAGE_UPGRADE,
+    Busy,
+    ExitNotice,
+    Health,
+    Job,
+    Outcome,
+    Problem,
+    Purpose,
+    ServiceNews,
+)
 
 MONITOR_S = 5.0
 MAX_WORKERS = Settings().max_workers
@@ -74,6 +84,19 @@ class QueueHarness:
         self.queue.select_stop(self.duties, self.now_s)
         job = self.queue.stops.next_job if stop else self.queue.ready_job
         return self.queue.start(job, self.duties, self.now_s).request_id if job else ""
+
+    def select_upkeep(self, after_s: float) -> Job | None:
+        self.wait(after_s)
+        self.queue.select_upkeep(self.duties, self.now_s, self.now_s)
+        return self.queue.upkeep_job
+
+    def run_upkeep(self, after_s: float, code: str) -> Job:
+        """Let the upkeep that is due after this time end with this outcome, and return its job."""
+        job = self.select_upkeep(after_s)
+        assert job
+        self.queue.start(job, self.duties, self.now_s)
+        self.end(code, job.sid)
+        return job
 
     def wait_for_job(self) -> float:
         """Let whole seconds pass until a job is due, and return how many."""
@@ -660,28 +683,78 @@ def test_check_without_a_worker_is_due_again_at_once(node: QueueHarness) -> None
 def test_upkeep_pauses_in_a_crash_loop(node: QueueHarness) -> None:
     node.run()
     node.crash_loops["proc:a"] = CrashLoop(9)
-
-    def select_after(waited_s: float) -> Job | None:
-        node.wait(waited_s)
-        node.queue.select_upkeep(node.duties, node.now_s, node.now_s)
-        return node.queue.upkeep_job
-
-    for waited_s in (1000, Timing().max_start_pause_s - 2):  # the first check finds the crash
-        check = select_after(waited_s)
-        assert check
-        assert check.is_start_withheld
-        node.queue.start(check, node.duties, node.now_s)
-        node.end("held")
-    assert select_after(1) is None
-    start = select_after(1)
-    assert start
-    assert not start.is_start_withheld
+    assert node.run_upkeep(1000, "held").is_start_withheld
+    assert node.run_upkeep(Timing().max_start_pause_s - 2, "held").is_start_withheld
+    assert node.select_upkeep(1) is None
+    assert not node.run_upkeep(1, "success").is_start_withheld
     assert node.make_status().exits == {"proc:a": 1}
 
 
 @pytest.mark.parametrize(
     ("state", "codes"),
-    [("started", {"retry", "busy"}), ("migrate", {"retry", "busy", "unknown"}), ("new", {"retry", "busy", "unknown"})],
+    [
+        ("started", {"retry", "busy", "held"}),
+        ("migrate", {"retry", "busy", "held", "unknown"}),
+        ("new", {"retry", "busy", "held", "unknown"}),
+    ],
 )
 def test_only_inconclusive_outcomes_are_retried(state: str, codes: set[str]) -> None:
-    assert {code for code in ("success", "failed", "retry", "busy", "unknown") if is_retried(state, code)} == codes
+    assert {
+        code for code in ("success", "failed", "retry", "busy", "held", "unknown") if is_retried(state, code)
+    } == codes
+
+
+def test_failed_upkeep_is_repeated_after_growing_pauses(node: QueueHarness) -> None:
+    node.run()
+    node.run_upkeep(MONITOR_S, "retry")
+    for pause_s in (1, 2, 4):
+        assert node.select_upkeep(pause_s - 0.5) is None
+        assert not node.run_upkeep(0.5, "retry").is_start_withheld
+
+
+def test_pause_after_a_crash_under_an_earlier_lrm_begins_with_the_upkeep(node: QueueHarness) -> None:
+    node.run()
+    node.crash_loops["proc:a"] = CrashLoop(5, is_down=True)
+    assert node.run_upkeep(1000, "held").is_start_withheld
+    assert not node.run_upkeep(8, "success").is_start_withheld
+
+
+def test_most_overdue_upkeep_is_first() -> None:
+    node = QueueHarness(a=make_record("started", "1"), b=make_record("started", "2"))
+    for sid in node.records:
+        node.spawn()
+        node.end("success", sid)
+    assert [node.run_upkeep(MONITOR_S, "success").sid for _ in range(2)] == ["proc:a", "proc:b"]
+
+
+def test_withheld_repair_is_no_failed_start(node: QueueHarness) -> None:
+    node.run()
+    node.wait()
+    assert node.run("held") == {"7": "success"}
+    assert node.is_due
+
+
+@pytest.mark.parametrize(("code", "busy"), [("stuck", None), ("busy", Busy(PACKAGE_UPGRADE))])
+def test_stop_that_cannot_end_delays_the_shutdown(node: QueueHarness, code: str, busy: Busy | None) -> None:
+    node.options = {"fence_if_stuck": True}
+    node.spawn(stop=True)
+    node.end(code, busy=busy)
+    assert node.queue.stops.is_delaying(node.duties, ())
+
+
+def test_kill_withdraws_what_a_job_has_found(node: QueueHarness) -> None:
+    node.published = {"7": "success"}
+    node.execute(holder="n2", health={"": Health("healthy")})
+    node.services["proc:a"].report.cleared = ["8"]
+    node.queue.record_kill()
+    assert not node.services.has_news
+    assert node.make_status().holders == {}
+
+
+def test_interrupted_round_leaves_no_batch_for_the_next_spawn() -> None:
+    node = make_many(10, "stopped")
+    node.next_sid()
+    node.queue.choose_ready_job(node.duties)
+    assert len(node.queue.further_jobs) == 9
+    node.queue.forget_chosen()
+    assert node.queue.further_jobs == []

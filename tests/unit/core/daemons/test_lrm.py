@@ -41,6 +41,7 @@ from hacore.core.protocol.requests import (
     CollectOutcomes,
     EmitEvent,
     EndOrphans,
+    ExitNotice,
     FindCopies,
     FindResetReasons,
     FindServices,
@@ -575,6 +576,8 @@ def test_batch_is_spawned_once(lrm: LrmBench) -> None:
     lrm.assign("stopped", sids)
     lrm.spawn()
     assert lrm.list_spawned() == sids
+    lrm.perform(SPAWN_WORKER)
+    assert lrm.list_spawned() == []
     lrm.finish()
     lrm.shut_down()
     lrm.spawn_stop()
@@ -1026,3 +1029,10 @@ def test_stop_is_published_also_after_a_service_that_still_runs(lrm: LrmBench) -
     lrm.jobs.stops.report(lrm.daemon.duties)
     assert lrm.jobs.services["proc:b"].report.answers["8"].is_not_running
     assert not lrm.jobs.services["proc:a"].report.answers
+
+
+def test_exit_notice_does_not_end_a_running_job(lrm: LrmBench) -> None:
+    lrm.spawn()
+    lrm.answers[CollectOutcomes] = (ExitNotice(WEB),)
+    lrm.read()
+    assert WEB in lrm.jobs.services.running

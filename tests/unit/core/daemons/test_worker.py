@@ -395,3 +395,11 @@ def test_pause_hides_no_failure_that_a_repair_cannot_end(is_repair_tried: bool) 
     failed = Observation("broken", "proc:db", is_repairable=is_repair_tried)
     outcome, _ = run_probed("watch", *waiting, failed, succeeds=True, is_start_withheld=True)
     assert outcome.code == "down"
+
+
+def test_aborted_start_is_not_reported_as_a_failure() -> None:
+    outcome, asked = run_probed(
+        "started", Observation("stopped"), Observation("broken", is_aborted=True), succeeds=True
+    )
+    assert outcome.is_aborted
+    assert [emitted.event for emitted in select(asked, EmitEvent)] == ["service_starting", "start_aborted"]

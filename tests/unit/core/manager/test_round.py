@@ -386,3 +386,10 @@ def test_rebalancing_must_be_enabled_and_migrates_only_services_that_can_move_li
     assert not cluster.decide().events
     cluster.settings.rebalance = True
     assert only_event(cluster.decide(), "rebalance")["how"] == how
+
+
+def test_confirmed_start_ends_the_move() -> None:
+    cluster = ClusterState()
+    cluster.add("proc:a", "started", has_moved=True)
+    cluster.answer("success")
+    assert not cluster.decide_status().services["proc:a"].has_moved

@@ -29,6 +29,7 @@ from hacore.core.protocol.requests import (
     RowFired,
     Start,
     Stop,
+    StopMembers,
 )
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import PartTask, Supervision, Waiting
@@ -116,6 +117,7 @@ class ScriptedNode:
             Probe: operations.probe,
             Start: operations.start,
             RestartMembers: operations.start,
+            StopMembers: operations.stop_members,
             Stop: operations.stop,
             Flush: operations.flush,
             Migrate: operations.migrate,

@@ -408,3 +408,7 @@ def test_stopped_guest_that_runs_is_a_lasting_reason(node: FakeNode, monkeypatch
     assert node.killer.find_reset_reasons(FindResetReasons((), now_s() + 60, stopped=(JOB,))) == (JOB.sid,)
     node.start_lrm()
     assert node.find_reasons() == JOB.sid
+
+
+def test_search_for_shared_storage_is_a_safety_task(node: FakeNode) -> None:
+    assert list(node.killer.safety_tasks) == ["search for shared storage"]
