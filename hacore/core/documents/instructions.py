@@ -1,4 +1,4 @@
-"""What a command tells the master to do: one type per verb.
+"""The instructions that commands give to the master: one type per verb.
 
 The queue stores an instruction as text, in the words of Proxmox VE HA: the tag of its type, and then its fields, as in
 ``migrate proc:web node2``. Only this module writes and parses that text.
