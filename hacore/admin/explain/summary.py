@@ -30,8 +30,8 @@ class Summary(Struct, frozen=True):
     is wanted."""
     text: str
     """The headline, followed by the verdict."""
-    headline: str
-    verdict: str
+    headline: str = ""
+    verdict: str = ""
     """``can_lose_node`` as a sentence; "" if the headline is the whole answer."""
 
 
