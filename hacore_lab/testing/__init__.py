@@ -13,7 +13,7 @@ from hacore.core.operations.driver import Config, Containment, ServiceError, Sta
 from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import Job
-from hacore.core.supervision.parts import PartTask, Supervision, Supervisor, Waiting
+from hacore.core.supervision.parts import PartsRequest, PartTask, Supervision, Supervisor, Waiting
 from hacore.services.execution import OperationThread
 from hacore.services.local_host import LocalHost
 
@@ -63,7 +63,7 @@ class ServiceCalls:
             service.start_alone(service.parts[0])
             return
         supervisor = self._supervise(service)
-        self._wait(supervisor.change(stop=service.stop_part, start=service.start_part))
+        self._wait(supervisor.change(PartsRequest.RUN, stop=service.stop_part, start=service.start_part))
         if (failed := supervisor.find_failed()) and failed.problem:
             with suppress(ServiceError):
                 self._wait(supervisor.stop(None))

@@ -50,7 +50,7 @@ from hacore.core.protocol.requests import (
     Stop,
     StopMembers,
 )
-from hacore.core.supervision.parts import Supervision, Supervisor, Waiting, select_settings
+from hacore.core.supervision.parts import PartsRequest, Supervision, Supervisor, Waiting, select_settings
 
 _LEAVING_JOBS = frozenset({"request_stop", "relocate"})
 
@@ -269,7 +269,7 @@ class JobOperations:
         ports = self._host.list_server_ports() if needs_barrier else None
         service = supervisor.service
         yield from supervisor.change(
-            stop=partial(self._stop_part, service), start=partial(self._start_part, service, ports)
+            PartsRequest.RUN, stop=partial(self._stop_part, service), start=partial(self._start_part, service, ports)
         )
         self._is_aborted = supervisor.is_aborting and not all(part.has_completed_start for part in supervisor.parts)
 
@@ -277,7 +277,7 @@ class JobOperations:
         """See :class:`StopMembers`."""
         # This is not noted as a change, because the next probe must still find the start of these members due.
         supervisor = self._supervise(self._select_config(request.config))
-        yield from supervisor.stop_failed(partial(self._stop_part, supervisor.service))
+        yield from supervisor.change(PartsRequest.STOP_FAILED, stop=partial(self._stop_part, supervisor.service))
 
     def _stop_part(self, service: Service, part: Part) -> None:
         self._stopped.add(part.sid)

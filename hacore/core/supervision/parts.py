@@ -14,6 +14,7 @@ tasks of one part at once.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Mapping
+from enum import Enum, auto
 from functools import partial
 from math import inf
 from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
@@ -54,6 +55,17 @@ START_WAIT_S = 15.0
 START_POLL_S = 0.1
 SLOW_ACTION_S = 5.0
 """After this time a start or stop is published, and a start may be aborted. A quick one is better left to finish."""
+
+
+class PartsRequest(Enum):
+    """What a worker requests of the parts of its service."""
+
+    RUN = auto()
+    """A start or a repair."""
+    STOP_FAILED = auto()
+    """A repair that leaves its starts to a later job."""
+    END = auto()
+    """The stop of all parts."""
 
 
 class PartTask(Struct, eq=False):
@@ -172,7 +184,7 @@ class PartMachine(StateMachine):
         protocol.ACTION_FAILED: lambda part: part.event == "failed",
         protocol.START_REFUSED: lambda part: part.event == "refused",
         protocol.RUN_REQUESTED: lambda part: part.supervisor.is_starting and not part.supervisor.is_aborting,
-        protocol.STOPS_ONLY: lambda part: part.supervisor.is_repair_split,
+        protocol.STOPS_ONLY: lambda part: part.supervisor.request is PartsRequest.STOP_FAILED,
         protocol.END_REQUESTED: lambda part: part.supervisor.is_ending,
         protocol.EARLIER_READY: are_earlier_ready,
         protocol.EARLIER_DOWN: lambda part: any(earlier.state in protocol.DOWN_STATES for earlier in part.earlier),
@@ -208,7 +220,7 @@ class PartMachine(StateMachine):
         self.is_answered = True
         self.was_tried = self.state == "stuck" or not supervisor.is_ending  # a stop includes parts that fail meanwhile
         # A stop of the whole service raises the problem, and the end of a part after an upgrade is none.
-        if not supervisor.is_ending and (supervisor.actions or not supervisor.job.follows_upgrade):
+        if not supervisor.is_ending and (supervisor.request or not supervisor.job.follows_upgrade):
             supervisor.report_problem(self.problem)
 
     # ------------------------------------------------------------------------------------------------------ events
@@ -308,14 +320,13 @@ class Supervisor:
         self.service = service
         self.job = job
         self.parts: list[PartMachine] = []
+        self.request: PartsRequest | None = None
         self.actions: Mapping[str, PartAction] = {}
-        """Those that the current request allows: ``start`` and ``stop`` for a start or a repair, or ``stop`` alone."""
+        """How the current request stops and starts a part, under the keys ``stop`` and ``start``."""
         self.stop_limits_s: Mapping[str, float] = {}
         """By part: the timeout of its stop in the current request."""
         self.record_id = job.request_id
         """The request id in the service's record, under which reports are published. It may be newer than the job's."""
-        self.is_repair_split: bool = False
-        """Whether the current request is a repair that leaves its starts to a later job."""
         self._published: Mapping[str, Health] = {}
         self._action_published_for = ""
         """The :attr:`record_id` at the last report, if that had a slow action."""
@@ -349,12 +360,12 @@ class Supervisor:
 
     @property
     def is_ending(self) -> bool:
-        return self.actions.keys() == {"stop"} and not self.is_repair_split
+        return self.request is PartsRequest.END
 
     @property
     def is_starting(self) -> bool:
         """Whether the current request is a start or a repair."""
-        return "start" in self.actions or self.is_repair_split
+        return self.request in {PartsRequest.RUN, PartsRequest.STOP_FAILED}
 
     @property
     def is_aborting(self) -> bool:
@@ -391,7 +402,9 @@ class Supervisor:
 
         yield from self._drive(is_awaited)
 
-    def change(self, stop_timeout_s: float | None = None, **actions: PartAction) -> Waiting[None]:
+    def change(
+        self, request: PartsRequest, stop_timeout_s: float | None = None, **actions: PartAction
+    ) -> Waiting[None]:
         """Start and stop the parts with these :attr:`actions`, as far as the guards allow.
 
         ``stop_timeout_s`` is the time that the stops share, if they do not use their own timeouts.
@@ -402,6 +415,7 @@ class Supervisor:
                 return not self.is_ending and self.now_s - part.acted_s < START_WAIT_S
             return part.state in {"launching", "stopping"} or not (part.is_answered or part.is_recorded)
 
+        self.request = request
         self.actions = actions
         self.stop_limits_s = self.service.share_stop_timeout_s(stop_timeout_s)
         for part in self.parts:
@@ -409,15 +423,8 @@ class Supervisor:
         try:
             yield from self._drive(is_awaited)
         finally:
+            self.request = None
             self.actions = {}
-
-    def stop_failed(self, stop: PartAction) -> Waiting[None]:
-        """Stop the parts that a repair would restart."""
-        self.is_repair_split = True
-        try:
-            yield from self.change(stop=stop)
-        finally:
-            self.is_repair_split = False
 
     def stop(self, timeout_s: float | None) -> Waiting[None]:
         """Stop all parts, and wait for what the service has declared. Raises :class:`ServiceError` if any is left.
@@ -427,7 +434,9 @@ class Supervisor:
         service = self.service
         shares_s = service.share_stop_timeout_s(timeout_s)
         until_s = service.host.read_clock_s() + sum(shares_s.values())
-        yield from self.change(timeout_s, stop=lambda part: service.stop_part(part, shares_s[part.sid], until_s))
+        yield from self.change(
+            PartsRequest.END, timeout_s, stop=lambda part: service.stop_part(part, shares_s[part.sid], until_s)
+        )
         for part in reversed(self.parts):
             if not part.has_ended:
                 raise part.problem or ServiceError(part.last_seen.explain())
