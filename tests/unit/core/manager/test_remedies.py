@@ -119,3 +119,14 @@ def test_stable_run_is_much_longer_than_the_runs_of_the_loop(runs_s: list[int], 
     for run_s in runs_s:
         loop = add_crash(loop, Reason(Cause.FAILED, "", ""), run_s, limit=3)
     assert find_stable_run_s(loop, Timing()) == stable_s
+
+
+@pytest.mark.parametrize(
+    ("first_output", "second_part", "shown"), [("", "db", "late"), ("early", "db", "early"), ("", "app", "")]
+)
+def test_repeated_crash_supplies_the_output_that_the_first_lacks(
+    first_output: str, second_part: str, shown: str
+) -> None:
+    loop = add_crash(CrashLoop(), Reason(Cause.FAILED, "db", "exited", output=first_output), run_s=2, limit=3)
+    loop = add_crash(loop, Reason(Cause.FAILED, second_part, "exited", output="late"), run_s=2, limit=3)
+    assert loop.explain().output == shown
