@@ -591,6 +591,8 @@ class ClusterView(Struct, frozen=True, dict=True):
         if resource is None:
             return []
         started_version = self.lrms[record.node].versions.get(sid, 0)
+        if not (outcome or parts) and self.get_pause_s(sid, Cause.CRASH_PAUSE):
+            parts = dict.fromkeys(resource.part_ids(), Health(WAITING))  # a group that has ended has no report
         members = []
         for part in dict.fromkeys(resource.part_ids()):
             is_new = resource.added_versions.get(part, 0) > started_version

@@ -217,7 +217,7 @@ class LocalService(Struct):
 
     def _record_run(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
         """Count an unexpected exit if the job has found one."""
-        is_further_part = self.is_watched and outcome.code == "held" and outcome.failed_member != ""
+        is_further_part = self.is_watched and job.is_start_withheld and outcome.failed_member != ""
         is_new = is_further_part or self.is_exit_new(self.report.get_crash_loop(duties))
         has_crashed = is_new and _has_found_exit(job, outcome)
         if has_crashed:

@@ -208,7 +208,9 @@ class JobOperations:
             return Observation("broken" if self._host.started.has(self._sid) else "stopped")
         is_repairable = supervisor.parts[0].is_up
         if failed := supervisor.find_failed():
-            member = failed.name if any(part.is_up for part in supervisor.parts) else ""
+            # During the pause of a repair, the failed member may be the only one that was left running.
+            is_paused = self._job.is_known_down and self._job.is_start_withheld
+            member = failed.name if is_paused or any(part.is_up for part in supervisor.parts) else ""
             # After a change, all of the service restarts, because a former part may belong to another service.
             return Observation("broken", member, is_repairable and self._is_current(supervisor.service.config))
         if unhealthy := supervisor.explain_unhealthy(WHOLE):

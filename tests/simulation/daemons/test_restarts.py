@@ -4,10 +4,12 @@ from itertools import pairwise
 
 import pytest
 
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import Start
+from hacore.node.history.event_types import WARNING, severity
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
@@ -140,7 +142,7 @@ def test_members_after_the_failed_one_do_not_run_during_the_pause(kind: str) -> 
     assert cluster.list_events("member_failed") == ["member_failed"]
 
 
-def test_repair_waits_for_a_failing_node_check() -> None:
+def test_repair_waits_for_a_failing_node_check_and_operators_are_warned() -> None:
     cluster = RestartCluster("repair")
     cluster.set_rules(gateway=NodeCheck([cluster.sid], CheckOfNode("ping", interval_s=3, retries=2)))
     cluster.services.check_outcomes.update({(node, "gateway"): "failed" for node in cluster.nodes})
@@ -149,6 +151,12 @@ def test_repair_waits_for_a_failing_node_check() -> None:
     cluster.run(30)
     assert cluster.runs_only_first_part()
     assert cluster.show(cluster.sid).node_check
+    conditions = cluster.read_status().warnings
+    (held,) = [condition for condition in conditions if condition.code == WarningCode.NO_SUITABLE_NODE]
+    assert held.subject == cluster.sid
+    assert "gateway" in held.text
+    events = [entry for entry in cluster.sim.events.entries if severity(entry["event"], entry) <= WARNING]
+    assert {"node_check", "member_failed"} <= {entry["event"] for entry in events}
     cluster.services.check_outcomes.clear()
     cluster.wait_for_running(cluster.sid)
 
@@ -170,3 +178,20 @@ def test_group_is_checked_during_a_pause_that_outlasts_an_update() -> None:
     cluster.assert_never(30, cluster.is_back)
     assert cluster.show(cluster.sid).members[0].state == "running"
     cluster.wait_until(60, cluster.is_back)
+
+
+@pytest.mark.parametrize("kind", ["repair", "repair in an outage"])
+@pytest.mark.parametrize("position", [1, 2])
+def test_crash_of_the_first_member_during_a_pause_is_counted(kind: str, position: int) -> None:
+    cluster = RestartCluster(kind, restart_delay_s=60)
+    cluster.crash(cluster.sid, GROUP_PARTS[position])
+    cluster.run(30)
+    cluster.crash(cluster.sid, GROUP_PARTS[0])
+    cluster.run(15)
+    cluster.regain_store()
+    cluster.assert_never(35, cluster.is_back)
+    shown = cluster.show(cluster.sid)
+    assert (shown.exits, shown.members[0].exits) == (2, 1)
+    assert {part.state for part in shown.members} == {"waiting"}
+    cluster.wait_for_running(cluster.sid)
+    assert cluster.show(cluster.sid).exits == 2
