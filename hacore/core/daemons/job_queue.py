@@ -284,6 +284,8 @@ class JobQueue:
         """Mark the job as running, and return it as its worker must get it."""
         if is_shutdown and job.state not in {"started", "watch", "stopped"}:
             job = replace(job, is_urgent=True)
+        if job.state == "relocate" and self.node_checks.find_failing(job.sid):
+            job = replace(job, has_failing_check=True)
         service = self.services[job.sid]
         if job.wants_running and service.is_known_down(duties):
             job = replace(job, is_known_down=True)

@@ -163,7 +163,7 @@ class Sleep(Request[None]):
 
 
 class RowDecision(Immutable):
-    """A row that changes a service's record, a node's state, the disarm request, or the state of a second copy."""
+    """A row that changes a service's record, a node's state, the disarm request, a second copy, or a job's wait."""
 
     row: str
     subject: str
@@ -173,7 +173,7 @@ class RowDecision(Immutable):
 
 
 class RowsDecided(Request[None]):
-    """A notification without an answer: rows of the copy table fired."""
+    """A notification without an answer: rows of the copy table or the gate table fired."""
 
     decided: tuple[RowDecision, ...]
 
@@ -321,6 +321,8 @@ class Job(Immutable, omit_defaults=True):
     """See the worker's fact START_WITHHELD."""
     is_known_down: bool = False
     """See the worker's fact KNOWN_DOWN."""
+    has_failing_check: bool = False
+    """For a move with a stop: whether a node check that the service needs does not pass here."""
     is_exit_expected: bool = False
     """Whether the service may have been ended on purpose since its last check, as by a shutdown of its node."""
     shared_storage: bool = True

@@ -152,6 +152,19 @@ class PartMachine(StateMachine):
         return self.supervisor.is_aborting and self.slow_action is not None
 
     @property
+    def delays_move(self) -> bool:
+        """Whether the job is a move that must wait for this part's start, which has outlasted an earlier worker."""
+        supervisor = self.supervisor
+        job = supervisor.job
+        # A start may hang for the same reason for which a node check fails.
+        if job.state != "relocate" or job.is_urgent or job.has_failing_check or supervisor.is_aborting:
+            return False
+        if self.state != "starting" or self._action is None or self._action.limit_s is None:
+            return False
+        is_pending = PendingStart() in self.last_seen.observations
+        return is_pending and supervisor.now_s - self._action_began_s < self._action.limit_s
+
+    @property
     def has_completed_start(self) -> bool:
         """Whether it is up, or its start has returned by itself and lacks only the answer of a monitor."""
         is_incomplete = self._was_task_aborted or PendingStart() in self.last_seen.observations
@@ -250,6 +263,8 @@ class PartMachine(StateMachine):
             self.problem = None
         if self.state not in {"launching", "starting", "stopping"}:
             self._action = None
+        elif self._action is None:  # a monitor has found a start under way, such as that of an earlier LRM
+            self._note_action("start")
         if self.task and self.state == "launching":
             self.task.is_aborted = self.is_aborted
         return self.state != before
@@ -391,12 +406,14 @@ class Supervisor:
     # ---------------------------------------------------------------------------------------------------- requests
 
     def observe(self, *, is_hurried: bool) -> Waiting[None]:
-        """Monitor all parts at once, until the state of the service is known.
+        """Monitor all parts at once, until the state of the service is known, and no start delays a move.
 
         ``is_hurried``: a slow monitor matters only if it may show that the service has ended.
         """
 
         def is_awaited(part: PartMachine, waited_s: float) -> bool:
+            if part.delays_move:
+                return True
             is_decided = (is_hurried or self.find_failed()) and any(part.is_recorded for part in self.parts)
             return not part.is_answered and (waited_s < PATIENCE_S or not is_decided)
 
@@ -569,7 +586,7 @@ class Supervision:
         aborted = set()
         for job in jobs:
             # An abort is final, because the stop is carried out even if an operator requests a start again.
-            if job.request_id in self.aborted_requests or (job.wants_running and duties.must_abort_start(job.sid)):
+            if job.request_id in self.aborted_requests or duties.must_abort_start(job.sid):
                 aborted.add(job.request_id)
             if (supervisor := self.services.get(job.sid)) and (record := duties.status.services.get(job.sid)):
                 supervisor.record_id = record.request_id

@@ -5,8 +5,8 @@ import pytest
 from hacore.admin.cli.status_text import format_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import explain
-from hacore.core.documents.schema import RULES, dump
-from hacore.core.protocol.requests import Stop
+from hacore.core.documents.schema import RULES, STATIC_STATS, Resource, dump
+from hacore.core.protocol.requests import Start, Stop
 from hacore.core.supervision import parts
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim import simulated_parts
@@ -96,3 +96,30 @@ def test_side_effect_during_the_stop_of_an_aborted_start_prevents_the_move() -> 
     cluster.wait_for_state("ocf:1", "started")
     assert cluster.show("ocf:1").node == "n1"
     assert cluster.read("lrm/n1")["side_effects"] == {"ocf:1": ["container:late"]}
+
+
+def test_rebalancing_waits_until_the_start_has_ended() -> None:
+    cluster = hang_in_start(GROUP)
+    cluster.configure("ct:2", Resource("n1", rebalance=False))
+    cluster.wait_for_start("ct:2", "n1")
+    nodes = {node: {"maxcpu": 4, "maxmem": 4} for node in cluster.nodes}
+    services = {sid: {"maxcpu": 1, "maxmem": 1} for sid in (GROUP, "ct:2")}
+    cluster.sim.write(STATIC_STATS, {"nodes": nodes, "services": services})
+    cluster.set_settings(scheduler="static", rebalance=True)
+    cluster.assert_state(60, GROUP, "started")
+    cluster.services.faults.operations.clear()
+    cluster.wait_for_recovery(GROUP, "n1", 120)
+    assert cluster.list_events("rebalance", "start_aborted") == ["rebalance"]
+
+
+def test_failback_that_is_decided_early_in_a_start_waits_for_it() -> None:
+    cluster = SimulatedCluster("ct:1")
+    cluster.run(cluster.timing.monitor_s)
+    cluster.inject("n1", "ct:1", "start", "times_out")
+    cluster.on_request(Start, lambda *_: cluster.set_rules(home=prefer("ct:1", "n2")))
+    cluster.crash("ct:1")
+    cluster.wait_for_state("ct:1", "relocate")
+    cluster.assert_state(60, "ct:1", "relocate")
+    cluster.services.faults.operations.clear()
+    cluster.wait_for_start("ct:1", "n2")
+    assert not cluster.list_events("start_aborted")

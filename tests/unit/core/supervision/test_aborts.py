@@ -2,10 +2,12 @@
 
 import pytest
 
-from hacore.core.evidence.observations import Observations, PendingStart
+from hacore.core.evidence.observations import Observations, PendingStart, Report
 from hacore.core.protocol.requests import WHOLE, RunningAction
 from hacore.core.supervision.parts import SLOW_ACTION_S, START_WAIT_S
 from tests.unit.core.supervision.scripted_node import ABSENT, START_TIMEOUT_S, ScriptedNode
+
+PENDING_LIMIT_S = 60.0
 
 
 def abort_during(node: ScriptedNode, name: str) -> None:
@@ -89,3 +91,52 @@ def test_start_that_stays_pending_after_its_action_is_undone() -> None:
     assert node.run("started").is_aborted
     assert node.changes == "start db, stop db"
     assert node.now_s < START_WAIT_S
+
+
+def leave_start_pending(*, is_lrm_new: bool = False) -> ScriptedNode:
+    """Return a node on which a start has outlasted its worker, as that of a unit may."""
+    node = ScriptedNode()
+    vars(node)["find_start_timeout_s"] = lambda _: PENDING_LIMIT_S
+    node.show_after("start db", db=[PendingStart()])
+    node.run("started")
+    if is_lrm_new:
+        node.restart_lrm()
+    return node
+
+
+def test_new_lrm_publishes_a_pending_start() -> None:
+    node = leave_start_pending(is_lrm_new=True)
+    node.run("started")
+    node.now_s += SLOW_ACTION_S + 1
+    assert node.run("watch").health[WHOLE].action
+
+
+@pytest.mark.parametrize("is_lrm_new", [False, True])
+def test_move_by_the_master_waits_for_a_pending_start_until_its_timeout(is_lrm_new: bool) -> None:
+    node = leave_start_pending(is_lrm_new=is_lrm_new)
+    assert node.run("relocate", target="other").code == "success"
+    assert node.now_s >= PENDING_LIMIT_S
+
+
+@pytest.mark.parametrize("cause", ["operator", "shutdown", "check"])
+def test_move_that_cannot_wait_ends_a_pending_start(cause: str) -> None:
+    node = leave_start_pending()
+    if cause == "operator":
+        node.supervision.aborted_requests = {"1"}
+    outcome = node.run("relocate", target="other", is_urgent=cause == "shutdown", has_failing_check=cause == "check")
+    assert outcome.code == "success"
+    assert node.now_s < PENDING_LIMIT_S
+
+
+def test_move_by_the_master_continues_when_the_start_is_complete() -> None:
+    node = leave_start_pending()
+    pause = node.pause
+
+    def pause_and_complete(duration_s: float) -> None:
+        pause(duration_s)
+        if node.now_s > PENDING_LIMIT_S / 2 and PendingStart() in node.shown["db"]:
+            node.shown["db"] = [Report("running")]
+
+    vars(node)["pause"] = pause_and_complete
+    assert node.run("relocate", target="other").code == "success"
+    assert PENDING_LIMIT_S / 2 < node.now_s < PENDING_LIMIT_S
