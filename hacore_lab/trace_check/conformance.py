@@ -27,6 +27,7 @@ from hacore.core.protocol.requests import JSON, Purpose
 from hacore.core.protocol.table import FactSource, Row, Table
 from hacore.core.protocol.tables import HEARTBEAT
 from hacore.core.protocol.tables.copy_table import COPY, STOP_COPY
+from hacore.core.protocol.tables.gate_table import GATE
 from hacore_lab.trace_check.decoding import ROUNDING_S, read_valid, select_outcomes
 from hacore_lab.trace_check.reader import LOCK_PREFIX, Line, LineChecker, ProcessRun, TraceProblem
 
@@ -228,6 +229,7 @@ def check_steps(run: ProcessRun) -> Iterator[TraceProblem]:
         make_checker(run.daemon, run.lines[0]),
         DecisionChecker(is_partial),
         CopyChecker(is_partial),
+        GateChecker(is_partial),
     ]
     if run.daemon == "watchdog" and run.has_start:
         checkers.append(ClientTracker(run.lines[0]))
@@ -383,6 +385,16 @@ class DecisionChecker(_RowChecker):
         self.states[name, subject] = row.target
 
 
+class GateChecker(_RowChecker):
+    """Checks an LRM's verdicts on due jobs against the gate table."""
+
+    def follow(self, line: Line) -> None:
+        if line.request == "RowsDecided":
+            for decision in line["decided"]:
+                if decision["row"] in GATE.by_id:
+                    self._check_guard(GATE, "due", decision)
+
+
 class CopyChecker(_RowChecker):
     """Checks an LRM's steps through the copy table, and its stops against the manager status that it has read."""
 
@@ -394,7 +406,8 @@ class CopyChecker(_RowChecker):
     def follow(self, line: Line) -> None:
         if line.request == "RowsDecided":
             for decision in line["decided"]:
-                self._check_decision(decision["subject"], decision)
+                if decision["row"] not in GATE.by_id:
+                    self._check_decision(decision["subject"], decision)
         elif line.read_revision >= 0:
             self.reads = dict.fromkeys(self.reads, line.answer("Snapshot")["documents"])
         elif line.request == "StopCopy":

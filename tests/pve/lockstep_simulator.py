@@ -62,6 +62,7 @@ from hacore.core.protocol.requests import (
     Request,
     RequestGenerator,
     RowFired,
+    RowsDecided,
     Snapshot,
     Spawn,
     Start,
@@ -193,6 +194,7 @@ class Hardware:
         """The latest read with its result, which is reused while nothing has changed."""
         self._handlers: dict[type[Request[Any]], Callable[[DaemonSlot, Any], Any]] = {
             RowFired: lambda _, request: self.fired_rows.add(request.row),
+            RowsDecided: lambda *_: None,
             EmitEvent: self._emit_event,
             Clock: lambda slot, _: float(slot.clock_s),
             WallClock: lambda slot, _: float(slot.clock_s),

@@ -15,7 +15,7 @@ from hacore.core.documents.schema import JobWait, ServiceRecord
 from hacore.core.manager.remedies import find_restart_pause_s
 from hacore.core.protocol.durations import start_pause_s
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Job, Purpose
+from hacore.core.protocol.requests import Job, Purpose, RowDecision
 from hacore.core.protocol.table import Action, CompiledTable, Fact, Row, Table
 from hacore.core.protocol.tables import gate_table as protocol
 
@@ -229,12 +229,23 @@ class Gate:
 
     def __init__(self, table: Table) -> None:
         self._table = _compile(table)
+        self._decisions: list[RowDecision] = []
+
+    def take_decisions(self) -> tuple[RowDecision, ...]:
+        """Return the verdicts that have changed since the last call, for the trace. Routine checks change none."""
+        decisions = tuple(self._decisions)
+        self._decisions.clear()
+        return decisions
 
     def run_turn(self, turn: GateTurn) -> None:
         """Take steps until a row ends the service's turn."""
         service = turn.service
         while True:
-            row = turn.row = self._table.find(service.state, turn).row
+            match = self._table.find(service.state, turn)
+            row = turn.row = match.row
+            if row.state == "due" and turn.due_job and row.id != service.verdict:
+                service.verdict = row.id
+                self._decisions.append(RowDecision(row.id, service.sid, match.true_facts))
             service.state = row.target
             for action in row.do:
                 self._table.actions[action](turn)

@@ -68,6 +68,8 @@ class LocalService(Struct):
     report: ServiceReport
     state: str = GATE.initial
     """In the gate table, as of the last selection of jobs."""
+    verdict: str = "gate.due.ready"
+    """The row of that table which has last let a due job pass, or has held it back."""
 
     job: Job | None = None
     """The job that has a worker. A service has at most one at a time."""

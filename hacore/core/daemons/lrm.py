@@ -65,6 +65,7 @@ from hacore.core.protocol.requests import (
     Outcome,
     Read,
     RequestGenerator,
+    RowsDecided,
     Sleep,
     Snapshot,
     Spawn,
@@ -201,6 +202,7 @@ class Lrm(Daemon):
         self._record_outcomes()
         if not self.job_facts.isdisjoint(facts):
             self.jobs.select_jobs(self.duties, self.now_s, self.round_start_s)
+            yield from self._trace_gate()
         if self.services.running or self.duties.records:
             self.last_busy_s = self.now_s
 
@@ -245,6 +247,11 @@ class Lrm(Daemon):
         self.round.retry_s = min(self.round_start_s + self.timing.round_s / 2, self.deadline.kill_at_s)
         if protocol.UPKEEP_READY in facts:
             self.jobs.select_upkeep(self.duties, self.now_s, self.round_start_s)
+            yield from self._trace_gate()
+
+    def _trace_gate(self) -> RequestGenerator[None]:
+        if decisions := self.jobs.gate.take_decisions():
+            yield RowsDecided(decisions)
 
     def _record_outcomes(self) -> None:
         ended = [news for news in self.jobs.outcomes if isinstance(news, Outcome)]
