@@ -64,7 +64,7 @@ def stop_units(units: str) -> Fault:
     def stop_engine(_: EngineCluster, machine: EngineMachine) -> Iterator[EngineMachine]:
         machine.run_ok(f"systemctl stop {units}")
         yield machine
-        machine.run_ok(f"systemctl start {units}")
+        machine.run_ok(f"systemctl reset-failed; systemctl start {units}")  # Docker allows three starts per minute
 
     return stop_engine
 

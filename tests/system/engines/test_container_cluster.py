@@ -113,3 +113,11 @@ def test_switch_learns_where_a_macvlan_container_has_moved(cluster: EngineCluste
     before = cluster.wait_for("the first port", find_port)
     cluster.a.operator.move("container:app", "b", timeout=MAX_WAIT_S)
     assert find_port() not in {"", before}
+
+
+def test_status_on_another_node_shows_the_last_output_of_a_container(cluster: EngineCluster, engine: str) -> None:
+    command = "sh -c 'until test -e /srv/crash; do sleep 0.2; done; echo no table $((6 * 7)); exit 1'"
+    settings = {"engine": engine, "image": IMAGE, "command": command, "options": "-v /srv/shared:/srv"}
+    cluster.add("container:app", set=settings)
+    (cluster.a.shared / "crash").touch()
+    cluster.wait_for_status(cluster.b, "the output", lambda status: "no table 42" in repr(status))
