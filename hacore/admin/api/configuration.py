@@ -66,8 +66,10 @@ class Configuration:
     """A copy of the documents that operators write. A cluster file determines all but the ``nodes``."""
 
     def __init__(self, snapshot: Snapshot) -> None:
-        self.settings, self.nodes = settings_of(snapshot), list(node_names_of(snapshot))
-        self.services, self.rules = dict(resources_of(snapshot)), dict(rules_of(snapshot))
+        self.settings = settings_of(snapshot)
+        self.nodes = list(node_names_of(snapshot))
+        self.services = dict(resources_of(snapshot))
+        self.rules = dict(rules_of(snapshot))
 
     def to_documents(self) -> dict[str, JSON]:
         return {

@@ -18,9 +18,11 @@ from hacore.admin.api.arguments import (
 from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
 from hacore.admin.api.cluster_settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.configuration import Configuration, Draft, read_valid
+from hacore.admin.api.control import follow
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import Mistakes, format_key, render_entries
 from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules, mask_entry
+from hacore.admin.api.service_edits import CHECK_TIMEOUT_S
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.api.write_path import Applied, conclude, is_outdated, warn_of_services, write_configuration
@@ -101,6 +103,8 @@ class FileEditor(StoreConnection):
         read_valid(self)  # an unreadable service would count as new, and could be started a second time
         with Mistakes(path) as mistakes:
             file = parse_tables(read_tables(path), mistakes)
+            if not dry_run:  # as in `add`
+                follow(self, partial(goals.finish_removals, file.services), CHECK_TIMEOUT_S)
             edit = partial(_merge_file, self.directory, file, mistakes, prune=prune, restart=restart)
             draft = write_configuration(self, edit, dry_run=dry_run, mistakes=mistakes)
         return _conclude_file(self, file, draft)

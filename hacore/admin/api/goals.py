@@ -294,9 +294,20 @@ def search_other_nodes(sid: str, view: ClusterView) -> Obstacles:
     status, record = view.manager, view.manager.services.get(sid)
     if "running" in reports_on_new_service(view.snapshot, status, sid).values():
         raise _make_failure(view, sid)
-    is_operating = any(key.startswith(heartbeat_key("")) for key in view.snapshot.documents) and status.disarm is None
-    if is_operating and (record is None or record.state == "new"):
+    if _is_operating(view) and (record is None or record.state == "new"):
         yield describe_wait(view, sid)
+
+
+def finish_removals(sids: Iterable[str], view: ClusterView) -> Obstacles:
+    """Wait until the master has forgotten removed services with these names, unless hacore does not run."""
+    for sid in sids:
+        if sid in view.manager.services and sid not in view.resources and _is_operating(view):
+            yield f"the cluster has not taken up the removal of {sid} yet"
+
+
+def _is_operating(view: ClusterView) -> bool:
+    has_heartbeat = any(key.startswith(heartbeat_key("")) for key in view.snapshot.documents)
+    return has_heartbeat and view.manager.disarm is None
 
 
 def admit_definition(sid: str, written: Resource, view: ClusterView) -> Obstacles:

@@ -122,6 +122,8 @@ class ServiceEditor(StoreConnection):
             new.services[sid] = wanted
             change_own_rules(new.rules, sid, options)
 
+        if not dry_run:  # otherwise the new service would inherit the reports about a removed one
+            follow(self, partial(goals.finish_removals, [sid]), check_timeout_s)
         draft = write_configuration(self, insert, dry_run=dry_run)
         added = draft.services[sid]
         if dry_run:

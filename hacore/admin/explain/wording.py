@@ -211,6 +211,7 @@ def describe_entry(history: ClusterHistory, entry: Entry) -> str:
 def _describe_change(entry: Entry) -> str:
     subject = entry.about.get("", "")
     if entry.event == "command":
+        # The stored form of a command is its words. 0.3.0 stores two steps of the setup in the same field.
         return subject if subject.startswith(("joined ", "restored ")) else f"ran `hacore {format_command(subject)}`"
     if entry.code is Cause.NODE_UPDATE:
         return f"ended {subject}" if entry.event == "removed" else f"began {subject}"

@@ -151,7 +151,7 @@ class StateMachine:
             raise TypeError(f"{cls.__name__} has no method for {', '.join(sorted(map(str, unbound)))}")
 
     def __init__(self, tables: Mapping[str, Table] | None = None) -> None:
-        """``tables``: variants of the tables, by name. Raises TypeError if a fact or action of one is unbound here."""
+        """Bind the table, or its variant in ``tables``. Raises TypeError if a fact or an action has no code here."""
         self.active_table = (tables or {}).get(self.table.name, self.table)
         if self.active_table is not self.table:
             self._refuse_unbound(self.active_table)

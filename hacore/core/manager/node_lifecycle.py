@@ -333,7 +333,7 @@ def explain_old_nodes(snapshot: Snapshot) -> str:
     if not (old := list_old_nodes(snapshot)):
         return ""
     return (
-        f"this version cannot work beside hacore 0.2.0, which has last run on {join_names(old)}; "
+        f"this version cannot work together with hacore 0.2.0, which has last run on {join_names(old)}; "
         "upgrade all nodes to 0.3.0 first"
     )
 

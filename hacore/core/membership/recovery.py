@@ -126,7 +126,10 @@ class _RecoverySteps(TakeoverSteps):
         self._steps[protocol.RECORD_RECOVERY] = self._record_recovery
 
     def _are_others_off(self) -> RequestGenerator[bool]:
-        """Raises RefusedError, with member and node started again, if another machine answers after the hold."""
+        """Return whether the other machines are off.
+
+        Raises RefusedError, with member and node started again, if another machine answers after the hold.
+        """
         if self._takeover.is_recovery_requested:
             try:  # a machine that has booted meanwhile may have reached the store
                 yield from _refuse_others(self._members)

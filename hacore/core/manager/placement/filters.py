@@ -552,7 +552,7 @@ class Placement(Struct, dict=True):
         ]
 
     def _leaving_rank(self, sid: str, node: str) -> tuple[bool, bool, int, bool, int, bool, str]:
-        """Of services that must not share a node, the one with the highest rank leaves it. Companions share a rank.
+        """Return the rank, which companions share. Of services that must not share a node, the highest leaves.
 
         The criteria: it can move; it prefers another node anyway; more services must be kept apart from it; it does not
         run yet; it has fewer companions there; it does not prefer this node. Otherwise the last by name leaves.

@@ -6,6 +6,7 @@ import pytest
 
 from hacore.core.documents.node_reports import COPIES_REPORT, PREREQUISITES_REPORT
 from hacore.core.documents.schema import MEMBERS, RULES, STATIC_STATS, STATUS, UPDATE, lrm_key, lrm_of
+from hacore.core.protocol.locks import heartbeat_key
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 ADD = "add proc:web --node node1 --command 'exec sleep 9'"
@@ -93,3 +94,16 @@ def test_service_inherits_nothing_from_a_node_that_is_off(cluster: FakeCluster) 
     assert not any(list_remains())
     cluster.put(PREREQUISITES_REPORT.key("node3"), {"proc:web": "new"})
     assert {"proc:web": "new"} in list_remains()
+
+
+@pytest.mark.parametrize("is_in_file", [False, True])
+def test_service_inherits_nothing_within_one_round_of_the_master(cluster: FakeCluster, is_in_file: bool) -> None:
+    cluster.run_ok(f"{ADD} --state stopped")
+    exported = cluster.write_file(cluster.run_ok("export"))
+    cluster.put(heartbeat_key("node1"), 1)
+    with cluster.run_master(online=REMAINING):
+        cluster.put(lrm_key("node3"), {"exits": {"proc:web": 1}})
+        cluster.run_ok("remove proc:web")
+        cluster.run_ok(f"apply {exported}" if is_in_file else ADD)
+    cluster.settle(REMAINING)
+    assert lrm_of(cluster.snapshot(), "node3").exits == {}
