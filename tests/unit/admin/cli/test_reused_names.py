@@ -100,6 +100,7 @@ def test_service_inherits_nothing_from_a_node_that_is_off(cluster: FakeCluster) 
 def test_service_inherits_nothing_within_one_round_of_the_master(cluster: FakeCluster, is_in_file: bool) -> None:
     cluster.run_ok(f"{ADD} --state stopped")
     exported = cluster.write_file(cluster.run_ok("export"))
+    cluster.settle()
     cluster.put(heartbeat_key("node1"), 1)
     with cluster.run_master(online=REMAINING):
         cluster.put(lrm_key("node3"), {"exits": {"proc:web": 1}})
