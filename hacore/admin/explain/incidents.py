@@ -91,7 +91,8 @@ def explain_node_past(history: ClusterHistory, node: str, is_marked: bool, now_s
 def _explain_absence(history: ClusterHistory, node: str, now_s: float) -> Incident | None:
     """Explain the last time that a node went offline. A node without services is not fenced for that."""
     for entry in reversed(history.find(node, "node_state")):
-        if entry.new_state == "unknown" and "fence" not in entry.states and not is_echo(history, entry):
+        is_absence = entry.new_state == "unknown" and "fence" not in entry.states
+        if is_absence and not (is_echo(history, entry) or _is_part_of_return(history, entry)):
             at_s = entry.since_s or entry.at_s
             return Incident(
                 f"It {entry.about.get('cause', SILENCE)} {format_moment(at_s, now_s)}.",
@@ -99,6 +100,15 @@ def _explain_absence(history: ClusterHistory, node: str, now_s: float) -> Incide
                 describe_course(history, [entry]),
             )
     return None
+
+
+def _is_part_of_return(history: ClusterHistory, absence: Entry) -> bool:
+    """Whether the node was taken for offline between a start of hacore and being online right after that start."""
+    # After an outage of the store, the master may notice a reset only now. That once hid the reason for the reset.
+    states = history.find(absence.node, "node_state")
+    returns_s = [entry.at_s for entry in states if entry.new_state == "online" and entry.revision > absence.revision]
+    starts_s = [entry.at_s for entry in history.find(absence.node, "node_started") if entry.at_s < absence.at_s]
+    return bool(returns_s and starts_s) and returns_s[0] < starts_s[-1] + START_DELAY_S
 
 
 # ------------------------------------------------------------------------------------------------------------ fencings
