@@ -53,7 +53,7 @@ from hacore.core.operations.driver import (
 )
 from hacore.linux import process_search
 from hacore.linux.process_search import command_line
-from hacore.services import engines, footprint
+from hacore.services import engines, footprint, holds
 from hacore.services.agent_log import log_action
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, describe_timeout, run
@@ -258,7 +258,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         """Search the container, Compose file or guest that the parameters name."""
         resource = _Resource(self, sid, config)
         workloads, parameters = resource.list_workloads(), resource.list_plain_parameters()
-        searches = [engines.check_starters(workloads)] if workloads else []
+        searches = [holds.check_starters(workloads)]
         if resource.program.name == "docker-compose":
             file = parameters.get("ymlfile", "docker-compose.yml")
             searches.append(engines.check_compose_file(parameters.get("dirpath", "/"), file))
@@ -330,7 +330,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         # A mount needs no such help: its agent has killed and unmounted what can be, and the rest belongs to others.
         if isinstance(check, AddressCheck):
             check.release(sid, resource.read_parameters())
-        wait_until(lambda: not footprint.find_held(resource.list_workloads()), LEFTOVER_S, POLL_INTERVAL_S)
+        wait_until(lambda: not holds.find_held(resource.list_workloads()), LEFTOVER_S, POLL_INTERVAL_S)
         return [Report("stopped", f"{resource.name} reports that it is stopped"), *resource.observe_remains(LEFTOVER_S)]
 
     def kill(self, sid: str, config: Config) -> Observations:
@@ -423,7 +423,7 @@ class _Resource:
             return [remaining]
         self.processes.forget()
         # The agents of containers report "not running" while their engine is down.
-        return [remaining, *self._observe_held(), *footprint.find_held(self.list_workloads()).values()]
+        return [remaining, *self._observe_held(), *holds.find_held(self.list_workloads()).values()]
 
     def observe_pinged_address(self) -> Observations:
         return self._observe_held() if self.agent in PINGING_AGENTS else []

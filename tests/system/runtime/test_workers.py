@@ -16,7 +16,7 @@ from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import WHOLE, ExitNotice, Health, Outcome, ProgressNotice
 from hacore.linux.process_search import find_process
 from hacore.node.runtime import workers
-from hacore.services import footprint, local_host
+from hacore.services import holds, local_host
 from hacore.services.proc import ProcessDriver
 from tests.support.waiting import wait_until
 from tests.system.runtime.worker_node import SLEEP, WorkerNode, install_agent
@@ -142,7 +142,7 @@ def test_failed_service_is_stopped_although_the_search_for_its_remains_fails(
     def fail(_: object) -> None:
         raise OSError("no answer")
 
-    monkeypatch.setattr(footprint, "find_held", fail)
+    monkeypatch.setattr(holds, "find_held", fail)
     assert (run_job(node, "watch", 1), node.calls()) == ("unknown", "monitor, stop")
     assert has_failed_cleanup(node)
 

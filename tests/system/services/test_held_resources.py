@@ -14,8 +14,8 @@ from uuid import uuid4
 import pytest
 
 from hacore.services import ocf
-from hacore.services.footprint import find_held
 from hacore.services.held_resources import MountCheck, explain_failed_unmount
+from hacore.services.holds import find_held
 from hacore.services.service_processes import ServiceProcesses
 from hacore.services.stable_names import read_file_system
 from hacore_lab.testing import ServiceBrokenError

@@ -16,7 +16,7 @@ import pytest
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup, find_cgroup
 from hacore.linux.netlink import find_orphaned_connections
-from hacore.services import engines, footprint
+from hacore.services import engines, footprint, holds, workloads
 from hacore.services.held_resources import MountCheck
 from hacore.services.pending_writes import find_hanging_mounts
 from tests.support.needs import needs, needs_fuse, require
@@ -52,7 +52,7 @@ def let_users_mount_fuse() -> None:
 def test_mount_of_a_user_is_no_hold(mount: str) -> None:
     with run_in_user_namespace(f"mount {mount} /mnt"):
         assert [MountCheck().find_holder("ocf:fs", parameters) for parameters in (SHARE, DISK)] == ["", ""]
-        assert not footprint.find_held(["mount:/mnt"])
+        assert not holds.find_held(["mount:/mnt"])
 
 
 @needs_fuse
@@ -61,12 +61,12 @@ def test_copy_of_a_real_mount_is_a_hold_but_a_look_alike_of_its_type_is_not() ->
     let_users_mount_fuse()
     with run_in_user_namespace(MOUNT_FUSE):
         assert not MountCheck().find_holder("ocf:fs", SHARE)
-        assert not footprint.find_held(["mount:/mnt"])
+        assert not holds.find_held(["mount:/mnt"])
     run_shell(MOUNT_FUSE.replace("/mnt", "/media").replace("data", "real"))
     with run_in_user_namespace("true") as pid:
         run_shell("umount -c /media")
         assert f"process {pid} " in MountCheck().find_holder("ocf:fs", {"device": "nas:/real", "directory": "/media"})
-        assert footprint.find_held(["mount:/media"])
+        assert holds.find_held(["mount:/media"])
 
 
 def test_bound_pidfd_of_a_user_is_no_hold() -> None:
@@ -76,7 +76,7 @@ def test_bound_pidfd_of_a_user_is_no_hold() -> None:
         run_in_user_namespace("true") as pid,
         patch.object(procfs, "read_mount_tables", return_value=[(pid, [pidfd])]),
     ):
-        assert not footprint.find_held(["mount:/mnt/data"])
+        assert not holds.find_held(["mount:/mnt/data"])
 
 
 @needs_fuse
@@ -121,7 +121,7 @@ def test_fuse_mount_of_a_user_delays_no_stop(tmp_path: Path) -> None:
 
 def test_address_of_a_user_is_no_hold() -> None:
     with run_in_user_namespace("ip address add 192.0.2.77/32 dev lo"):
-        assert not footprint.find_held(["address:192.0.2.77"])
+        assert not holds.find_held(["address:192.0.2.77"])
 
 
 def test_process_of_a_user_is_no_engine() -> None:
@@ -141,8 +141,8 @@ def test_unit_counts_by_its_control_group_and_not_by_names(parent: str, is_held:
     try:
         with run_in_user_namespace("printf aardvark-dns > /proc/$$/comm") as pid:
             (unit / "cgroup.procs").write_text(str(pid))
-            with patch.object(footprint, "find_root", return_value=root):
-                assert bool(footprint.find_held(["unit:job.service"])) == is_held
+            with patch.object(workloads, "find_root", return_value=root):
+                assert bool(holds.find_held(["unit:job.service"])) == is_held
     finally:
         ControlGroup(root).remove()
 
