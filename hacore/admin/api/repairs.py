@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from hacore.admin.api.arguments import require_node
 from hacore.admin.api.change_checks import ChangeChecks
 from hacore.admin.api.configuration import READ_KEYS, Draft
+from hacore.admin.api.setting_text import SettingText, parse_document_text
 from hacore.admin.api.store_access import StoreConnection, read_unchecked, update
 from hacore.admin.explain.cluster_view import list_replicas
 from hacore.admin.explain.document_repair import (
@@ -75,12 +76,14 @@ class Documents:
 
         ``stats/static`` and ``stats/dynamic`` can also be created.
         """
+        seen = read_unchecked(self._store)
+        if isinstance(value, SettingText):
+            value = parse_document_text(key, seen[key].value, path, str(value))
         if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
             raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
         kind = find_entry(key)
         repair = kind.repair if kind else Repair.DELETE
         is_deletion = not path and value is REMOVED
-        seen = read_unchecked(self._store)
         if repair is Repair.NONE or (repair is Repair.DELETE and not is_deletion):
             raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
         refuse_masks(value, key, *path)

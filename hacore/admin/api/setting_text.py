@@ -1,4 +1,4 @@
-"""Parses the value of ``--set KEY=VALUE`` by the type that the driver has declared for the key."""
+"""Parses the value of ``--set`` by the type that the driver or the document has declared for the key."""
 
 from __future__ import annotations
 
@@ -10,7 +10,12 @@ from typing import Annotated, Any, Union, get_args, get_origin
 import msgspec
 
 from hacore.admin.api.file_words import list_type_fields
+from hacore.admin.explain.document_repair import check_document, get_part, replace_part
+from hacore.core.documents.schema import RESOURCES
+from hacore.core.errors import NotFoundError
 from hacore.core.protocol.requests import JSON
+from hacore.node.stores.encoding import parse_json
+from hacore.services.group import is_group, name_member
 
 
 class SettingText(str):
@@ -39,6 +44,35 @@ def parse_setting_text(sid: str, path: Sequence[str], text: str) -> JSON:
     if isinstance(value, int | float) and json.dumps(value) == text:
         return value
     return text
+
+
+def parse_document_text(key: str, document: JSON, path: tuple[str, ...], text: str) -> JSON:
+    """Return the value for a part of a stored document: the JSON in the text, unless only a text fits there.
+
+    Raises NotFoundError for the settings of a service that does not exist.
+    """
+    try:
+        value = parse_json(text)
+    except (ValueError, RecursionError):
+        return text
+    if key == RESOURCES and path[1:2] == ("config",) and path[2:]:
+        return _parse_config_text(path[0], get_part(document, path[:2]), path[2:], text)
+    try:
+        invalid_as_text = check_document(key, replace_part(document, path, text))
+        invalid_as_json = check_document(key, replace_part(document, path, value))
+    except NotFoundError:  # the caller creates the part, or reports that it is missing
+        return value
+    return text if len(invalid_as_text) < len(invalid_as_json) else value
+
+
+def _parse_config_text(sid: str, config: JSON, path: Sequence[str], text: str) -> JSON:
+    """Return the value for a part of a service's settings. Those of a group have a section per member."""
+    members = config.get("members") if isinstance(config, dict) else None
+    if is_group(sid) and isinstance(members, list) and path[1:]:
+        for member in map(str, members):
+            if name_member(member) == path[0]:
+                return parse_setting_text(member, path[1:], text)
+    return parse_setting_text(sid, path, text)
 
 
 def _find_type(sid: str, path: Sequence[str]) -> Any:

@@ -21,6 +21,7 @@ from hacore.admin.api.file_keys import make_schema
 from hacore.admin.api.file_text import ClusterFileError, Mistakes
 from hacore.admin.api.file_words import OWN_RULES, store_rule
 from hacore.admin.api.redundancy import simulate_failures
+from hacore.admin.api.setting_text import SettingText
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import Wait, open_cluster, report
 from hacore.admin.cli.completion import OptionalService, complete_service
@@ -60,7 +61,6 @@ from hacore.core.documents.rules import CheckOfNode, describe_rule
 from hacore.core.documents.schema import dump
 from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
-from hacore.node.stores.encoding import parse_json
 
 
 @command
@@ -398,9 +398,8 @@ def document(
         part = documents.read(key, path, secrets=secrets)
         print_answer(DocumentPart(part), [format_json(part)])
     else:
-        with suppress(ValueError, RecursionError):  # then it is a text
-            value = parse_json(value)
-        print_answer(Change(changed=documents.replace(key, path, value)), [f"{' '.join((key, *path))}: replaced"])
+        has_changed = documents.replace(key, path, SettingText(value))
+        print_answer(Change(changed=has_changed), [f"{' '.join((key, *path))}: replaced"])
 
 
 @command

@@ -146,3 +146,23 @@ def test_statistics_can_be_created(cluster: FakeCluster, key: str, field: str) -
     value = {"nodes": {"node1": {field: 1024, field.replace("mem", "cpu"): 2}}}
     cluster.run_ok(f"cluster document {key} --set", json.dumps(value))
     assert cluster.value(key) == value
+
+
+@pytest.mark.parametrize(
+    ("place", "text", "value"),
+    [
+        ("proc:a comment", "1.10", "1.10"),
+        ("proc:a max_restart", "3", 3),
+        ("proc:a config environment PORT", "8080", "8080"),
+        ("proc:a config stop_timeout_s", "30", 30),
+        ("group:g config db environment PORT", "8080", "8080"),
+    ],
+)
+def test_value_is_parsed_by_the_type_of_its_key(cluster: FakeCluster, place: str, text: str, value: JSON) -> None:
+    config = {"command": "sleep 9", "environment": {}}
+    group = {"members": ["proc:db"], "db": config}
+    cluster.put(
+        RESOURCES, {"proc:a": {"node": "node1", "config": config}, "group:g": {"node": "node1", "config": group}}
+    )
+    cluster.run_ok(f"cluster document resources {place} --set", text)
+    assert json.loads(cluster.run_ok(f"cluster document resources {place} --secrets")) == value
