@@ -25,6 +25,8 @@ _SOCK_DESTROY, _ANY = 21, 0xFFFFFFFF
 _RTM_GETADDR, _IFA_ADDRESS, _IFA_LOCAL, _IFA_CACHEINFO, _IFA_F_PERMANENT, _RT_SCOPE_LINK = 22, 1, 2, 6, 0x80, 253
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _ESTABLISHED = 4, 20, 1 << 1
 _SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0, 2, 7
+_IFA_F_SECONDARY, _IFA_F_DADFAILED, _IFA_F_TENTATIVE = 0x01, 0x08, 0x40
+_RTM_GETLINK, _IFLA_ADDRESS, _IFLA_IFNAME, _IFF_LOWER_UP = 18, 1, 3, 0x10000
 _ADDRESS_BYTES = {socket.AF_INET: 4, socket.AF_INET6: 16}
 
 
@@ -39,6 +41,24 @@ class InterfaceAddress(Struct, frozen=True):
     can_expire: bool
     created: int
     """When it was added, in ticks since the boot. The kernel lists only IPv4 addresses in that order."""
+    is_primary: bool
+    """Whether it is the first IPv4 address of its subnet on that interface."""
+    is_tentative: bool
+    """Whether IPv6's duplicate address detection has not passed yet."""
+    is_duplicate: bool
+    """Whether that detection has found the address on another machine."""
+
+
+class Link(Struct, frozen=True):
+    """A network interface."""
+
+    index: int
+    name: str
+    has_carrier: bool
+    """Whether it is up, and has a carrier."""
+    hardware_type: int
+    """One of the constants ARPHRD in linux/if_arp.h."""
+    hardware_address: bytes
 
 
 class UnixServer(Struct, frozen=True):
@@ -79,8 +99,31 @@ def list_all_addresses() -> list[InterfaceAddress]:
             can_expire = not flags & _IFA_F_PERMANENT
             is_static = not can_expire and scope < _RT_SCOPE_LINK
             created = int.from_bytes(attributes.get(_IFA_CACHEINFO, b"")[8:12], sys.byteorder)
-            addresses.append(InterfaceAddress(ip, prefix_length, interface, is_static, can_expire, created))
+            address = InterfaceAddress(
+                ip,
+                prefix_length,
+                interface,
+                is_static,
+                can_expire,
+                created,
+                is_primary=family == socket.AF_INET and not flags & _IFA_F_SECONDARY,
+                is_tentative=bool(flags & _IFA_F_TENTATIVE),
+                is_duplicate=bool(flags & _IFA_F_DADFAILED),
+            )
+            addresses.append(address)
     return sorted(addresses, key=lambda it: it.interface)
+
+
+def read_links() -> dict[int, Link]:
+    """Return all interfaces by their indexes."""
+    links = {}
+    for message in ask_kernel(socket.NETLINK_ROUTE, _RTM_GETLINK, bytes(16)):
+        hardware_type, index, flags = struct.unpack_from("2xHiI", message)
+        attributes = parse_attributes(message[16:])
+        name = os.fsdecode(attributes[_IFLA_IFNAME].rstrip(b"\0"))
+        has_carrier = bool(flags & _IFF_LOWER_UP)
+        links[index] = Link(index, name, has_carrier, hardware_type, attributes.get(_IFLA_ADDRESS, b""))
+    return links
 
 
 @share_calls

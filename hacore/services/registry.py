@@ -23,6 +23,7 @@ from hacore.services.group import is_group, list_members
 BUILT_IN_TYPES = {
     "container": "hacore.services.container:ContainerDriver",
     "drbd": "hacore.services.drbd:DrbdDriver",
+    "ip": "hacore.services.ip:IpDriver",
     "libvirt": "hacore.services.libvirt:LibvirtDriver",
     "ocf": "hacore.services.ocf:OcfDriver",
     "proc": "hacore.services.proc:ProcessDriver",

@@ -31,6 +31,7 @@ EXAMPLES: dict[str, tuple[str, Config]] = {
             "parameters": {"binfile": "/bin/sleep", "cmdline_options": "1000", "pidfile": "/run/it.pid"},
         },
     ),
+    "ip": ("ip:it", {"ip": "127.0.0.50/8"}),
     "group": ("group:it", {"members": ["unit:it", "proc:app"], "app": {"command": "exec sleep 1000"}}),
     "vm": ("vm:100", {}),
     "ct": ("ct:101", {}),
@@ -64,6 +65,13 @@ class TestBuiltInTypes(DriverContract):
                 config,
                 lambda: get("pve").state(sid) != "stopped",
                 lambda: get("pve").write(f"state.{sid[3:]}", "stopped"),
+            )
+        if sid.startswith("ip:"):
+            return ExampleService(
+                sid,
+                config,
+                lambda: get("machine").run("ip", "-oneline", "address", "show", "to", "127.0.0.50").stdout,
+                lambda: get("machine").run("ip", "address", "delete", config["ip"], "dev", "lo"),
             )
         return ExampleService(
             sid,

@@ -1,0 +1,239 @@
+"""Services of type ``ip``: a virtual IP address, which iproute2 adds to the interface that is in its subnet.
+
+The monitor asks only the kernel, and runs no program. Of what the agent IPaddr2 does besides adding the address:
+
+- kept: finding the interface, the broadcast address, waiting for IPv6's duplicate address detection, and announcing
+  the address to the neighbors;
+- added: a link without carrier is a failure; the stop searches all interfaces; an IPv6 address is not chosen as the
+  source of new connections; and the removal of an IPv4 address leaves the others of its subnet;
+- left out: bringing the link up, which would undo an operator's decision; and the options that are off by default, such
+  as labels, network namespaces, load sharing, LVS and the search for IPv4 duplicates.
+"""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import suppress
+from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
+from pathlib import Path
+from typing import Annotated, TypeAlias
+
+from msgspec import Meta
+
+from hacore.core.evidence.observations import HeldResource, Observations, Report
+from hacore.core.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    Killable,
+    NotProvisionedError,
+    ServiceError,
+    Starters,
+    StartRefusedError,
+    Uses,
+)
+from hacore.linux import netlink
+from hacore.linux.neighbors import announce
+from hacore.linux.netlink import InterfaceAddress, Link
+from hacore.services.execution import pause, wait_until
+from hacore.services.execution.helper_process import run
+from hacore.services.settings import TypeSettings
+
+VirtualAddress: TypeAlias = IPv4Interface | IPv6Interface
+
+CALL_TIMEOUT_S = 10.0
+SUBNET_WAIT_S = 3.0
+"""How long a start waits for an interface in the subnet. A network manager that has removed the virtual address may
+just be renewing the node's own."""
+DETECTION_WAIT_S = 10.0
+"""How long a start waits for IPv6's duplicate address detection, which takes up to 2 s by default."""
+POLL_INTERVAL_S = 0.05
+ANNOUNCEMENTS = 3
+ANNOUNCEMENT_PAUSE_S = 0.2
+_FORMAT = "ADDRESS/PREFIX, such as 10.0.0.50/24"
+
+
+class IpSettings(TypeSettings, frozen=True):
+    """The settings of an ``ip`` service."""
+
+    ip: Annotated[str, Meta(description=_FORMAT)]
+
+
+def _parse_address(sid: str, config: Config) -> VirtualAddress:
+    """Return the configured address with its prefix. Raises :class:`ServiceError`."""
+    text = IpSettings.get(sid, config, "ip")
+    if "/" in text and "%" not in text:
+        with suppress(ValueError):
+            return ip_interface(text)
+    raise ServiceError(f"'{text}' is not {_FORMAT}", sid)
+
+
+class IpDriver(Inspectable, Killable):
+    """Manages the virtual addresses of one node."""
+
+    usage = (
+        "ip:NAME         a virtual IP address, on the interface that is in its subnet",
+        "  --ip ADDRESS/PREFIX",
+    )
+    settings = (IpSettings,)
+    is_identified_by_config = True
+    stop_timeout_s = CALL_TIMEOUT_S
+    can_continue_elsewhere = False
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` for a malformed address, or one that no host can have."""
+        IpSettings.parse(sid, config)
+        address = _parse_address(sid, config)
+        network = address.network
+        has_reserved_addresses = network.prefixlen < network.max_prefixlen - 1
+        if has_reserved_addresses and address.ip in {network.network_address, network.broadcast_address}:
+            advice = "choose a free address of that network"
+            raise ServiceError(f"{address.ip} is reserved in {network}", sid, advice=advice)
+        if address.ip.is_multicast or address.ip.is_unspecified or address.ip.is_link_local:
+            advice = "choose a free address in a subnet of the nodes"
+            raise ServiceError(f"{address.ip} is a multicast, link-local or unspecified address", sid, advice=advice)
+
+    @staticmethod
+    def describe_uses(sid: str, config: Config) -> Uses:
+        """Return the address, spelled as for the agent IPaddr2."""
+        return Uses([str(_parse_address(sid, config).ip)])
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        return Containment(True, "the kernel shows whether its address is released")
+
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Check that iproute2 is installed, and that one interface is in the subnet and has a link."""
+        if not shutil.which("ip"):
+            raise NotProvisionedError("the program ip is missing", sid, advice="install iproute2")
+        _select_link(sid, _parse_address(sid, config))
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search nothing: an address that a network manager or keepalived adds is found as a second copy."""
+        return Starters((), managed=(f"address:{_parse_address(sid, config).ip}",))
+
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return whether any interface has the address, and whether clients can reach it there."""
+        address = _parse_address(sid, config)
+        held = _find_instances(address)
+        if not held:
+            return [Report("stopped", f"no interface has the address {address.ip}"), HeldResource("")]
+        subnet_links = _list_subnet_links(address)
+        for instance, link in held.items():
+            if failure := _find_failure(instance, link, subnet_links):
+                return [failure, HeldResource(f"{address.ip} is configured on {link.name}")]
+        return [Report("running", f"{address.ip} is configured")]
+
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Return whether any interface has the address. Without a link it is a second copy all the same."""
+        if _find_instances(_parse_address(sid, config)):
+            return [Report("running", "its address is configured")]
+        return [Report("stopped")]
+
+    def start(self, sid: str, config: Config) -> None:
+        """Add the address, wait until it is usable, and announce it."""
+        address = _parse_address(sid, config)
+        wait_until(lambda: bool(_list_subnet_links(address)), SUBNET_WAIT_S, POLL_INTERVAL_S)
+        try:
+            link = _select_link(sid, address)
+        except NotProvisionedError as problem:
+            raise StartRefusedError(problem.reason) from problem
+        if not _find_instances(address):
+            # A later IPv4 address of a subnet is secondary, and so no source. In IPv6, only a deprecated one is none.
+            options = ("broadcast", "+") if isinstance(address, IPv4Interface) else ("preferred_lft", "0")
+            _run_ip(sid, "add", str(address), *options, "dev", link.name)
+        _await_detection(sid, address, link)
+        announce(address.ip, link)
+        for _ in range(ANNOUNCEMENTS - 1):
+            pause(ANNOUNCEMENT_PAUSE_S)
+            announce(address.ip, link)
+
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
+        """Remove the address from all interfaces, whatever its prefix is there."""
+        for instance, link in _find_instances(_parse_address(sid, config)).items():
+            if instance.is_primary:
+                _keep_secondaries(link.name)
+            _run_ip(sid, "delete", f"{instance.ip}/{instance.prefix_length}", "dev", link.name)
+        return self.observe(sid, config)
+
+    def kill(self, sid: str, config: Config) -> Observations:
+        return self.stop(sid, config, 0)
+
+
+def _find_instances(address: VirtualAddress) -> dict[InterfaceAddress, Link]:
+    """Return the address, with any prefix, on each interface that has it."""
+    instances = [found for found in netlink.list_all_addresses() if ip_address(found.ip) == address.ip]
+    links = netlink.read_links() if instances else {}
+    # An interface that was deleted between the two requests has taken its addresses with it.
+    return {found: links[found.interface] for found in instances if found.interface in links}
+
+
+def _list_subnet_links(address: VirtualAddress) -> set[int]:
+    """Return the indexes of the interfaces that have another address in the narrowest subnet around this one."""
+    by_prefix: dict[int, set[int]] = {}
+    for found in netlink.list_all_addresses():
+        other = ip_interface((found.ip, found.prefix_length))
+        if other.ip == address.ip:
+            continue
+        if address.ip in other.network:
+            by_prefix.setdefault(found.prefix_length, set()).add(found.interface)
+        elif other.ip in address.network:  # DHCPv6 assigns single addresses, without their prefix
+            by_prefix.setdefault(0, set()).add(found.interface)
+    return by_prefix[max(by_prefix)] if by_prefix else set()
+
+
+def _select_link(sid: str, address: VirtualAddress) -> Link:
+    """Return the interface for the address. Raises :class:`NotProvisionedError` unless there is one, with a link."""
+    indexes = _list_subnet_links(address)
+    links = [link for link in netlink.read_links().values() if link.index in indexes]
+    if not links:
+        advice = "give the node an address in that subnet, or correct the virtual one; see `ip -brief address`"
+        raise NotProvisionedError(f"no interface is in the subnet of {address}", sid, advice=advice)
+    if len(links) > 1:
+        names = " and ".join(link.name for link in links)
+        advice = "keep only one of them in it, or name one to the agent IPaddr2"
+        raise NotProvisionedError(f"the interfaces {names} are in the subnet of {address}", sid, advice=advice)
+    if failure := _check_carrier(links[0]):
+        raise NotProvisionedError(failure.text, sid, advice=failure.advice)
+    return links[0]
+
+
+def _check_carrier(link: Link) -> Report | None:
+    if link.has_carrier:
+        return None
+    return Report("failed", f"{link.name} has no link", f"see `ip link show {link.name}`")
+
+
+def _find_failure(instance: InterfaceAddress, link: Link, subnet_links: set[int]) -> Report | None:
+    """Return why clients cannot reach an address that the link has; None if they can."""
+    if instance.is_duplicate:
+        return Report("failed", f"another machine has {instance.ip}", "remove it there, or choose a free address")
+    if subnet_links and link.index not in subnet_links:
+        return Report("failed", f"{instance.ip} is on {link.name}, which is not in its subnet")
+    return _check_carrier(link)
+
+
+def _await_detection(sid: str, address: VirtualAddress, link: Link) -> None:
+    """Wait until the kernel has found no other machine with the address. Raises :class:`ServiceError`."""
+
+    def is_decided() -> bool:
+        return all(found.is_duplicate or not found.is_tentative for found in _find_instances(address))
+
+    if not wait_until(is_decided, DETECTION_WAIT_S, POLL_INTERVAL_S):
+        text = f"the duplicate address detection on {link.name} has not finished within {DETECTION_WAIT_S:g} s"
+        raise ServiceError(text, sid, advice=f"see `ip address show {link.name}`")
+    for instance, holder in _find_instances(address).items():
+        if failure := _find_failure(instance, holder, {link.index}):
+            raise ServiceError(failure.text, sid, advice=failure.advice)
+
+
+def _keep_secondaries(interface: str) -> None:
+    """Keep the kernel from removing all other IPv4 addresses of a subnet together with its primary one."""
+    # After a loss of carrier, systemd-networkd adds the node's own address again, as a secondary of the virtual one.
+    with suppress(OSError):  # the address must go in any case, or it would be on two nodes
+        Path("/proc/sys/net/ipv4/conf", interface, "promote_secondaries").write_text("1")
+
+
+def _run_ip(sid: str, *arguments: str) -> None:
+    command = ("ip", "address", *arguments)
+    run(sid, command, CALL_TIMEOUT_S).require_success(" ".join(command), sid)
