@@ -29,7 +29,6 @@ from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import worker_table as protocol
 
 _END_EVENTS = {
-    ("starting", "success"): "service_started",
     ("stopping", "success"): "service_stopped",
     ("stopping", "down"): "service_stopped",
     ("stopping", "stuck"): "stop_failed",
@@ -108,9 +107,17 @@ class Worker(StateMachine):
                 yield from self._emit("start_given_up", tries=self.job.tries)
         elif self.state == "down" and is_expected.get(last_state):
             return
+        elif self.state == "success" and self._is_start_complete(last_state):
+            yield from self._emit("service_started")
         elif kind := _END_EVENTS.get((last_state, self.state)):
             emit = self._emit_move if kind in {"move_finished", "move_failed"} else self._emit
             yield from emit(kind)
+
+    def _is_start_complete(self, last_state: str) -> bool:
+        # A start outlasts its worker if a part awaits its first health check, or is slow. A later check completes it.
+        if last_state == "starting":
+            return not self.observation.is_starting
+        return self.job.wants_running and self.observation.completes_start
 
     def _emit(self, kind: str, **about: JSON) -> RequestGenerator[None]:
         return ask(EmitEvent(kind, {"sid": self.job.sid} | about))

@@ -615,6 +615,10 @@ class Observation(Immutable):
     """What has appeared on the node during its starts, and is not known to have ended; None if that is unknown."""
     is_aborted: bool = False
     """See :attr:`Outcome.is_aborted`."""
+    is_starting: bool = False
+    """Whether it counts as running, although a part is still being started, or waits for an earlier one."""
+    completes_start: bool = False
+    """Whether this is the first probe since the service's start that finds all parts running."""
 
 
 class Probe(Request[Observation]):

@@ -218,7 +218,17 @@ class JobOperations:
             return Observation("broken")
         if self._job.wants_running and not self._has_changed and supervisor.is_start_due():
             return Observation("broken", is_repairable=is_repairable)
-        return Observation("broken" if self._needs_stop(supervisor) or supervisor.parts[0].has_ended else "running")
+        if self._needs_stop(supervisor) or supervisor.parts[0].has_ended:
+            return Observation("broken")
+        return self._conclude_running(supervisor)
+
+    def _conclude_running(self, supervisor: Supervisor) -> Observation:
+        """Return the state of a service that counts as running, and note the end of its start."""
+        if not all(part.is_up for part in supervisor.parts):
+            return Observation("running", is_starting=True)
+        completes_start = supervisor.is_start_unfinished
+        supervisor.is_start_unfinished = False
+        return Observation("running", completes_start=completes_start)
 
     def _needs_stop(self, supervisor: Supervisor) -> bool:
         """Whether a part is unknown, and a stop may end that. Raises :class:`ServiceError` if it may not."""
@@ -267,7 +277,10 @@ class JobOperations:
         """Start the service, or for :class:`RestartMembers` repair it. A failure shows in the next probe."""
         self._has_changed = True
         supervisor = self._supervise(self._select_config(request.config))
-        needs_barrier = isinstance(request, RestartMembers) and self._job.shared_storage
+        is_repair = isinstance(request, RestartMembers)
+        if not is_repair:
+            supervisor.is_start_unfinished = True
+        needs_barrier = is_repair and self._job.shared_storage
         ports = self._host.list_server_ports() if needs_barrier else None
         service = supervisor.service
         yield from supervisor.change(

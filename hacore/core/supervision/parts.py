@@ -317,6 +317,8 @@ class PartMachine(StateMachine):
         elif problem := self.problem:
             state = checks.STUCK if self.state == "stuck" else checks.FAILED
             reason = problem.reason
+        elif self.state == "unknown" and not self.is_recorded and self.name != WHOLE:
+            return Health(checks.WAITING)  # a new LRM must not report a group as ready before it has found this member
         else:
             published = _PUBLISHED_STATES.get(self.state)
             return Health(published) if published else None
@@ -342,6 +344,8 @@ class Supervisor:
         """By part: the timeout of its stop in the current request."""
         self.record_id = job.request_id
         """The request id in the service's record, under which reports are published. It may be newer than the job's."""
+        self.is_start_unfinished = False
+        """Whether a worker has started the service, and no probe has found all its parts running since."""
         self._published: Mapping[str, Health] = {}
         self._action_published_for = ""
         """The :attr:`record_id` at the last report, if that had a slow action."""
