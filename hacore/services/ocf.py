@@ -3,8 +3,11 @@
 An agent is a program that is called with an action and answers by its exit code; its settings are in the environment
 (github.com/ClusterLabs/OCF-spec). For ``monitor``, 0 and 8 (promoted), and the degraded variants of both, 190 and 191,
 mean that the service runs; 7 means that it does not. With 1 and 9 the service has failed: parts of it may run until it
-is stopped. With any other code the state is unknown. Agents are less strict about "not running" in a probe (interval
-0), so they are called as for a recurring monitor.
+is stopped. With any other code the state is unknown.
+
+As under Pacemaker, ``monitor`` is a *probe* (interval 0) wherever the service is not expected to run. Some agents, such
+as LVM-activate, report "not running" only then. Agents are less strict in a probe, so a service that was started or
+found here gets recurring monitors until its stop has succeeded.
 
 Many agents report "not running" or "stopped" also when they cannot find out: the configuration is gone, or no process
 can be started. IPv6addr reports "running" if another node has the address. So the kernel has the last word. Agents run
@@ -153,6 +156,8 @@ LEFTOVER_S = 3.0
 POLL_INTERVAL_S = 0.2
 TERMINATE_S = 10.0
 """Time from SIGTERM to SIGKILL for processes that the agent has left behind."""
+AGENT_UMASK = 0o026
+"""That of Pacemaker. With the daemons' own, other users could not enter the directories above a new mount point."""
 
 NOT_INSTALLED, NOT_RUNNING = 5, 7
 RUNNING_CODES = {0, 8, 190, 191}
@@ -192,6 +197,8 @@ class OcfSettings(TypeSettings, frozen=True):
     parameters: Annotated[dict[_ParameterName, _ParameterValue], Meta(description="a map of names to values")] = field(
         default_factory=dict
     )
+    instance: Annotated[str, Meta(pattern=r"\A[^\s/]+\Z", description="a name without spaces and slashes")] = ""
+    """The name by which the agent identifies the service; by default that in its id."""
     start_timeout_s: Seconds = 60.0
     monitor_timeout_s: Seconds = 20.0
     check_level: Annotated[Literal[0, 10, 20, "0", "10", "20"], Meta(description="0, 10 or 20")] = 0
@@ -201,13 +208,12 @@ class OcfSettings(TypeSettings, frozen=True):
 
 
 class OcfDriver(Inspectable, Killable, Packaged):
-    """Manages the ``ocf`` services of one node. Agents identify a service by its name, without ``ocf:``, and
-    parameters."""
+    """Manages the ``ocf`` services of one node. Agents identify a service by its instance name and its parameters."""
 
     usage = (
         "ocf:NAME        a resource of an OCF agent (Debian: resource-agents)",
         "  agent=PROVIDER:AGENT, parameters.NAME; start_timeout, monitor_timeout,",
-        "  check_level, require_link=INTERFACE, validate",
+        "  check_level, instance, require_link=INTERFACE, validate",
     )
     settings = (OcfSettings,)
     is_identified_by_config = True
@@ -226,7 +232,10 @@ class OcfDriver(Inspectable, Killable, Packaged):
         """Return the address, disk or directory that the agent's parameters name."""
         parameters = {name: _spell(value) for name, value in OcfSettings.get(sid, config, "parameters").items()}
         agent = agent_id(sid, config)
-        exclusive = list_agent_uses(agent, _instance_name(sid), parameters)
+        instance = _instance_name(sid, config)
+        exclusive = list_agent_uses(agent, instance, parameters)
+        if f"ocf:{instance}" != sid:  # a service with that id or that instance would share the agent's state files
+            exclusive.append(f"ocf:{instance}")
         # Two services may mount one share on the same directory, and the agent cannot tell which of them has.
         check = CHECKS.get(agent)
         return Uses(exclusive, [sid, *exclusive, check.name_hold(parameters)] if check else ())
@@ -268,25 +277,16 @@ class OcfDriver(Inspectable, Killable, Packaged):
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the answer of the action ``monitor``, and unless the service runs, all that the kernel shows."""
-        resource = _Resource(self, sid, config)
-        if resource.is_being_started():
-            return [PendingStart()]
-        if lack := resource.explain_missing_agent():
-            return [Report("missing", lack), resource.processes.observe()]
-        report = resource.monitor()
-        if report.state == "running":
-            observations: Observations = [report, *resource.observe_pinged_address(), *resource.observe_link()]
-            if judge_end(observations).answer is NO:
-                return observations
-        try:
-            return [report, *resource.observe_remains(LEFTOVER_S if report.state == "stopped" else 0.0)]
-        except (ServiceError, OSError) as problem:  # a failure that the agent has reported still counts
-            return [report, observe_error(sid, problem)]
+        return _Resource(self, sid, config).observe(is_probe=False)
+
+    def observe_unstarted(self, sid: str, config: Config) -> Observations:
+        """Return the same for a probe."""
+        return _Resource(self, sid, config).observe(is_probe=True)
 
     def glance(self, sid: str, config: Config) -> Observations:
-        """Return the answer of ``monitor``, without the searches for remains, which scan all processes."""
+        """Return the answer of a probe, without the searches for remains, which scan all processes."""
         resource = _Resource(self, sid, config)
-        report = resource.monitor()
+        report = resource.monitor(is_probe=True)
         return [report, *resource.observe_pinged_address()] if report.state == "running" else [report]
 
     def start(self, sid: str, config: Config) -> None:
@@ -337,7 +337,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
         if (survivors := ServiceProcesses(self.home, sid).kill()).found:
             return [survivors]
-        return [*self.stop(sid, config, find_stop_timeout_s(self, config)), *self.observe(sid, config)]
+        return [*self.stop(sid, config, find_stop_timeout_s(self, config)), *self.observe_unstarted(sid, config)]
 
 
 class _Resource:
@@ -380,7 +380,7 @@ class _Resource:
         """Return the container, Compose project or guest that the parameters name, of an agent of any provider."""
         name, parameters = self.program.name, self.list_plain_parameters()
         if name in engines.ENGINES:
-            container = parameters.get("container") or parameters.get("name") or _instance_name(self.sid)
+            container = parameters.get("container") or parameters.get("name") or _instance_name(self.sid, self.config)
             return [f"container:{container}"]
         if name == "docker-compose":
             return [f"container:{Path(parameters.get('dirpath', '')).name.lower()}"]
@@ -388,6 +388,21 @@ class _Resource:
         return [f"guest:{guest}"] if guest else []
 
     # ------------------------------------------------------------------------------------------------------ observing
+
+    def observe(self, *, is_probe: bool) -> Observations:
+        if self.is_being_started():
+            return [PendingStart()]
+        if lack := self.explain_missing_agent():
+            return [Report("missing", lack), self.processes.observe()]
+        report = self.monitor(is_probe=is_probe)
+        if report.state == "running":
+            observations: Observations = [report, *self.observe_pinged_address(), *self.observe_link()]
+            if judge_end(observations).answer is NO:
+                return observations
+        try:
+            return [report, *self.observe_remains(LEFTOVER_S if report.state == "stopped" else 0.0)]
+        except (ServiceError, OSError) as problem:  # a failure that the agent has reported still counts
+            return [report, observe_error(self.sid, problem)]
 
     def explain_missing_agent(self) -> str:
         return "" if self.program.exists() else f"cannot run {self.program}: No such file or directory"
@@ -401,9 +416,10 @@ class _Resource:
         starters = (it for it in process_search.list_session_leaders() if command_line(it)[-2:] == command)
         return bool(self.processes.select_marked(filter(process_search.is_from_trusted_user, starters)))
 
-    def monitor(self) -> Report:
+    def monitor(self, *, is_probe: bool) -> Report:
+        timeout_s = OcfSettings.get_timeout_s(self.config, "monitor_timeout_s")
         try:
-            result = self.run_action("monitor", OcfSettings.get_timeout_s(self.config, "monitor_timeout_s"))
+            result = self.run_action("monitor", timeout_s, is_probe=is_probe)
         except HelperTimeoutError as problem:
             if self.agent in ENGINE_AGENTS:
                 raise
@@ -459,16 +475,17 @@ class _Resource:
         error = NotInstalledError if result.code == NOT_INSTALLED else kind
         return error(f"{text}: {_failure_reason(result)}", self.sid, output=result.last_lines)
 
-    def run_action(self, action: str, timeout_s: float) -> ProcessResult:
+    def run_action(self, action: str, timeout_s: float, *, is_probe: bool = False) -> ProcessResult:
         sid, processes, is_start = self.sid, self.processes, action == "start"
         if lack := self.explain_missing_agent():
             raise NotInstalledError(lack, sid)
-        variables = make_agent_environment(sid, self.program, self.read_parameters(), self._node)
+        variables = make_agent_environment(sid, self.config, self.read_parameters(), self._node)
         variables |= processes.read_mark()
         variables["OCF_RESKEY_CRM_meta_timeout"] = f"{timeout_s * 1000:.0f}"
         if action == "monitor":
-            variables["OCF_RESKEY_CRM_meta_interval"] = "10000"
-            if "check_level" in self.config:
+            variables["OCF_RESKEY_CRM_meta_interval"] = "0" if is_probe else "10000"
+            # A deep check may write to the disk of a second copy, and would hide that copy if it failed.
+            if "check_level" in self.config and not is_probe:
                 variables["OCF_CHECK_LEVEL"] = str(self.config["check_level"])
         cgroup = processes.create_cgroup() if is_start else processes.cgroup.entrance
         log = partial(log_action, processes.log, str(self.name), action)
@@ -476,7 +493,16 @@ class _Resource:
         is_abortable = action == "validate-all" or (is_start and not self.list_workloads())
         command = (str(self.program), action)
         try:
-            result = run(sid, command, timeout_s, variables, cgroup, leaves_daemons=is_start, is_abortable=is_abortable)
+            result = run(
+                sid,
+                command,
+                timeout_s,
+                variables,
+                cgroup,
+                leaves_daemons=is_start,
+                is_abortable=is_abortable,
+                umask=AGENT_UMASK,
+            )
         except HelperTimeoutError as problem:
             log(describe_timeout(timeout_s), problem)
             raise
@@ -494,9 +520,10 @@ def _root() -> str:
     return os.environ.get("OCF_ROOT", DEFAULT_OCF_ROOT)
 
 
-def _instance_name(sid: str) -> str:
+def _instance_name(sid: str, config: Config) -> str:
     """Return the service's name for agents. They would take anything after a colon for the number of a clone."""
-    return sid.partition(":")[2]
+    configured: str = OcfSettings.get(sid, config, "instance")
+    return configured or sid.partition(":")[2]
 
 
 def agent_id(sid: str, config: Config) -> str:
@@ -519,13 +546,15 @@ def _spell(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def make_agent_environment(sid: str, agent: Path, parameters: Mapping[str, str], node: str) -> dict[str, str]:
+def make_agent_environment(sid: str, config: Config, parameters: Mapping[str, str], node: str) -> dict[str, str]:
     """Return the environment variables that the OCF standard defines for agents."""
+    # HA_RSCTMP stays unset, as under Pacemaker. Agents then find the state files of a service that it has started.
+    agent = locate_agent(sid, config)
     return {
         "OCF_ROOT": _root(),
         "OCF_RA_VERSION_MAJOR": "1",
         "OCF_RA_VERSION_MINOR": "1",
-        "OCF_RESOURCE_INSTANCE": _instance_name(sid),
+        "OCF_RESOURCE_INSTANCE": _instance_name(sid, config),
         "OCF_RESOURCE_TYPE": agent.name,
         "OCF_RESOURCE_PROVIDER": agent.parent.name,
         "OCF_RESKEY_CRM_meta_on_node": node,

@@ -22,7 +22,7 @@ SCOPE = {
     "settings of the cluster, with its timing": 18,
     "codes": 112,
     "methods that a driver must have": 6,
-    "methods of all drivers": 20,
+    "methods of all drivers": 21,
 }
 
 

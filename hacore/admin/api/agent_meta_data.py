@@ -50,7 +50,7 @@ def check_parameters(sid: str, config: Config) -> None:
         raise ServiceError(f"{written} needs Pacemaker's tools", sid, advice=PACEMAKER_ADVICE)
     if not agent.exists():
         return
-    result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, make_agent_environment(sid, agent, {}, ""))
+    result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, make_agent_environment(sid, config, {}, ""))
     try:
         meta_data = ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
     except ElementTree.ParseError as error:

@@ -139,16 +139,18 @@ def _add_service(cib: Cib, members: list[Primitive], names: set[str]) -> None:
 
 
 def _rename(members: list[Primitive], is_group: bool, names: set[str]) -> None:
-    """Change only the ids that hacore cannot keep, because agents name their state files after them."""
+    """Change the ids that hacore cannot keep."""
     reserved = {"members"} if is_group else set()
     for member in sorted(members, key=lambda each: each.kind != "drbd"):
         wanted = clean_name(member.name.replace(".", "_") if is_group else member.name)
         if choose_name(wanted, reserved) != member.name:
             member.name = choose_name(wanted, reserved | names)
             names.add(member.name)
-            text = f"it is renamed to {member.name}; an agent may then miss the running instance, so stop that first"
-            member.note("renamed", text)
-            if member.kind == "drbd" or (member.kind == "ocf" and member.running_on):
+            if member.kind == "ocf":  # agents derive their state files from it, and the serial number of a LUN
+                member.config["instance"] = member.id
+            else:
+                member.note("renamed", f"its name in hacore is {member.name}")
+            if member.kind == "drbd":
                 member.hold(f"{member.id} may run under its old name")
         reserved.add(member.name)
 

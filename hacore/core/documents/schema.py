@@ -708,7 +708,7 @@ CLUSTER_SETTINGS = _find_settings(Settings)
 
 TYPE_LEVELS: dict[str, int] = {"ip": 2}
 """Like ``Setting.level``, for each type of service that 0.3.0 lacks."""
-TYPE_KEY_LEVELS: dict[tuple[str, str], int] = {}
+TYPE_KEY_LEVELS: dict[tuple[str, str], int] = {("ocf", "instance"): 2}
 """Likewise, by type and key."""
 HOLD_LEVELS: dict[str, int] = {}
 """Likewise, by kind of hold."""

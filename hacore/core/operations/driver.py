@@ -267,6 +267,13 @@ class ServiceDriver(ABC):
         Returns the observations afterwards. They must cover all that the service may have left.
         """
 
+    def observe_unstarted(self, sid: str, config: Config) -> Observations:
+        """Like :meth:`observe`, if hacore has not started or found the service here, or has just stopped it.
+
+        Override this only if the program that manages the service must be asked differently then, as OCF agents must.
+        """
+        return self.observe(sid, config)
+
     def glance(self, sid: str, config: Config) -> Observations:
         """Return the cheap part of :meth:`observe`, on a node where the service does not belong.
 

@@ -116,7 +116,7 @@ class Service:
         for part in self.parts:
             if self.is_group:
                 context = Context(self.is_recorded(part), any(seen.state == "stopped" for seen in found))
-            found.append(judge(part.sid, collect(part, self._drivers[part.sid].observe), context))
+            found.append(judge(part.sid, self._observe_part(part), context))
         if all(seen.state == "stopped" for seen in found) and (held := self.observe_declared()):
             return [judge(part.sid, held) for part in self.parts]
         return found
@@ -128,11 +128,16 @@ class Service:
     def monitor(self, part: Part) -> tuple[Observations, Config]:
         """Return the observations of one part, and the health check that it has brought along; {} if it has none."""
         driver = self._drivers[part.sid]
-        observations = collect(part, driver.observe)
+        observations = self._observe_part(part)
         if isinstance(driver, Inspectable) and driver.brings_health_check:
             with suppress(ServiceError):
                 return observations, dict(driver.read_details(part.sid, part.config).health_check)
         return observations, {}
+
+    def _observe_part(self, part: Part) -> Observations:
+        driver = self._drivers[part.sid]
+        # Agents take much for "not running" in a probe, so a part that may have been started never gets one.
+        return collect(part, driver.observe if self.is_recorded(part) else driver.observe_unstarted)
 
     def is_recorded(self, part: Part) -> bool:
         """Whether the part has a start record. That of a plain service is the service's own."""
@@ -298,7 +303,7 @@ class Service:
         """Raise :class:`ServiceError` if the monitor finds anything of a part that was stopped."""
         # An agent may report a stop that it has not done. But a monitor that merely fails or hangs must not keep a
         # service on its node, so only a sign of the part itself, or the kernel's evidence, outweighs the stop's result.
-        found = judge(part.sid, collect(part, self._drivers[part.sid].observe))
+        found = judge(part.sid, collect(part, self._drivers[part.sid].observe_unstarted))
         if found.state == "running":
             raise ServiceError("it still runs after its stop", part.sid)
         if (

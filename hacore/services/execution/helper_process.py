@@ -180,12 +180,14 @@ def run(
     kills_rest: bool = False,
     is_abortable: bool = False,
     watch: Callable[[], None] = lambda: None,
+    umask: int = -1,
 ) -> ProcessResult:
     """Run a helper until it exits, with ``variables`` added to the environment, in the control group whose file
     cgroup.procs is ``cgroup``. Daemons that the helper leaves are kept in the cgroup if ``leaves_daemons`` is set.
     With ``kills_rest``, what the helper leaves in its process group is killed. ``watch`` is called once per
     WATCH_INTERVAL_S, and ends the helper early by raising :class:`ServiceError`. With ``is_abortable``, the timeout
     expires early if the start is aborted. Set it only for the start's own command: its checks and cleanup must finish.
+    The helper gets ``umask``, or by default that of this process.
 
     Raises :class:`ServiceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
     may have been done all the same. Nothing of its process group is left, unless the kernel cannot kill it.
@@ -208,6 +210,7 @@ def run(
             stdout=PIPE,
             stderr=PIPE,
             start_new_session=True,
+            umask=umask,
         )
     except OSError as error:
         raise ServiceError(f"cannot run {command[0]}: {error.strerror}", sid) from error

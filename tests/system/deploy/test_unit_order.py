@@ -1,4 +1,4 @@
-"""The order in which a real systemd stops hacore.service, the units that it manages, and those of a Proxmox VE host."""
+"""The order in which a real systemd stops hacore.service, the units that it manages, and those that it needs."""
 
 import pytest
 
@@ -7,18 +7,20 @@ from tests.support.waiting import wait_until
 
 pytestmark = needs_systemd
 
-SERVICES = ("corosync", "pve-cluster", "pve-guests", "pvedaemon", "pveproxy", "qmeventd", "lxc", "ssh")
+PROXMOX_SERVICES = ("corosync", "pve-cluster", "pve-guests", "pvedaemon", "pveproxy", "qmeventd", "lxc", "ssh")
+SERVICES = (*PROXMOX_SERVICES, "blk-availability", "rtslib-fb-targetctl", "tgt", "registered")
 NEEDED_UNITS = ("pve-storage.target", *SERVICES)
 ENDLESS_STOP = "[Service]\nType=simple\nExecStart=\nExecStart=sleep infinity\nExecStop=sleep infinity\n"
 
 
-def test_units_of_proxmox_wait_until_hacore_has_stopped(machine: SystemdMachine) -> None:
+def test_units_of_proxmox_and_of_agents_wait_until_hacore_has_stopped(machine: SystemdMachine) -> None:
     def read_state(unit: str) -> str:
         return machine.run("systemctl", "is-active", unit, check=False).stdout.strip()
 
     for name in (*SERVICES, "unrelated"):
         machine.write_unit(f"{name}.service", "ExecStart=sleep infinity")
     machine.write_file(f"{UNITS}/pve-storage.target", "[Unit]\n")
+    machine.write_file(f"{UNITS}/resource-agents-deps.target", "[Unit]\nAfter=registered.service\n")
     unit = (ROOT / "packaging/systemd/hacore.service").read_text()
     machine.write_file(f"{UNITS}/hacore.service", unit + ENDLESS_STOP)
     machine.run("systemctl", "start", "hacore", "unrelated", *NEEDED_UNITS)

@@ -248,8 +248,51 @@ def test_environment_of_the_agent(agent: FakeAgent, tmp_path: Path) -> None:
         "OCF_RESKEY_password": "s3cret",
         "OCF_RESKEY_CRM_meta_on_node": "node1",
         "OCF_RESKEY_CRM_meta_timeout": "2000",
-        "OCF_RESKEY_CRM_meta_interval": "10000",
+        "OCF_RESKEY_CRM_meta_interval": "0",
     }
+
+
+def test_agent_gets_its_configured_instance_name(agent: FakeAgent, tmp_path: Path) -> None:
+    service = agent.write(f"echo $OCF_RESOURCE_INSTANCE > {tmp_path}/instance", instance="lun.1")
+    validate(SID, service.config)
+    assert service.probe()
+    assert (tmp_path / "instance").read_text() == "lun.1\n"
+
+
+def test_agent_has_the_umask_of_pacemaker(agent: FakeAgent, tmp_path: Path) -> None:
+    assert agent.write(f"umask > {tmp_path}/umask").probe()
+    assert (tmp_path / "umask").read_text() == "0026\n"
+
+
+def test_monitor_is_a_probe_unless_the_service_should_run(agent: FakeAgent, tmp_path: Path) -> None:
+    """Like LVM-activate, this agent reports "not running" only in a probe."""
+    calls, state = tmp_path / "calls", tmp_path / "state"
+    member = agent.write(
+        f"""echo $1 $OCF_RESKEY_CRM_meta_interval $OCF_CHECK_LEVEL >> {calls}
+case $1 in
+start) touch {state};;
+stop) rm -f {state};;
+monitor) [ -e {state} ] && exit 0; [ $OCF_RESKEY_CRM_meta_interval = 0 ] && exit 7; exit 1;;
+esac""",
+        check_level=20,
+    )
+    group = open_local(tmp_path, "group:it", {"members": [SID], "it": member.config})
+
+    def take_calls() -> list[str]:
+        lines = calls.read_text().splitlines()
+        calls.unlink()
+        return lines
+
+    assert (group.probe(), group("probe_copy")) == (False, False)
+    assert take_calls() == ["monitor 0", "monitor 0"]
+    group.start()
+    assert take_calls() == ["monitor 0", "validate-all", "start", "monitor 10000 20"]
+    state.unlink()
+    assert "the service has failed" in broken_reason(group)
+    group.stop()
+    assert take_calls() == ["monitor 10000 20", "stop", "monitor 0", "monitor 0"]
+    group.start()("kill")
+    assert take_calls()[-2:] == ["stop", "monitor 0"]
 
 
 def test_start_by_an_earlier_process_counts_as_running(agent: FakeAgent, tmp_path: Path) -> None:

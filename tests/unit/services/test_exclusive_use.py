@@ -53,6 +53,13 @@ def test_different_or_shareable_things_do_not_conflict(first: str, second: str) 
     assert not have_conflict(first, second)
 
 
+@pytest.mark.parametrize("agent", ["heartbeat:Dummy", "heartbeat:docker"])
+@pytest.mark.parametrize(("sid", "settings"), [("ocf:a.1", {}), ("ocf:other", {"instance": "a.1"})])
+def test_same_instance_name_conflicts(agent: str, sid: str, settings: Config) -> None:
+    renamed = list_exclusive_uses("ocf:a_1", {"agent": agent, "instance": "a.1"})
+    assert {*renamed} & {*list_exclusive_uses(sid, {"agent": agent, **settings})}
+
+
 def test_invalid_member_does_not_hide_the_others() -> None:
     assert "db.service" in list_exclusive_uses("group:shop", {"members": ["unit:db", "ocf:invalid"]})
 

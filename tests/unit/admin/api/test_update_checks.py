@@ -65,6 +65,14 @@ def test_other_changes_and_the_way_back_stay_possible_after_a_rollback(updated: 
     updated.run_ok("set proc:a --priority 0")
 
 
+def test_instance_of_an_agent_waits_for_the_last_node(cluster: FakeCluster) -> None:
+    command = "add ocf:a_1 --set agent=test:Dummy --set instance=a.1"
+    cluster.mark_updated(1)
+    assert "the key instance of ocf:a_1 is new" in cluster.run_refused(command)
+    cluster.mark_updated()
+    cluster.run_ok(command)
+
+
 def test_each_addition_has_a_level() -> None:
     """These are the numbers of hacore 0.3.0, so never raise them: declare the ``level`` of what you have added."""
     assert [field.setting.level for field in SERVICE_SETTINGS.values()].count(0) == 12

@@ -401,6 +401,17 @@ def test_only_impossible_names_change() -> None:
     assert result.rules["G-bans"]["nodes"] == ["alpha"]
 
 
+def test_renamed_resource_keeps_its_instance_name_and_is_taken_over() -> None:
+    status = history("n1", **{"target": "start=0", "lun.1": "start=0"})
+    result = translate(make_cib(group("san", dummy("target"), dummy("lun.1")), status=status))
+    table = result.services["group:san"]
+    assert table["config"]["lun_1"]["instance"] == "lun.1"
+    assert "instance" not in table["config"]["target"]
+    assert (table["node"], table.get("state")) == ("n1", None)
+    assert 'lun_1.instance = "lun.1"' in result.render()
+    assert "renamed" not in {remark.code for remark in result.remarks}
+
+
 def test_patterns_and_rules_that_only_name_nodes() -> None:
     constraints = xml("rsc_location", rsc_pattern="!^[AB].*", node="n1", score="-INFINITY")
     constraints += location_rule("A", "-INFINITY", attribute="#uname", operation="ne", value="n2")

@@ -86,6 +86,8 @@ class ScriptedNode:
         self.now_s = 0.0
         self.shown = shown
         """By instance: the answer of its monitor."""
+        self.shown_unstarted: dict[str, Observations] = {}
+        """By part: the answer where it is not expected to run, if that differs."""
         self.effects: dict[str, Callable[[], object]] = {}
         """By call, such as ``start db``: what happens in place of its usual effect."""
         self.durations_s: dict[str, float] = {}
@@ -262,6 +264,10 @@ class ScriptedNode:
 
     def observe(self, sid: str, config: Config) -> Observations:
         return self.shown.get(self._call("monitor", sid, config), ABSENT)
+
+    def observe_unstarted(self, sid: str, config: Config) -> Observations:
+        observations = self.observe(sid, config)
+        return self.shown_unstarted.get(sid.removeprefix("ocf:"), observations)
 
     def start(self, sid: str, config: Config) -> None:
         self._call("start", sid, config, RUNS)

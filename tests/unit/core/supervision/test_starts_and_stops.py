@@ -46,6 +46,25 @@ def test_records_precede_the_start(members: tuple[str, ...]) -> None:
     assert (seen, node.changes, node.started.configs) == ([(True, bool(members))], "start db, stop db", {})
 
 
+@pytest.mark.parametrize("members", [(), ("db", "app")])
+def test_part_that_counts_as_failed_in_each_recurring_monitor_starts_and_stops(members: tuple[str, ...]) -> None:
+    node = ScriptedNode(*members, db=BROKEN)
+    node.shown_unstarted["db"] = ABSENT
+    node.show_after("stop db", db=BROKEN)
+    assert node.launch().changes.startswith("start db")
+    assert node.answer("request_stop") == "success"
+    assert node.work("stopped") == ("success", "")
+
+
+@pytest.mark.parametrize("members", [(), ("db",)])
+def test_lenient_answer_shows_no_end_of_a_part_that_was_started(members: tuple[str, ...]) -> None:
+    node = ScriptedNode(*members).launch()
+    node.shown_unstarted["db"] = ABSENT
+    assert node.work("watch") == ("success", "")
+    node.make_fail("stop db")
+    assert [node.answer("request_stop"), node.answer("request_stop")] == ["stuck", "stuck"]
+
+
 def test_slow_start_action_does_not_postpone_the_later_parts() -> None:
     node = ScriptedNode("db", "app")
     node.durations_s["start db"] = 2 * START_WAIT_S
