@@ -10,6 +10,7 @@
 #   tools/build-debian-root.sh switch       Debian 13 with systemd, Pacemaker and PostgreSQL, for `make test-deploy`; 900 MB
 #   tools/build-debian-root.sh sites        Debian 13 with PostgreSQL, HAProxy, Docker and Podman, for `make sites`; 1.2 GB
 #   tools/build-debian-root.sh nfs          Debian 13 with User-mode Linux, LVM and the NFS server, for `make sites`; 600 MB
+#   tools/build-debian-root.sh agents       Debian 13 with User-mode Linux and the programs of OCF agents, for `make test-vm`; 1.2 GB
 set -eu
 suite=trixie
 downloads="" # packages that apt can later install without a network
@@ -47,7 +48,13 @@ nfs)
     packages="systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs openssh-server curl python3
 etcd-server etcd-client resource-agents lvm2 nfs-kernel-server"
     newer=user-mode-linux ;; # for its seccomp mode, in which programs start more than twice as fast
-*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|sites|nfs" >&2 && exit 2 ;;
+agents)
+    packages="systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs curl
+resource-agents pacemaker-resource-agents lvm2 mdadm cryptsetup-bin nfs-kernel-server targetcli-fb vblade
+apache2 mariadb-server nginx postgresql redis-server
+python3 python3-click python3-cryptography python3-msgspec python3-tomli-w python3-transitions"
+    newer=user-mode-linux ;;
+*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|sites|nfs|agents" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0

@@ -72,6 +72,7 @@ esac
 apt-get install -y --no-install-recommends $(echo "$packages" | sed 's/#.*//')
 if [ "${1:-}" = vm ]; then
     "$(dirname "$0")/build-debian-root.sh" drbd
+    "$(dirname "$0")/build-debian-root.sh" agents
     # Only a guest unpacks these, because here they would activate this machine's volumes.
     volumes=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/volumes
     rm -rf "$volumes" && mkdir -p "$volumes" && cd "$volumes"
