@@ -38,6 +38,8 @@ man-db          # shows its manual page
 postgresql      # docs/howto/postgresql.md
 psmisc kmod     # used by the agent Filesystem
 e2fsprogs       # the shared disk of the guides
+xfsprogs        # the type disk with other file systems
+btrfs-progs     # the same
 nginx           # docs/howto/web-server.md
 nfs-ganesha-vfs # docs/howto/nfs.md: the server
 libnfs-utils    # and a client

@@ -8,7 +8,7 @@ import re
 import stat
 import struct
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 
 from msgspec import Struct
@@ -146,6 +146,38 @@ def with_open_files(device: int) -> set[int]:
             if file and device in {file.file_system, file.device}:
                 found.add(pid)
     return found
+
+
+def find_file_system_users(numbers: Collection[str], mount_ids: Collection[int]) -> list[Process]:
+    """Return the other processes that use a file of these file systems (MAJOR:MINOR), or one through these mounts.
+
+    Paths are not compared, because a container may have other files under the same path.
+    """
+    devices = {os.makedev(*map(int, number.split(":"))) for number in numbers}
+    mapped_devices = {f"{os.major(device):02x}:{os.minor(device):02x}" for device in devices}
+
+    def is_user(pid: int) -> bool:
+        for path in (f"/proc/{pid}/cwd", f"/proc/{pid}/root", *procfs.list_entries(pid, "fd")):
+            file = read_cached_status(path)
+            if (file and file.file_system in devices) or _read_mount_id(path) in mount_ids:
+                return True
+        mappings = procfs.read_text(f"/proc/{pid}/maps")
+        return not mapped_devices.isdisjoint(re.findall(r"(?m)^\S+ \S+ \S+ (\S+) ", mappings))
+
+    return [process for process in processes_newest_first() if process.pid != 1 and is_user(process.pid)]
+
+
+def _read_mount_id(path: str) -> int | None:
+    """Return the id of the file's mount; None if there is no such file. Unlike statx, this works on a failed XFS."""
+    try:
+        descriptor = os.open(path, os.O_PATH)
+    except OSError:
+        return None
+    try:
+        found = re.search(r"mnt_id:\s*(\d+)", procfs.read_text(f"/proc/self/fdinfo/{descriptor}"))
+    finally:
+        os.close(descriptor)
+    return int(found[1]) if found else None
 
 
 def describe_mount_users(point: str) -> str:

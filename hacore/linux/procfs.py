@@ -127,6 +127,8 @@ class Mount(NamedTuple):
     """Whether a user other than root has mounted it, with FUSE."""
     refuses_root: bool = False
     """Whether it is such a mount without the option allow_other."""
+    id: int = 0
+    parent_id: int = 0
 
 
 def read_mounts(pid: int | str) -> list[Mount]:
@@ -147,13 +149,15 @@ def _parse_mounts(table: str) -> list[Mount]:
     mounts = []
     for line in filter(None, table.split("\n")):
         fields, _, options = line.partition(" - ")
-        _, _, device, root, point, *_ = fields.split(" ")
+        own_id, parent_id, device, root, point, *_ = fields.split(" ")
         filesystem, source, flag_list, *_ = options.split(" ")
         flags = flag_list.split(",")
         root, point, source = map(_unescape, (root, point, source))
         is_of_user = filesystem.startswith("fuse") and "user_id=0" not in flags
         refuses_root = is_of_user and "allow_other" not in flags
-        mounts.append(Mount(device, root, point, filesystem, source, flags[0] == "ro", is_of_user, refuses_root))
+        is_read_only = flags[0] == "ro" or "emergency_ro" in flags  # the latter is ext4's since Linux 6.15
+        ids = (int(own_id), int(parent_id))
+        mounts.append(Mount(device, root, point, filesystem, source, is_read_only, is_of_user, refuses_root, *ids))
     return mounts
 
 

@@ -7,20 +7,16 @@ agent reports "not running". :data:`CHECKS` lists the agents for which that is d
 
 from __future__ import annotations
 
-import errno
 import json
 import os
-import re
-import sys
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Mapping
 from ipaddress import ip_address
 from pathlib import Path
 
 from msgspec import Struct
 
-from hacore.linux import process_search, procfs
-from hacore.linux.procfs import Mount
 from hacore.services.execution.helper_process import run
+from hacore.services.holds.mount import MountHold
 
 CALL_TIMEOUT_S = 10.0
 """How long a disk or the program ``ip`` may take to answer."""
@@ -28,12 +24,6 @@ TRUE_WORDS = {"yes", "true", "1", "ja", "on"}
 """The words that agents take for true (ocf_is_true)."""
 
 Parameters = Mapping[str, str]
-
-_BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
-"""How the agent Filesystem is told the id or label of a disk."""
-
-# In a process of its own, because a broken disk may never answer. Ends with the number of the error.
-_OPEN_EXCLUSIVELY = "import os, sys\ntry: os.open(sys.argv[1], os.O_EXCL)\nexcept OSError as e: sys.exit(e.errno)"
 
 
 class AddressCheck(Struct, frozen=True):
@@ -84,18 +74,7 @@ class MountCheck:
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
-        source, directory = parameters.get("device", ""), parameters.get("directory", "")
-        device = _find_disk(source)
-        if device.is_block_device():
-            # The agent Filesystem reported a disk as unmounted while a container still wrote to it:
-            # findings/filesystem-reports-stopped-while-a-container-writes.sh.
-            error = _open_exclusively(sid, device)
-            if error == errno.EBUSY:
-                return _find_disk_user(device)
-            return _find_mounted_disk(directory) if error else ""
-        if source.startswith("/dev/") or _BY_ID.fullmatch(source):
-            return _find_mounted_disk(directory)
-        return _find_mount(source, directory)
+        return MountHold(parameters.get("device", ""), parameters.get("directory", "")).find_holder(sid)
 
 
 CHECKS: Mapping[str, AddressCheck | MountCheck] = {
@@ -111,13 +90,7 @@ PINGING_AGENTS = {"heartbeat:IPv6addr"}
 
 def explain_failed_unmount(parameters: Parameters) -> str:
     """Return which processes keep the file system mounted; "" if none is found. Raises OSError."""
-    directory = os.path.normpath(parameters.get("directory", ""))
-    disk = str(_find_disk(parameters.get("device", "")).resolve())  # the directory may be a symbolic link
-    for mount in procfs.read_own_mounts():
-        is_own = mount.point == directory or mount.source == disk
-        if is_own and (users := process_search.describe_mount_users(mount.point)):
-            return f"cannot unmount {mount.point}, which is in use by {users}"
-    return ""
+    return MountHold(parameters.get("device", ""), parameters.get("directory", "")).explain_failed_unmount()
 
 
 def has_link(sid: str, parameters: Parameters, interface: str) -> bool:
@@ -133,79 +106,3 @@ def _run_ip(sid: str, parameters: Parameters, *arguments: str) -> str:
     options = ("-netns", namespace) if namespace else ()
     command = ("ip", *options, *arguments)
     return run(sid, command, CALL_TIMEOUT_S).require_success(" ".join(command), sid)
-
-
-def _find_disk(device: str) -> Path:
-    """Return the path of the disk that the agent's parameter ``device`` names; any other path if it names none."""
-    if by_id := _BY_ID.fullmatch(device):
-        return Path("/dev/disk", "by-label" if by_id[1] else "by-uuid", by_id[2])
-    for file in Path("/sys/block").glob("loop*/loop/backing_file"):  # an image that is mounted with the option loop
-        if procfs.read_text(file).rstrip("\n") == device:
-            return Path("/dev", file.parts[3])
-    # Only paths below /dev are examined: a directory on a file server that is down may never answer.
-    return Path(device if device.startswith("/dev/") else os.devnull)
-
-
-def _open_exclusively(sid: str, disk: Path) -> int:
-    """Return 0 or the number of the error. EBUSY: the disk is mounted in any namespace, even if only an open file keeps
-    it so, or is used by the kernel."""
-    return run(sid, (sys.executable, "-ISc", _OPEN_EXCLUSIVELY, str(disk)), CALL_TIMEOUT_S).code
-
-
-def _find_disk_user(disk: Path) -> str:
-    """Return where the disk is mounted, or which processes use it though it is no longer mounted."""
-    number = disk.stat().st_rdev
-    names = {f"{os.major(number)}:{os.minor(number)}", str(disk), str(disk.resolve())}
-    for mount, place in _list_all_mounts():
-        if names & {mount.device, mount.source}:
-            return f"{disk} is mounted on {place}"
-    pids = sorted(process_search.with_open_files(number))
-    users = ", ".join(map(process_search.describe, pids)) or "the kernel (see lsblk)"
-    return f"{disk} is not mounted, but in use by {users}"
-
-
-def _find_mounted_disk(directory: str) -> str:
-    """Return where a disk is still mounted that cannot be opened, as when udev removed its id because it could not
-    read the disk. The directory is all that is known of such a disk."""
-    own = procfs.read_own_mounts()
-    # Any user can bind one of these to the directory, in a user namespace.
-    unrelated = {mount.device for mount in own} - {mount.device for mount in own if mount.point == directory}
-    for mount, place in _list_all_mounts(unrelated):
-        if mount.point == directory and mount.source.startswith("/dev/"):
-            return f"{mount.source} is mounted on {place}"
-    return ""
-
-
-def _find_mount(source: str, directory: str) -> str:
-    """Return where a network file system or bind mount is still mounted; "" if nowhere."""
-    own, listed_source = procfs.read_own_mounts(), source.rstrip("/")
-    is_bind = source.startswith("/") and not source.startswith("//")
-    if ":" not in source and "/" not in source:
-        return ""  # tmpfs and the like exist on this machine only
-    origin = _locate(source, own) if is_bind else None
-    own_points = {it.point for it in own if it.source == listed_source or it.filesystem == "autofs"} - {directory}
-    # Only a user who may write to the directory can mount there, such as that of the service.
-    if any(it.is_of_user and (it.source, it.point) == (listed_source, directory) for it in own):
-        return f"{source} is mounted on {directory}"
-    for mount, place in _list_all_mounts():
-        if is_bind:
-            is_same = mount.point == directory and (mount.device, mount.root) == origin
-        else:  # the same file system may be mounted elsewhere for other purposes, which all namespaces copy
-            is_same = mount.source == listed_source and mount.point not in own_points
-        if is_same:
-            return f"{source} is mounted on {place}"
-    return ""
-
-
-def _locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
-    """Return the file system of ``path``, and its path there."""
-    mount = procfs.find_mount(path, mounts)
-    assert mount, "a table has the root"
-    return mount.device, str(Path(mount.root) / Path(path).relative_to(mount.point))
-
-
-def _list_all_mounts(bindable: Collection[str] = ()) -> Iterator[tuple[Mount, str]]:
-    """Yield root's mounts in all namespaces, this process's first, each with a text that names point and namespace."""
-    for pid, mounts in procfs.read_genuine_mount_tables(bindable):
-        owner = "" if pid == os.getpid() else f" in the mount namespace of process {process_search.describe(pid)}"
-        yield from ((mount, mount.point + owner) for mount in mounts if not mount.is_of_user)

@@ -22,6 +22,7 @@ from hacore.services.group import is_group, list_members
 
 BUILT_IN_TYPES = {
     "container": "hacore.services.container:ContainerDriver",
+    "disk": "hacore.services.disk:DiskDriver",
     "drbd": "hacore.services.drbd:DrbdDriver",
     "ip": "hacore.services.ip:IpDriver",
     "libvirt": "hacore.services.libvirt:LibvirtDriver",

@@ -1,7 +1,8 @@
-"""Finds the names that a disk of this machine has on every node, to replace one such as /dev/sdb."""
+"""Translates between the devices of this machine and the names that their disks have on every node."""
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import stat
@@ -11,16 +12,18 @@ from pathlib import Path
 from posixpath import normpath
 
 from hacore.core.documents.disk_names import UnstableName, is_unstable
-from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.driver import MissingDeviceError, NotProvisionedError, ServiceError
 from hacore.linux import procfs, shared_storage
 from hacore.linux.file_access import read_attribute
 from hacore.services.execution.helper_process import run
 
 DEV = Path("/dev")
 BLKID_TIMEOUT_S = 10.0
+BLKID_FOUND_NOTHING = 2
 _LINKS_BY_DEVICE = ("disk/by-id/md-uuid-*", "disk/by-id/wwn-*", "disk/by-id/*", "md/*", "zvol/**/*", "rbd/**/*")
 _LINKS_BY_CONTENT = ("disk/by-uuid/*", "disk/by-partuuid/*", "disk/by-label/*", "disk/by-partlabel/*")
 _DISK_TAG = re.compile(r"(?:--)?(-L|-U|(?:part)?(?:label|uuid)(?=[= ]))[= ]*[\"']?(.+?)[\"']?", re.IGNORECASE)
+_LINK_BY_TAG = re.compile(r"/dev/disk/by-((?:part)?(?:label|uuid))/(.+)")
 _MAPPED_VOLUME = re.compile(r"/dev/mapper/((?:[^-]|--)+)-((?:[^-]|--)+)")
 """The device mapper joins volume group and volume with a hyphen, and doubles the hyphens in their names."""
 
@@ -32,11 +35,11 @@ def name_path(text: str) -> str:
 
 def name_disk(text: str) -> str:
     """Return one spelling for all those of a disk's name. The case of a UUID does not count."""
-    path = _find_path(text)
+    path = find_path(text)
     return path.lower() if re.match("/dev/disk/by-(part)?uuid/", path) else path
 
 
-def _find_path(name: str) -> str:
+def find_path(name: str) -> str:
     """Return the path for the name of a disk: that of udev's link for a UUID or a label, /dev/VG/LV for a volume."""
     if tag := _parse_tag(name):
         name = f"/dev/disk/by-{tag[0]}/{tag[1]}"
@@ -58,7 +61,66 @@ def spell_for_agent(name: str) -> str:
     tag = _parse_tag(name)
     if not tag or name.startswith("-"):
         return name
-    return _find_path(name) if tag[0].startswith("part") else f"--{tag[0]}={tag[1]}"
+    return find_path(name) if tag[0].startswith("part") else f"--{tag[0]}={tag[1]}"
+
+
+def list_devices(sid: str, name: str) -> list[str]:
+    """Return the paths of the devices that have this name here. Raises :class:`ServiceError`.
+
+    Several devices can have one UUID or label, and udev's link then leads to any of them. So the devices are asked. A
+    multipath map stands for its paths.
+    """
+    link = _LINK_BY_TAG.fullmatch(find_path(name))
+    if not link:
+        return [name] if read_number(name) else []
+    tag = link[1].upper()
+    value = os.fsdecode(re.sub(rb"\\x([0-9a-f]{2})", _decode_byte, os.fsencode(link[2])))
+    # A search of all disks comes last, because it waits for each disk that hangs.
+    known = _ask_udev(sid, tag, value)
+    confirmed = _search_disks(sid, tag, value, known) if known else []
+    return [path for path in confirmed or _search_disks(sid, tag, value, []) if not _is_path_of_map(path)]
+
+
+def find_device(sid: str, name: str) -> str:
+    """Return the path of the only device with this name. Raises :class:`NotProvisionedError` otherwise."""
+    devices = list_devices(sid, name)
+    if not devices:
+        raise MissingDeviceError(
+            f"this node does not see the disk {name}", sid, advice="connect it, and see `lsblk -f`"
+        )
+    if len(devices) > 1:
+        advice = "name the DRBD, LVM or RAID device on top of them, or else one in /dev/disk/by-id"
+        raise NotProvisionedError(f"{' and '.join(devices)} have the same name {name}", sid, advice=advice)
+    if holders := _list_holders(_locate_in_sysfs(devices[0])):
+        advice = f"name the device on top of it; see `lsblk {devices[0]}`"
+        raise NotProvisionedError(f"the disk {name} belongs to /dev/{holders[0].name}", sid, advice=advice)
+    return devices[0]
+
+
+def _decode_byte(escape: re.Match[bytes]) -> bytes:
+    return bytes([int(escape[1], 16)])
+
+
+def _ask_udev(sid: str, tag: str, value: str) -> list[str]:
+    """Return the devices that had the tag when udev last read them."""
+    result = run(sid, ("lsblk", "--json", "--list", "--output", f"PATH,{tag}"), BLKID_TIMEOUT_S)
+    devices = json.loads(result.output)["blockdevices"] if result.code == 0 and result.output else []
+    return sorted({device["path"] for device in devices if device[tag.lower()] == value})
+
+
+def _search_disks(sid: str, tag: str, value: str, paths: Collection[str]) -> list[str]:
+    """Return those of the devices that have the tag now. Without ``paths``, all devices are read."""
+    options = ("--cache-file", os.devnull, "--output", "device", "--match-token", f'{tag}="{value}"')
+    result = run(sid, ("/sbin/blkid", *options, *paths), BLKID_TIMEOUT_S)
+    return [] if result.code == BLKID_FOUND_NOTHING else sorted(result.require_success("blkid", sid).splitlines())
+
+
+def _is_path_of_map(path: str) -> bool:
+    return any(map(_is_multipath, _list_holders(_locate_in_sysfs(path))))
+
+
+def _locate_in_sysfs(path: str) -> Path:
+    return (shared_storage.SYSFS / "dev/block" / read_number(path)).resolve()
 
 
 def list_names_in_use(found: UnstableName) -> list[str]:
@@ -74,19 +136,19 @@ def list_names_in_use(found: UnstableName) -> list[str]:
         return []
     number, source = mounts[-1].device, mounts[-1].source
     if number.startswith("0:"):  # btrfs has a device number of its own
-        number = _read_number(source)
+        number = read_number(source)
     return _list_names(number, source, is_file_system=True)
 
 
 def list_names_of_device(found: UnstableName) -> list[str]:
     """Return the stable names of the disk that has this name here and now, the best first."""
     path = found.name.strip()
-    return _list_names(_read_number(path), path, is_file_system=bool(found.directory))
+    return _list_names(read_number(path), path, is_file_system=bool(found.directory))
 
 
 def is_among(name: str, names: Collection[str]) -> bool:
     """Whether the name is one of these in any spelling, such as ``-U 12ab`` for ``/dev/disk/by-uuid/12ab``."""
-    return _find_path(name.strip()) in map(_find_path, names)
+    return find_path(name.strip()) in map(find_path, names)
 
 
 def read_file_system(device: str) -> dict[str, str]:
@@ -137,7 +199,11 @@ def _list_holders(device: Path) -> list[Path]:
 
 def _has_same_content(holder: Path) -> bool:
     """Whether it is a device of DRBD or a multipath map, so that the disk below must never be used directly."""
-    return holder.name.startswith("drbd") or read_attribute(holder / "dm/uuid").startswith("mpath-")
+    return holder.name.startswith("drbd") or _is_multipath(holder)
+
+
+def _is_multipath(device: Path) -> bool:
+    return read_attribute(device / "dm/uuid").startswith("mpath-")
 
 
 def _name_layer(device: Path) -> list[str]:
@@ -151,7 +217,7 @@ def _name_layer(device: Path) -> list[str]:
 def _ask_for_uuid(number: str, *paths: str) -> list[str]:
     """Return the UUID of the device's file system, in a form that nodes with 0.3.0 can mount, too."""
     for path in paths:
-        if _read_number(path) == number and (uuid := read_file_system(path).get("UUID")):
+        if read_number(path) == number and (uuid := read_file_system(path).get("UUID")):
             return [f"--uuid={uuid}"]
     return []
 
@@ -161,11 +227,11 @@ def _find_links(number: str, patterns: Collection[str]) -> Iterator[str]:
     for pattern in patterns:
         for link in sorted(DEV.glob(pattern)):
             is_kernel_name = link.parent == DEV and not link.is_symlink()
-            if not (is_kernel_name or is_unstable(f"/dev/{link.relative_to(DEV)}")) and _read_number(link) == number:
+            if not (is_kernel_name or is_unstable(f"/dev/{link.relative_to(DEV)}")) and read_number(link) == number:
                 yield str(link)
 
 
-def _read_number(path: str | Path) -> str:
+def read_number(path: str | Path) -> str:
     """Return MAJOR:MINOR of a block device; "" for anything else."""
     with suppress(OSError, ValueError):
         about = Path(path).stat()

@@ -52,8 +52,14 @@ def is_unstable(name: str) -> bool:
     return name.strip().startswith("/") and bool(_UNSTABLE_PATH.fullmatch("/" + "/".join(steps)))
 
 
+def split_disk(text: str) -> tuple[str, str]:
+    """Return the device and the directory of the setting ``disk``, which is DEVICE:/DIRECTORY or only DEVICE."""
+    device, separator, path = text.partition(":/")  # the names in /dev/disk/by-id have colons, too
+    return device, f"/{path}" if separator else ""
+
+
 class UnstableName(Struct, frozen=True):
-    """The ``name`` of a disk, in the ``value`` of one parameter of an OCF agent."""
+    """The ``name`` of a disk, in the ``value`` of the setting ``disk`` or of one parameter of an OCF agent."""
 
     name: str
     path: tuple[str, ...]
@@ -83,17 +89,29 @@ class UnstableName(Struct, frozen=True):
 
 def list_unstable_names(sid: str, config: Mapping[str, JSON]) -> list[UnstableName]:
     """Return the unstable names of a service or its members. Accepts any configuration."""
-    if sid.startswith("ocf:"):
-        return list(_find_in_part(config))
+    names = list(_find_in_part(sid, config))
     members = config.get("members")
-    if not isinstance(members, list):
-        return []
-    sections = [member.removeprefix("ocf:") for member in map(str, members) if member.startswith("ocf:")]
-    return [found for section in sections for found in _find_in_part(config.get(section), section)]
+    if isinstance(members, list):
+        for member in map(str, members):
+            section = member.partition(":")[2]
+            names += _find_in_part(member, config.get(section), section)
+    return names
 
 
-def _find_in_part(config: JSON, *section: str) -> Iterator[UnstableName]:
-    if not (isinstance(config, Mapping) and isinstance(parameters := config.get("parameters"), Mapping)):
+def _find_in_part(sid: str, config: JSON, *section: str) -> Iterator[UnstableName]:
+    if not isinstance(config, Mapping):
+        return
+    if sid.startswith("disk:"):
+        value = str(config.get("disk", ""))
+        device, directory = split_disk(value)
+        if is_unstable(device):
+            yield UnstableName(device, (*section, "disk"), value, directory)
+    elif sid.startswith("ocf:"):
+        yield from _find_in_parameters(config, section)
+
+
+def _find_in_parameters(config: Mapping[str, JSON], section: tuple[str, ...]) -> Iterator[UnstableName]:
+    if not isinstance(parameters := config.get("parameters"), Mapping):
         return
     agent = str(config.get("agent")).rpartition(":")[2]
     for parameter in _DISK_PARAMETERS.get(agent, ()):

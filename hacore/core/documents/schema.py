@@ -706,7 +706,7 @@ class Settings(Struct, omit_defaults=True):
 CLUSTER_SETTINGS = _find_settings(Settings)
 """The stored fields, except timing and fencing. Those that operators set: hacore.admin.api.cluster_settings."""
 
-TYPE_LEVELS: dict[str, int] = {"ip": 2}
+TYPE_LEVELS: dict[str, int] = {"disk": 2, "ip": 2}
 """Like ``Setting.level``, for each type of service that 0.3.0 lacks."""
 TYPE_KEY_LEVELS: dict[tuple[str, str], int] = {("ocf", "instance"): 2}
 """Likewise, by type and key."""

@@ -119,6 +119,10 @@ class NotProvisionedError(ServiceError):
     """The node lacks something that operators put on each node, such as an image. No shared disk should have it."""
 
 
+class MissingDeviceError(NotProvisionedError):
+    """The node does not see a block device. That is no lack if an earlier part may create it, as DRBD or LVM do."""
+
+
 @contextmanager
 def as_service_error(sid: str) -> Iterator[None]:
     """Turn an OSError into a :class:`ServiceError` about ``sid``."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
+from pathlib import Path
 
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.operations.driver import Starters
@@ -22,6 +23,29 @@ class HoldKind(ABC):
     def check_starters(self, _names: Collection[str], /) -> Starters:
         """Search for anything but hacore that would activate these holds here."""
         return Starters(())
+
+
+class Hold(ABC):
+    """One hold of the service ``sid``, of which a disk or an agent's parameters show more than its name does.
+
+    Like :class:`HoldKind`, it only observes, and its methods may raise OSError and :class:`ServiceError`.
+    """
+
+    @property
+    @abstractmethod
+    def name(self) -> str:
+        """``KIND:WHAT``, as an operator would declare it."""
+
+    @abstractmethod
+    def find_holder(self, sid: str) -> str:
+        """Return what the kernel still has of it, for operators; "" if it has nothing."""
+
+    def check_starters(self, _sid: str, /) -> Starters:
+        """Search for anything but hacore that would activate it here."""
+        return Starters((), managed=(self.name,))
+
+    def check_prerequisites(self, _sid: str, _home: Path, /) -> None:  # noqa: B027 - most holds need nothing
+        """Raise :class:`NotProvisionedError` if this node could not have it. Lock files go into the directory."""
 
 
 def select_present(names: Collection[str], present: Collection[str]) -> dict[str, Leftover | Unknown]:

@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
+import os
+import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from hacore.core.evidence.observations import Leftover, Unknown
+from hacore.core.operations.driver import MissingDeviceError
 from hacore.linux import process_search, procfs
+from hacore.linux.procfs import Mount
 from hacore.linux.shared_storage import is_shared
-from hacore.services.holds.kind import HoldKind, select_present
+from hacore.services import block_devices
+from hacore.services.block_devices import list_all_mounts
+from hacore.services.holds.kind import Hold, HoldKind, select_present
+from hacore.services.stable_names import find_device
 from hacore.services.workloads import printable
+
+_BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
+"""How the agent Filesystem is told the id or label of a disk."""
 
 
 class MountKind(HoldKind):
@@ -21,6 +31,106 @@ class MountKind(HoldKind):
             if users := process_search.describe_mount_users(name.partition(":")[2]):
                 held[name] = Leftover(f"it still holds {name}, which is in use by {users}")
         return held
+
+
+class MountHold(Hold):
+    """A mount on ``directory``. Its ``source`` is a disk, or for the agent Filesystem also a share or a directory."""
+
+    def __init__(self, source: str, directory: str) -> None:
+        self._source = source
+        self._directory = directory
+
+    @property
+    def name(self) -> str:
+        return f"mount:{os.path.normpath(self._directory)}"
+
+    @property
+    def _is_disk(self) -> bool:
+        return self._source.startswith(("/dev/", "PARTUUID=", "PARTLABEL=")) or bool(_BY_ID.fullmatch(self._source))
+
+    def find_holder(self, sid: str) -> str:
+        """Return what uses the disk, or without a disk, where the source is mounted in any namespace."""
+        device = _find_disk(self._source)
+        if device.is_block_device():
+            # The agent Filesystem reported a disk as unmounted while a container still wrote to it:
+            # findings/filesystem-reports-stopped-while-a-container-writes.sh.
+            user = block_devices.find_user(sid, str(device))
+            return _find_mounted_disk(self._directory) if user is None else user
+        if self._is_disk:
+            return _find_mounted_disk(self._directory)
+        return _find_mount(self._source, self._directory)
+
+    def check_prerequisites(self, sid: str, home: Path, /) -> None:
+        """Raise :class:`NotProvisionedError` unless exactly one device has the disk's name, and can be read."""
+        if not self._is_disk or Path(self._source).is_dir():  # such as /dev/shm, for a bind mount
+            return
+        device = find_device(sid, self._source)
+        if os.path.realpath(device).startswith("/dev/drbd"):  # a secondary refuses each read
+            return
+        if fault := block_devices.find_fault(sid, home, device, block_devices.ANSWER_TIMEOUT_S):
+            raise MissingDeviceError(f"the disk {self._source} has failed: {fault}", sid, advice="see `dmesg`")
+
+    def explain_failed_unmount(self) -> str:
+        """Return which processes keep the file system mounted; "" if none is found."""
+        directory = os.path.normpath(self._directory)
+        disk = str(_find_disk(self._source).resolve())  # the directory may be a symbolic link
+        for mount in procfs.read_own_mounts():
+            is_own = mount.point == directory or mount.source == disk
+            if is_own and (users := process_search.describe_mount_users(mount.point)):
+                return f"cannot unmount {mount.point}, which is in use by {users}"
+        return ""
+
+
+def _find_disk(device: str) -> Path:
+    """Return the path of the disk that the agent's parameter ``device`` names; any other path if it names none."""
+    if by_id := _BY_ID.fullmatch(device):
+        return Path("/dev/disk", "by-label" if by_id[1] else "by-uuid", by_id[2])
+    for file in Path("/sys/block").glob("loop*/loop/backing_file"):  # an image that is mounted with the option loop
+        if procfs.read_text(file).rstrip("\n") == device:
+            return Path("/dev", file.parts[3])
+    # Only paths below /dev are examined: a directory on a file server that is down may never answer.
+    return Path(device if device.startswith("/dev/") else os.devnull)
+
+
+def _find_mounted_disk(directory: str) -> str:
+    """Return where a disk is still mounted that cannot be opened, as when udev removed its id because it could not
+    read the disk. The directory is all that is known of such a disk."""
+    own = procfs.read_own_mounts()
+    # Any user can bind one of these to the directory, in a user namespace.
+    unrelated = {mount.device for mount in own} - {mount.device for mount in own if mount.point == directory}
+    for mount, place in list_all_mounts(unrelated):
+        if mount.point == directory and mount.source.startswith("/dev/"):
+            return f"{mount.source} is mounted on {place}"
+    return ""
+
+
+def _find_mount(source: str, directory: str) -> str:
+    """Return where a network file system or bind mount is still mounted; "" if nowhere."""
+    own, listed_source = procfs.read_own_mounts(), source.rstrip("/")
+    is_bind = source.startswith("/") and not source.startswith("//")
+    if ":" not in source and "/" not in source:
+        return ""  # tmpfs and the like exist on this machine only
+    origin = _locate(source, own) if is_bind else None
+    own_points = {mount.point for mount in own if mount.source == listed_source or mount.filesystem == "autofs"}
+    own_points.discard(directory)
+    # Only a user who may write to the directory can mount there, such as that of the service.
+    if any(mount.is_of_user and (mount.source, mount.point) == (listed_source, directory) for mount in own):
+        return f"{source} is mounted on {directory}"
+    for mount, place in list_all_mounts():
+        if is_bind:
+            is_same = mount.point == directory and (mount.device, mount.root) == origin
+        else:  # the same file system may be mounted elsewhere for other purposes, which all namespaces copy
+            is_same = mount.source == listed_source and mount.point not in own_points
+        if is_same:
+            return f"{source} is mounted on {place}"
+    return ""
+
+
+def _locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
+    """Return the file system of ``path``, and its path there."""
+    mount = procfs.find_mount(path, mounts)
+    assert mount, "a table has the root"
+    return mount.device, str(Path(mount.root) / Path(path).relative_to(mount.point))
 
 
 def list_shared_mounts() -> dict[str, bool]:

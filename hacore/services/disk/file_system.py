@@ -1,0 +1,162 @@
+"""The layer that mounts the file system of one block device.
+
+The name of a lost disk leads nowhere, or even to a new device. So the source of the mount is recorded in
+``SID.source``, and identifies the mount until it has ended.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import cached_property
+from os.path import realpath
+from pathlib import Path
+
+import msgspec
+
+from hacore.core.operations.driver import ServiceError
+from hacore.linux import procfs
+from hacore.linux.clock import boot_id
+from hacore.linux.procfs import Mount, Process
+from hacore.services import block_devices
+from hacore.services.disk.layer import Layer, find_users
+from hacore.services.holds.mount import MountHold
+from hacore.services.service_processes import read_record, service_file, write_service_file
+from hacore.services.stable_names import find_device, find_path, list_devices, read_number
+
+
+class FileSystem(Layer):
+    """The file system of the disk ``name``, on ``directory``."""
+
+    def __init__(self, sid: str, home: Path, name: str, directory: str) -> None:
+        self._name = name
+        self._point = realpath(directory)
+        self._record = service_file(home, sid, ".source")
+        super().__init__(sid, home, MountHold(name, self._point))
+
+    def is_active(self) -> bool:
+        link = Path(find_path(self._name))
+        number = read_number(link)
+        # Without udev's links, only a program can find the device.
+        is_link_reliable = link.parent.exists() or not link.is_relative_to("/dev/disk")
+        mounts = procfs.read_own_mounts()
+        if is_link_reliable and not any(mount.point == self._point or _is_on(mount, number) for mount in mounts):
+            return False
+        return bool(self._list_mounts())
+
+    def find_fault(self, timeout_s: float) -> str:
+        mounts = self._list_mounts_on_point()
+        if not mounts or not self._is_own(mounts[-1]):
+            return f"{self._name} is not mounted on {self._point}"
+        if fault := block_devices.find_fault(self.sid, self.home, self._source, timeout_s, self._point):
+            return f"the disk {self._name} has failed: {fault}"
+        return f"{self._point} has become read-only" if mounts[-1].is_read_only else ""
+
+    def start(self, timeout_s: float) -> None:
+        if self.is_active() and not self.find_fault(timeout_s):
+            return
+        for mount in procfs.read_own_mounts():
+            if Path(mount.point).is_relative_to(self._point):
+                advice = f"run `umount {mount.point}`, or choose another directory"
+                raise ServiceError(f"{mount.source} is mounted on {mount.point}", self.sid, advice=advice)
+        device = find_device(self.sid, self._name)
+        # If a process keeps the device open, this node still caches blocks from before the writes of another node.
+        self.run(("/sbin/blockdev", "--flushbufs", device), timeout_s)
+        if find_device(self.sid, self._name) != device:
+            raise ServiceError(f"{device} is no longer the disk {self._name}", self.sid, advice="see `lsblk -f`")
+        _make_directory(Path(self._point))
+        self.run(("mount", "--source", device, "--target", self._point), timeout_s)
+        self._write_record(self._list_mounts_on_point()[-1].source)
+
+    def stop(self, timeout_s: float) -> None:
+        def release() -> None:
+            # The mount on the directory comes last, because it identifies the others for the next attempt.
+            self.unmount(sorted(self._list_mounts(), key=lambda mount: mount.point != self._point), timeout_s)
+            if holder := self.find_holder():
+                raise ServiceError(holder, self.sid)
+
+        self._list_mounts()  # raises for a disk of the system, whose users must never be ended
+        self.repeat_by_force(release, self._find_users, timeout_s)
+        with suppress(OSError):
+            self._record.unlink()
+
+    def find_holder(self) -> str:
+        if not self._source:  # the directory is all that is known of the disk
+            mounts = self._list_mounts_on_point()
+            return f"{mounts[0].source} is mounted on {self._point}, and may be {self._name}" if mounts else ""
+        user = block_devices.find_user(self.sid, self._source)
+        if user is not None:
+            return user
+        places = [place for mount, place in block_devices.list_all_mounts() if self._is_own(mount)]
+        return f"{self._source} is mounted on {places[0]}" if places else ""
+
+    # ------------------------------------------------------------------------------------------------------- identity
+
+    @cached_property
+    def _source(self) -> str:
+        """The device that is mounted on the directory, or else the one with the disk's name; "" if there is none."""
+        recorded = self._read_record()
+        mounts = self._list_mounts_on_point()
+        if any(mount.source == recorded for mount in mounts):
+            return recorded
+        devices = list_devices(self.sid, self._name)
+        for mount in mounts:
+            if any(_is_on(mount, read_number(device)) for device in devices) or _has_lost_device(mount):
+                self._write_record(mount.source)
+                return mount.source
+        return devices[0] if len(devices) == 1 else recorded
+
+    @cached_property
+    def _number(self) -> str:
+        return read_number(self._source)
+
+    def _is_own(self, mount: Mount) -> bool:
+        has_source = bool(self._source) and mount.source == self._source
+        return not mount.is_of_user and (has_source or _is_on(mount, self._number))
+
+    def _list_mounts(self) -> list[Mount]:
+        """Return the mounts of the disk in this namespace. Raises :class:`ServiceError` if it is the system's."""
+        table = procfs.read_own_mounts()
+        for path in ("/", str(self.home)):
+            if (mount := procfs.find_mount(path, table)) and self._is_own(mount):
+                raise ServiceError(f"{self._name} is the disk of {path}", self.sid, advice="name a shared disk")
+        return [mount for mount in table if self._is_own(mount)]
+
+    def _list_mounts_on_point(self) -> list[Mount]:
+        """Return the mounts of disks on the directory. The last one hides the others."""
+        mounts = (mount for mount in procfs.read_own_mounts() if mount.point == self._point)
+        return [mount for mount in mounts if mount.source.startswith("/dev/") and not mount.is_of_user]
+
+    def _find_users(self) -> list[Process]:
+        return find_users(self._is_own, *filter(None, [self._number]))
+
+    def _read_record(self) -> str:
+        with suppress(OSError):  # the disk's name must do then
+            match read_record(self._record, tuple[str, str, str]):
+                case (boot, name, source) if (boot, name) == (boot_id(), self._name):
+                    return source
+        return ""
+
+    def _write_record(self, source: str) -> None:
+        with suppress(OSError):  # the next monitor tries again
+            write_service_file(self._record, msgspec.json.encode((boot_id(), self._name, source)))
+
+
+def _is_on(mount: Mount, number: str) -> bool:
+    """Whether the mount is of the block device MAJOR:MINOR."""
+    if not number:
+        return False
+    if mount.filesystem == "btrfs":  # it has a device number of its own
+        return read_number(mount.source) == number
+    return mount.device == number
+
+
+def _has_lost_device(mount: Mount) -> bool:
+    return mount.root == "/" and not read_number(mount.source)
+
+
+def _make_directory(path: Path) -> None:
+    """Create the directory and its parents, so that all users can reach it in spite of the daemon's umask."""
+    for directory in reversed([path, *path.parents]):
+        if not directory.exists():
+            directory.mkdir(exist_ok=True)
+            directory.chmod(0o755)

@@ -1,0 +1,301 @@
+"""The type ``disk`` with real file systems on loop devices. /dev has no udev here, only the nodes of each test."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.linux import procfs
+from tests.support.disk_faults import shut_file_system_down
+from tests.support.needs import needs
+from tests.support.processes import attach_loop, read_output, run_command, run_process
+from tests.support.service_handle import DriverProcess, ServiceHandle, fails
+from tests.support.systemd_machine import PYTHON
+
+pytestmark = needs("mkfs.ext4", "losetup", "/dev/loop-control", namespaces=True)
+
+UUID = "0b1c0000-0000-4000-8000-000000000001"
+LINK = "/dev/disk/by-id/scsi-0:1"
+POINT = "/run/srv/shop"
+UNSHARE = ("unshare", "--mount", "--propagation", "private")
+PREPARE = """
+mount -t tmpfs tmpfs /run; mount -t tmpfs tmpfs /dev
+mknod -m 666 /dev/null c 1 3; mkdir -p /dev/disk/by-id /run/hacore /run/other /run/etc /run/work
+mount -t overlay overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/work /etc
+umask 027; exec "$@"
+"""
+
+
+class Node(DriverProcess):
+    """The drivers in a mount namespace, with its own /dev and /etc."""
+
+    def __init__(self, cleanup: ExitStack) -> None:
+        super().__init__([*UNSHARE, "sh", "-ec", PREPARE, "sh", *PYTHON])
+        self.enter = ("nsenter", "--mount", "--target", str(self.process.pid), "--")
+        self._cleanup = cleanup
+        self.call("check_containment", "disk:ready", {"disk": f"{LINK}:{POINT}"})
+
+    def run(self, script: str) -> str:
+        return read_output(*self.enter, "sh", "-ec", script)
+
+    def connect(self, image: Path, link: str = LINK) -> str:
+        """Attach the image, with a cache of its own, and return the device."""
+        device = self._cleanup.enter_context(attach_loop(image))
+        self.run(f"mknod {device} b 7 {os.minor(Path(device).stat().st_rdev)}; ln -sf {device} {link}")
+        return device
+
+    def open(self, name: str = f"UUID={UUID}", directory: str = POINT) -> ServiceHandle:
+        return ServiceHandle(self.call, "disk:shop", {"disk": f"{name}:{directory}"})
+
+    def list_points(self, device: str) -> list[str]:
+        return [mount.point for mount in procfs.read_mounts(self.process.pid) if mount.source == device]
+
+    def keep_running(self, script: str) -> Any:
+        """Return a context with a process that has run the script, and then sleeps."""
+        return run_process(*self.enter, "sh", "-ec", f"{script}; echo; exec sleep 1000")
+
+
+@pytest.fixture
+def make_node() -> Iterator[Callable[[], Node]]:
+    with ExitStack() as devices, ExitStack() as nodes:
+        yield lambda: nodes.enter_context(closing(Node(devices)))
+
+
+@pytest.fixture
+def node(make_node: Callable[[], Node]) -> Node:
+    return make_node()
+
+
+@pytest.fixture
+def image(tmp_path: Path) -> Path:
+    run_command("mkfs.ext4", "-q", "-U", UUID, "-L", "my shop", tmp_path / "image", "16M", stdout=subprocess.DEVNULL)
+    return tmp_path / "image"
+
+
+@pytest.fixture
+def other_image(tmp_path: Path) -> Path:
+    run_command("mkfs.ext4", "-q", tmp_path / "other", "16M", stdout=subprocess.DEVNULL)
+    return tmp_path / "other"
+
+
+@pytest.mark.parametrize("name", [f"UUID={UUID}", "LABEL=my shop", LINK, r"/dev/disk/by-label/my\x20shop"])
+def test_start_and_stop_can_be_repeated(node: Node, image: Path, name: str) -> None:
+    device = node.connect(image)
+    service = node.open(name)
+    service("check_prerequisites")
+    assert (service.probe(), service("probe_copy")) == (False, False)
+    service.start().start()
+    assert (service.probe(), service("probe_copy")) == (True, True)
+    assert node.list_points(device) == [POINT]
+    assert node.run("stat -c %a /run/srv").strip() == "755"
+    service.stop()
+    service.stop()
+    assert node.list_points(device) == []
+
+
+# -------------------------------------------------------------------------------------------------------- identity
+
+
+def test_node_without_the_disk_is_stopped_and_not_provisioned(node: Node, other_image: Path) -> None:
+    node.connect(other_image)
+    service = node.open()
+    assert service.probe() is False
+    for method in ("check_prerequisites", "start"):
+        with fails(f"this node does not see the disk UUID={UUID}"):
+            service(method)
+    service.stop()
+
+
+def test_uuid_of_two_devices_selects_neither(node: Node, image: Path) -> None:
+    devices = [node.connect(image), node.connect(image)]
+    node.run(f"mkdir /dev/disk/by-uuid; ln -s {devices[0]} /dev/disk/by-uuid/{UUID}")
+    for name in (f"UUID={UUID}", f"/dev/disk/by-uuid/{UUID}"):
+        with fails(f"{' and '.join(sorted(devices))} have the same name"):
+            node.open(name).start()
+    node.open(LINK).start().stop()
+
+
+def test_copy_of_the_disk_that_appears_later_disturbs_nothing(node: Node, image: Path) -> None:
+    node.connect(image)
+    service = node.open().start()
+    node.connect(image)
+    assert service.probe()
+    service.stop()
+
+
+def test_outdated_link_does_not_mount_another_disk(node: Node, image: Path, other_image: Path) -> None:
+    device = node.connect(image)
+    node.run("mkdir /dev/disk/by-uuid")
+    node.connect(other_image, f"/dev/disk/by-uuid/{UUID}")
+    node.open().start()
+    assert node.list_points(device) == [POINT]
+
+
+def test_other_disk_on_the_directory_is_left_alone(node: Node, image: Path, other_image: Path) -> None:
+    node.connect(image)
+    other = node.connect(other_image, "/dev/other")
+    node.run(f"mkdir -p {POINT}; mount {other} {POINT}")
+    service = node.open()
+    assert service("probe_copy") is False
+    with fails(f"{other} is mounted on {POINT}"):
+        service.start()
+    service.stop()
+    assert node.list_points(other) == [POINT]
+
+
+def test_disk_with_the_state_of_the_node_is_never_unmounted(node: Node, image: Path) -> None:
+    device = node.connect(image)
+    node.run(f"mount {device} /run/hacore")
+    with fails("is the disk of /run/hacore"):
+        node.open()("kill")
+    assert node.list_points(device) == ["/run/hacore"]
+
+
+def test_mount_on_another_directory_is_a_copy_and_is_stopped(node: Node, image: Path) -> None:
+    device = node.connect(image)
+    node.run(f"mount {device} /run/other")
+    service = node.open()
+    assert service("probe_copy")
+    with fails(f"is not mounted on {POINT}"):
+        service.probe()
+    service.stop()
+    assert node.list_points(device) == []
+
+
+def test_blocks_that_a_standby_has_cached_are_dropped(make_node: Callable[[], Node], image: Path) -> None:
+    active = make_node()
+    standby = make_node()
+    active.connect(image)
+    device = standby.connect(image)
+    with standby.keep_running(f"exec 3< {device}; cat <&3 > /dev/null"):
+        service = active.open(LINK).start()
+        active.run(f"echo new > {POINT}/file")
+        service.stop()
+        standby.open(LINK).start()
+        assert standby.run(f"cat {POINT}/file").strip() == "new"
+
+
+# ----------------------------------------------------------------------------------------------------------- faults
+
+
+@pytest.mark.parametrize("name", [f"UUID={UUID}", LINK])
+@pytest.mark.parametrize("was_started", [True, False], ids=["started", "mounted by hand"])
+def test_lost_disk_is_a_failure_and_is_unmounted(node: Node, image: Path, name: str, was_started: bool) -> None:
+    device = node.connect(image)
+    service = node.open(name)
+    if was_started:
+        service.start()
+    else:
+        node.run(f"mkdir -p {POINT}; mount {device} {POINT}")
+    with node.keep_running(f"exec 3> {POINT}/file") as writer:
+        shut_file_system_down(Path(device), node.process.pid)
+        node.run("rm -r /dev/disk /dev/loop*")
+        assert service("observe")[0]["state"] == "failed"
+        service.stop()
+        assert writer.wait() == -signal.SIGTERM
+    assert not Path("/proc/fs/ext4", Path(device).name).exists()
+
+
+def test_file_system_that_has_shut_down_is_a_failure_although_its_disk_answers(node: Node, image: Path) -> None:
+    device = node.connect(image)
+    service = node.open().start()
+    shut_file_system_down(Path(device), node.process.pid)
+    with fails(f"the file system on {POINT} has failed"):
+        service.probe()
+    service.stop()
+    assert service.start().probe()
+
+
+def test_disk_that_answers_no_read_is_a_failure(node: Node, image: Path) -> None:
+    device = node.connect(image)
+    service = node.open(LINK).start()
+    os.truncate(image, 0)
+    run_command("losetup", "--set-capacity", device)
+    for method in ("probe", "check_prerequisites"):
+        with fails(f"the disk {LINK} has failed"):
+            service(method)
+    service.stop()
+
+
+def test_read_only_file_system_is_a_failure(node: Node, image: Path) -> None:
+    node.connect(image)
+    service = node.open().start()
+    node.run(f"mount -o remount,ro {POINT}")
+    with fails("has become read-only"):
+        service.probe()
+
+
+def test_lost_link_alone_is_no_failure(node: Node, image: Path) -> None:
+    node.connect(image)
+    service = node.open(LINK).start()
+    node.run(f"rm {LINK}")
+    assert service.probe()
+    service.stop()
+
+
+# ------------------------------------------------------------------------------------------------------------ stops
+
+
+@pytest.mark.parametrize(
+    "use", [f"cd {POINT}", f"cp /bin/sleep {POINT}; PATH={POINT}", f"cd {POINT}/below", "cd /run/other"]
+)
+def test_stop_ends_only_the_users_and_unmounts_all(node: Node, image: Path, use: str) -> None:
+    device = node.connect(image)
+    service = node.open().start()
+    node.run(f"mkdir {POINT}/below; mount --bind /run/work {POINT}/below; mount --bind {POINT} /run/other")
+    with node.keep_running(f"trap '' TERM; {use}") as user, node.keep_running("cd /run/work") as bystander:
+        service.stop(0)
+        assert user.wait() == -signal.SIGKILL
+        assert bystander.poll() is None
+    assert node.list_points(device) == []
+    assert f"{user.pid} (sleep)" in node.run("cat /run/hacore/services/*.log")
+
+
+@pytest.mark.parametrize("fault", ["true", "rm -r /dev/disk /dev/loop*"])
+def test_mount_in_another_namespace_fails_the_stop(node: Node, image: Path, fault: str) -> None:
+    device = node.connect(image)
+    service = node.open().start()
+    with run_process(*node.enter, *UNSHARE, "sh", "-c", "echo; exec sleep 1000") as container:
+        node.run(fault)
+        holder = f"{device} is mounted on {POINT} in the mount namespace of process {container.pid} "
+        with fails(holder):
+            service.stop(0)
+        with fails(holder):
+            service.probe()
+    service.stop()
+
+
+def test_stop_ends_the_user_of_a_lazily_unmounted_disk(node: Node, image: Path) -> None:
+    node.connect(image)
+    service = node.open().start()
+    with node.keep_running(f"exec 3> {POINT}/file") as writer:
+        node.run(f"umount --lazy {POINT}")
+        with fails(f"is not mounted, but in use by {writer.pid} "):
+            service.probe()
+        service.stop()
+
+
+@pytest.mark.parametrize("kind", [pytest.param(kind, marks=needs(f"mkfs.{kind}")) for kind in ("xfs", "btrfs")])
+def test_other_file_systems_are_stopped_after_their_disk_has_gone(node: Node, tmp_path: Path, kind: str) -> None:
+    image = tmp_path / "image"
+    run_command("truncate", "--size", "300M", image)
+    run_command(f"mkfs.{kind}", "-q", "-L", "shop", image, stdout=subprocess.DEVNULL)
+    device = node.connect(image)
+    service = node.open("LABEL=shop").start()
+    assert service.probe()
+    with node.keep_running(f"exec 3> {POINT}/file"):
+        if kind == "xfs":
+            shut_file_system_down(Path(device), node.process.pid)
+            with fails("the file system on .* has failed"):
+                service.probe()
+        node.run("rm /dev/loop*")
+        assert service("observe")[0]["state"] == "failed"
+        service.stop(4)
+    assert node.list_points(device) == []
