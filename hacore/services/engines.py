@@ -14,6 +14,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from hacore.core.documents.node_reports import Autostart
 from hacore.core.operations.driver import ServiceError, Starters
 from hacore.linux import process_search, procfs
 from hacore.linux.file_access import read_head
@@ -23,6 +24,8 @@ from hacore.services.execution.helper_process import run
 ENGINES = ("docker", "podman")
 LIBVIRT_DIR = Path("/etc/libvirt")
 QEMU_PID_DIR = Path("/run/libvirt/qemu")
+ENABLED_LINKS = Path("/etc/systemd/system")
+PODMAN_RESTART_UNIT = "podman-restart.service"
 CALL_TIMEOUT_S = 20.0
 
 _TEMPLATE = (
@@ -45,6 +48,21 @@ class ListedContainer(Struct, frozen=True):
     def names(self) -> list[str]:
         """The ways to declare it. The usual one is first: all containers of a Compose project have its name."""
         return [f"container:{name}" for name in (self.project, self.name, self.id[:12], self.id) if name]
+
+    @property
+    def has_policy(self) -> bool:
+        return self.policy not in {"", "no", "never"}
+
+    def starts_at_boot(self) -> bool:
+        """Whether its restart policy would start it after a loss of power."""
+        if self.engine == "podman":  # Podman has no daemon that could
+            return self.policy in {"always", "unless-stopped"} and is_podman_restart_enabled()
+        return self.policy == "always" or (self.has_policy and self.is_running)
+
+    def describe_policy(self) -> Autostart:
+        """Return its restart policy as a starter."""
+        fix = f"remove that setting, and run `{self.engine} update --restart=no {self.name}`"
+        return Autostart(tuple(self.names), f"the container {self.name} has the restart policy {self.policy}", fix)
 
 
 @share_calls
@@ -70,34 +88,61 @@ def list_guests() -> dict[int, str]:
 def check_starters(names: Collection[str] | None = None) -> Starters:
     """Search these containers and guests; without ``names``, all of them. Each starter has one piece of advice."""
     found = []
-    advice = []
     stops: list[tuple[str, ...]] = []
     has_container = names is None or any(name.startswith("container:") for name in names)
     containers = list_containers() if has_container else []
     for container in containers:
-        engine, name, policy = container.engine, container.name, container.policy
-        if policy not in {"", "no", "never"} and (names is None or not {*container.names}.isdisjoint(names)):
-            fix = f"remove that setting, and run `{engine} update --restart=no {name}`"
-            found.append(f"the container {name} has the restart policy {policy}")
-            advice.append(fix)
-            stops += [(engine, "stop", name)] if container.is_running else []
+        if container.has_policy and (names is None or not {*container.names}.isdisjoint(names)):
+            found.append(container.describe_policy())
+            stops += [(container.engine, "stop", container.name)] if container.is_running else []
+    for guest, autostart in _find_guest_autostarts().items():
+        if names is None or f"guest:{guest}" in names:
+            found.append(autostart)
+            stops += [("virsh", "destroy", guest)] if f"guest:{guest}" in list_guests().values() else []
+    causes = tuple(autostart.cause for autostart in found)
+    return Starters(causes, tuple(stops), advice=tuple(autostart.advice for autostart in found))
+
+
+def list_autostarts() -> list[Autostart]:
+    """Return the containers and guests that their engines start when this machine boots."""
+    containers = sorted(list_containers(), key=lambda container: container.name)
+    policies = [container.describe_policy() for container in containers if container.starts_at_boot()]
+    return [*policies, *_find_guest_autostarts().values()]
+
+
+def _find_guest_autostarts() -> dict[str, Autostart]:
+    """Return the guests that libvirt starts at boot, by their names."""
+    found = {}
     for link in sorted(LIBVIRT_DIR.glob("*/autostart/*.xml")):
-        if (name := read_guest_name(link)) and (names is None or f"guest:{name}" in names):  # a pool has no such name
-            found.append(f"libvirt starts the guest {name} at boot")
-            advice.append(f"run `virsh autostart --disable {name}`")
-            stops += [("virsh", "destroy", name)] if f"guest:{name}" in list_guests().values() else []
-    return Starters(tuple(found), tuple(stops), advice=tuple(advice))
+        if name := read_guest_name(link):  # a pool has no such name
+            fix = f"run `virsh autostart --disable {name}`"
+            found[name] = Autostart((f"guest:{name}",), f"libvirt starts the guest {name} at boot", fix)
+    return found
+
+
+def is_podman_restart_enabled() -> bool:
+    """Whether systemd starts Podman's containers with the policy ``always`` at boot. Debian leaves that disabled."""
+    return any(ENABLED_LINKS.glob(f"*/{PODMAN_RESTART_UNIT}"))
 
 
 def check_compose_file(directory: str, file: str) -> Starters:
     """Search a Compose file for restart policies, as Compose resolves it."""
     client = ["docker-compose"] if shutil.which("docker-compose") else ["docker", "compose"]
-    command = ["env", f"--chdir={directory}", *client, "--file", file, "config"]
-    # Compose contacts the engine without need, which would make systemd start it.
-    resolved = _read_output(command, {"DOCKER_HOST": "unix:///dev/null"})
-    policies = re.findall(r"(?m)^(?: {4}restart| {8}condition): \W?(always|unless-stopped|on-failure|any)", resolved)
+    policies = list_compose_policies(resolve_compose_project([*client, "--file", file], directory, {}))
     found = (f"its Compose file sets the restart policy {policy}" for policy in policies)
     return Starters(tuple(found), advice=("remove that setting",) if policies else ())
+
+
+def resolve_compose_project(client: Sequence[str], directory: str, variables: Mapping[str, str]) -> str:
+    """Return the project as YAML; "" if that fails. ``client`` is the command of Compose, with its options."""
+    # Compose contacts the engine without need, which would make systemd start it.
+    environment = {**variables, "DOCKER_HOST": "unix:///dev/null"}
+    return _read_output(["env", f"--chdir={directory}", *client, "config"], environment)
+
+
+def list_compose_policies(resolved: str) -> list[str]:
+    """Return the restart policies in a project that :func:`resolve_compose_project` has returned."""
+    return re.findall(r"(?m)^(?: {4}restart| {8}condition): \W?(always|unless-stopped|on-failure|any)", resolved)
 
 
 def read_guest_name(path: Path) -> str:

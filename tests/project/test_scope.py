@@ -20,7 +20,7 @@ SCOPE = {
     "options": 320,
     "settings of a service": 13,
     "settings of the cluster, with its timing": 18,
-    "codes": 112,
+    "codes": 113,
     "methods that a driver must have": 6,
     "methods of all drivers": 21,
 }

@@ -151,6 +151,9 @@ EXAMPLES = {
     WarningCode.NODE_HANGING: Example({"hangs/node1": {WEB: False}}),
     WarningCode.CRASH_LOOP: Example(status={"crash_loops": {WEB: {"crashes": 2, "is_looping": True}}}),
     WarningCode.MOUNT_HANGING: Example({"mounts/node1": ["/mnt/backup"]}),
+    WarningCode.AUTOSTART_UNOWNED: Example(
+        {"autostart/node1": [{"names": ["guest:db"], "cause": "libvirt starts it at boot", "advice": "disable that"}]}
+    ),
     WarningCode.DISK_FULL: Example({"disk/node1": "/var/lib/hacore has less than 200 MiB free"}),
     WarningCode.SAFETY_TASK_FAILED: Example({"tasks/lrm/node1": {"search for shared storage": "KeyError"}}),
     WarningCode.REPORT_OUTDATED: Example({agent_lock_key("node1"): Lock().to_document()}),

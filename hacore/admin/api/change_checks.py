@@ -17,7 +17,7 @@ from hacore.admin.api.arguments import (
 )
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.disk_name_checks import refuse_unstable_names
-from hacore.admin.api.file_text import NO_FILE, Mistakes
+from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.api.file_words import NODE_RULES, show_rule
 from hacore.admin.api.holds import check_holds, refuse_second_holder
 from hacore.admin.api.lasting_stops import refuse_lasting_stops
@@ -115,7 +115,7 @@ def check_consistency(draft: Draft, mistakes: Mistakes) -> None:
         check_change(snapshot, draft.result, describe_service, partial(mistakes.at, "services"))
 
 
-def check_rules_are_followed(draft: Draft, mistakes: Mistakes = NO_FILE) -> None:
+def check_rules_are_followed(draft: Draft, mistakes: Mistakes) -> None:
     """Raise RefusedError if the master would ignore a new rule, or one that it follows now."""
     if draft.rules == draft.old.rules:
         return
@@ -167,8 +167,10 @@ class ChangeChecks:
     Drivers and agents are slow, so each is asked only once: otherwise every repeated transaction could conflict again.
     """
 
-    def __init__(self, cluster: StoreConnection, mistakes: Mistakes = NO_FILE) -> None:
-        self._cluster, self._directory, self._mistakes = cluster, cluster.directory, mistakes
+    def __init__(self, cluster: StoreConnection, mistakes: Mistakes | None = None) -> None:
+        self._cluster = cluster
+        self._directory = cluster.directory
+        self._mistakes = mistakes or Refusals()
         self._find_home = cache(partial(state_path, cluster.directory))
         self._warnings: dict[str, tuple[Condition, ...]] = {}
         self._metadata: dict[str, AgentMetadata] = {}
@@ -182,12 +184,12 @@ class ChangeChecks:
 
     def run(self, draft: Draft) -> None:
         """Set the warnings of the revision. Raises InvalidInputError, NotFoundError, RefusedError and PowerError."""
-        try:
-            _check_documents(draft, self._mistakes)
-            draft.warnings = tuple(self._check_on_machine(draft))
-        except ServiceError as problem:
-            raise InvalidInputError(str(problem)) from None
-        self._mistakes.raise_any()
+        with self._mistakes:
+            try:
+                _check_documents(draft, self._mistakes)
+                draft.warnings = tuple(self._check_on_machine(draft))
+            except ServiceError as problem:
+                raise InvalidInputError(str(problem)) from None
         refuse_lasting_stops(self._directory, draft)
 
     def _check_on_machine(self, draft: Draft) -> Iterator[Condition]:
@@ -223,8 +225,11 @@ class ChangeChecks:
         old, new, is_new = draft.old.services.get(sid), draft.services[sid], sid in draft.newly_managed
         with self._mistakes.at("services", sid):
             refuse_unstable_names(self._directory, draft, sid)
+        with self._mistakes.at("services", sid):
             check_definitions(sid, new, old)
+        with self._mistakes.at("services", sid):
             check_holds(sid, new)
+        with self._mistakes.at("services", sid):
             for address in list_new_addresses(sid, old, new):
                 if self._reserved_addresses is None:
                     self._reserved_addresses = list_cluster_addresses(self._cluster, draft.snapshot)
@@ -240,6 +245,7 @@ class ChangeChecks:
                 for other, reason in sorted(self._couplings[sid].items()):
                     advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
                     raise RefusedError(f"{sid} could run twice, because {reason}; {advice}")
+            with self._mistakes.at("services", sid):
                 yield from check_new_service(home, self._node, sid, new, node_names_of(draft.snapshot))
 
     def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:

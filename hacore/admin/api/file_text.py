@@ -13,6 +13,7 @@ from typing import Self, TypeAlias
 
 import msgspec
 
+from hacore.admin.api.refusals import raise_refusals, split_refusals
 from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 
@@ -54,8 +55,9 @@ class Mistakes:
         try:
             yield
         except (HacoreError, msgspec.ValidationError) as problem:
-            text = problem.describe(place) if isinstance(problem, HacoreError) else str(problem)
-            self.add(text.partition(" - at `$")[0], *place)  # msgspec appends its own notation of the place
+            for error in split_refusals(problem):
+                text = error.describe(place) if isinstance(error, HacoreError) else str(error)
+                self.add(text.partition(" - at `$")[0], *place)  # msgspec appends its own notation of the place
 
     def add(self, text: str, *place: str | int) -> None:
         if place not in self.unread:
@@ -88,14 +90,23 @@ class Mistakes:
         return "\n".join(sorted(messages, key=messages.__getitem__))
 
 
-class _FirstError(Mistakes):
+class Refusals(Mistakes):
+    """For a change that comes from no file: collects its refusals. Any other error ends the checks at once."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._refusals: list[RefusedError] = []
+
     @contextmanager
     def at(self, *_: str | int) -> Iterator[None]:
-        yield
+        try:
+            yield
+        except RefusedError as refusal:
+            self._refusals += split_refusals(refusal)
 
-
-NO_FILE: Mistakes = _FirstError()
-"""For a change that comes from no file: its first error is raised as it is."""
+    def raise_any(self) -> None:
+        """Raise the refusals as one RefusedError."""
+        raise_refusals(self._refusals)
 
 
 def _find_lines(text: str) -> dict[Place, int]:

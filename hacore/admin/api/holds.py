@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from os.path import realpath
+from shlex import quote
+from typing import TYPE_CHECKING
 
+from hacore.admin.api.refusals import ReplaceableError, Replacement, UndeclaredError, raise_refusals
 from hacore.core.documents.schema import NOTHING, Resource
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.operations.driver import Part, ServiceError
+
+if TYPE_CHECKING:
+    from hacore.admin.api.compose_units import ComposeProject
 
 _NEEDS = {
     "(?:docker|podman)(?:-compose)?": ("container", "use the type container, or declare --holds container:NAME"),
@@ -35,12 +41,13 @@ _EXEC_SETTINGS = (
     *("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost"),
     *("ExecReload", "ExecStop", "ExecStopPost"),
 )
+_COMPOSE_CALL = re.compile(r"\bdocker[ -]compose ")
 _QUADLET_LINE = re.compile(r"\S*podman ; argv\S+ (run .*--cgroups[= ]split|rm ).*")
 """Quadlet's commands, as systemd shows them. Their container stays in the control group of its unit."""
 
 
 def check_holds(sid: str, resource: Resource) -> None:
-    """Raise RefusedError if a command line calls an engine or ``mount``, and the service does not declare the result.
+    """Raise RefusedError if the service calls an engine or ``mount``, or pulls in a mount, without declaring that.
 
     Only the words of the line itself count. What a script creates is found when it starts, and is a warning.
     """
@@ -48,11 +55,16 @@ def check_holds(sid: str, resource: Resource) -> None:
 
     for name in resource.holds:
         _check_name(sid, name)
-    kinds = {name.partition(":")[0] for name in resource.holds}
+    refusals: list[RefusedError] = []
     with suppress(ServiceError):  # the service may be invalid or not installed here, which other checks report
-        for part in list_parts(sid, resource.config):
-            for line in _list_command_lines(part):
-                _check_line(sid, line, kinds, part.config.get("user") or "root")
+        parts = list_parts(sid, resource.config)
+        for part in parts:
+            if part.sid.startswith("proc:"):
+                refusals += _check_proc(sid, part, resource.holds)
+            elif part.sid.startswith("unit:"):
+                with suppress(ServiceError):  # without systemd, the other members must still be checked
+                    refusals += _check_units(sid, part, resource.holds, _list_own_mounts(parts))
+    raise_refusals(refusals)
 
 
 def refuse_second_holder(sid: str, managed: Mapping[str, Resource]) -> None:
@@ -77,41 +89,107 @@ def _check_name(sid: str, name: str) -> None:
         raise InvalidInputError.about(sid, f"write {name} as {kind}:{wanted}")
 
 
-def _list_command_lines(part: Part) -> Iterator[str]:
-    """Yield the command of a ``proc``, or those that this machine has for a unit and its parts. Raises ServiceError."""
+def _check_proc(sid: str, part: Part, holds: Collection[str]) -> Iterator[RefusedError]:
+    command = part.config.get("command", "")
+    line = " ".join(command) if isinstance(command, list) else command
+    return _check_line(sid, line, _list_kinds(holds), part.config.get("user") or "root")
+
+
+def _check_units(sid: str, part: Part, holds: Collection[str], own_mounts: Collection[str]) -> Iterator[RefusedError]:
+    """Yield the refusals of a unit and its parts, as this machine has them. Raises ServiceError."""
+    from hacore.admin.api import compose_units
+    from hacore.services.unit.unit_mounts import list_pulled_in_mounts
+
+    units = _show_units(part, (*_EXEC_SETTINGS, *compose_units.PROPERTIES))
+    mounts = list_pulled_in_mounts(part.sid, [unit["Id"] for unit in units])
+    kinds = _list_kinds(holds)
+    for unit in units:
+        # The path comes first, because the prefix @ gives the program another name in its arguments.
+        lines = re.findall(r"path=(.*) ; ignore_errors=", "\n".join(unit[setting] for setting in _EXEC_SETTINGS))
+        declared = kinds
+        if project := compose_units.find_project(unit):
+            is_only_compose = len(units) == 1 and not mounts and all(map(_COMPOSE_CALL.search, lines))
+            if project.policies:
+                yield _refuse_policy(sid, part, unit["Id"], project, is_replaceable=is_only_compose)
+            if kinds.isdisjoint({"container", NOTHING}):
+                yield _refuse_project(sid, project)
+            declared = {*kinds, "container"}
+        for line in lines:
+            yield from _check_line(sid, line, declared, "root")
+    for hold, mount_unit in mounts.items():
+        if NOTHING not in kinds and hold not in {*holds, *own_mounts}:
+            yield _refuse_mount(sid, hold, mount_unit)
+
+
+def _show_units(part: Part, properties: Collection[str]) -> list[dict[str, str]]:
+    """Return the properties of a service's units, of those that are ``PartOf=`` them, and of their helpers."""
     from hacore.services import systemctl
     from hacore.services.registry import list_exclusive_uses
     from hacore.services.unit.unit_reader import split_names
 
-    if part.sid.startswith("proc:"):
-        command = part.config.get("command", "")
-        yield " ".join(command) if isinstance(command, list) else command
-    elif part.sid.startswith("unit:"):
-        with suppress(ServiceError):  # without systemd, the other members must still be checked
-            names = list_exclusive_uses(part.sid, part.config)[1:]
-            for unit in systemctl.show(part.sid, names, ["ConsistsOf"]):
-                names += split_names(unit, "ConsistsOf")
-            for unit in systemctl.show(part.sid, names, _EXEC_SETTINGS):
-                # The path comes first, because the prefix @ gives the program another name in its arguments.
-                yield from re.findall(r"path=(.*) ; ignore_errors=", "\n".join(unit.values()))
+    names = list_exclusive_uses(part.sid, part.config)[1:]
+    for unit in systemctl.show(part.sid, names, ["ConsistsOf", "BoundBy", "Wants"]):
+        names += split_names(unit, "ConsistsOf")
+        names += sorted({*split_names(unit, "BoundBy")} & {*split_names(unit, "Wants")})
+    return systemctl.show(part.sid, dict.fromkeys(names), {"Id", *properties})
 
 
-def _check_line(sid: str, line: str, kinds: set[str], user: str) -> None:
+def _list_own_mounts(parts: Sequence[Part]) -> set[str]:
+    """Return the mounts that the service's disks provide."""
+    disks = (part for part in parts if str(part.config.get("agent")).endswith(":Filesystem"))
+    return {"mount:" + realpath(part.config.get("parameters", {}).get("directory", "")) for part in disks}
+
+
+def _list_kinds(holds: Collection[str]) -> set[str]:
+    return {name.partition(":")[0] for name in holds}
+
+
+def _refuse_project(sid: str, project: ComposeProject) -> RefusedError:
+    hold = f"container:{project.name}"
+    return UndeclaredError(
+        f"{sid} starts the Compose project {project.name}, which may outlast its stop, so it could run twice; "
+        f"declare --holds {hold}",
+        [hold],
+    )
+
+
+def _refuse_policy(sid: str, part: Part, unit: str, project: ComposeProject, *, is_replaceable: bool) -> RefusedError:
+    text = (
+        f"{sid}: only hacore may start it, but its Compose file sets the restart policy {project.policies[0]}; "
+        f"remove that setting on every node, and restart {unit} where it runs"
+    )
+    if not (is_replaceable and project.file) or "unit" in part.config:
+        return RefusedError(text)
+    retirement = f"systemctl disable --now {quote(unit)} && docker compose --project-name {project.name} down"
+    replacement = Replacement(part.sid, f"container:{project.name}", f"compose={project.file}", retirement)
+    return ReplaceableError(f"{text}; or use the type container, which overrides that setting", replacement)
+
+
+def _refuse_mount(sid: str, hold: str, mount_unit: str) -> RefusedError:
+    return UndeclaredError(
+        f"{sid} pulls in {mount_unit}, which stays mounted after its stop, so two nodes could write there; leave a "
+        f"disk to hacore with --disk, or give {mount_unit} StopWhenUnneeded=yes on every node, and declare "
+        f"--holds {hold}",
+        [hold],
+    )
+
+
+def _check_line(sid: str, line: str, kinds: Collection[str], user: str) -> Iterator[RefusedError]:
     if policy := re.search(r"\b(?:docker|podman)\s.*--restart[=\s'\"]+(always|unless-stopped|on-failure)", line):
-        raise RefusedError.about(
+        yield RefusedError.about(
             sid, f"only hacore may start it, but it sets the restart policy {policy[1]}; remove --restart"
         )
     if NOTHING in kinds or _QUADLET_LINE.fullmatch(line):
         return
     if user != "root" and (call := re.search(_ROOTLESS_CALL, re.sub(_CALL_AS_ROOT, "", line))):
-        raise RefusedError(
+        yield RefusedError(
             f"{sid} calls {call[1]} as {user}, and a stop cannot find the containers and guests of users, so it could "
             f"run twice; run it as root, or if it leaves nothing, declare --holds {NOTHING}"
         )
     for programs, (kind, advice) in _NEEDS.items():
         call = re.search(rf"(?:{_BEFORE_PROGRAM})({programs})['\"]?\s", line)
         if call and kind not in kinds:
-            raise RefusedError(
+            yield RefusedError(
                 f"{sid} calls {call[1]}, whose work may outlast its stop, so it could run twice; {advice}; if it "
                 f"leaves nothing, declare --holds {NOTHING}"
             )

@@ -18,6 +18,7 @@ from hacore.admin.api.arguments import (
 from hacore.admin.api.change_checks import check_rules_are_followed
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import follow, read_view
+from hacore.admin.api.file_text import Refusals
 from hacore.admin.api.file_words import change_own_rules
 from hacore.admin.api.group_options import add_group_members
 from hacore.admin.api.service_options import (
@@ -52,7 +53,7 @@ from hacore.core.documents.schema import (
     resources_of,
     status_of,
 )
-from hacore.core.documents.unowned import add_dismissals, unowned_of
+from hacore.core.documents.unowned import add_dismissals, dismiss_autostarts, list_unowned_autostarts, unowned_of
 from hacore.core.errors import NotFoundError, OperationFailedError, RefusedError, WaitTimeoutError
 from hacore.core.manager.dry_run import (
     UNSTABLE_STATES,
@@ -261,14 +262,19 @@ class ServiceEditor(StoreConnection):
     def dismiss(self, names: Sequence[str], *, dry_run: bool = False) -> list[str]:
         """Declare that side effects, such as ``mount:/backup``, belong to none of the services that have their warning.
 
+        For a container or guest that starts at boot, these are all services with a command or a unit.
         Returns these services. Raises NotFoundError for a name that is in no warning.
         """
 
         def note(new: Draft) -> None:
             unowned = unowned_of(new.snapshot)
-            if unknown := {*names}.difference(*(found.names for found in unowned.values())):
+            autostarts = set[str]()
+            for node in new.nodes:
+                autostarts.update(*(found.names for found in list_unowned_autostarts(new.snapshot, new.services, node)))
+            if unknown := {*names}.difference(autostarts, *(found.names for found in unowned.values())):
                 raise NotFoundError(f"no warning names {min(unknown)}; see `hacore status`")
             new.services = add_dismissals(new.services, unowned, names)
+            new.services = dismiss_autostarts(new.services, autostarts.intersection(names))
 
         draft = write_configuration(self, note, dry_run=dry_run)
         return sorted(sid for sid, resource in draft.services.items() if resource != draft.old.services[sid])
@@ -381,7 +387,8 @@ def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | Non
         check_stable(new.snapshot, sid, UNSTABLE_STATES - {"request_stop"})
         removal = Draft(new.snapshot)
         removal.remove_service(sid)
-        check_rules_are_followed(removal)  # a refusal must precede the stop
+        with Refusals() as refusals:  # a refusal must precede the stop
+            check_rules_are_followed(removal, refusals)
         new.services[sid] = replace(resource, state="disabled")
 
     if not dry_run:

@@ -30,7 +30,7 @@ from hacore.admin.api.configuration import (
     find_differences,
 )
 from hacore.admin.api.control import Operation
-from hacore.admin.api.file_text import NO_FILE, Mistakes
+from hacore.admin.api.file_text import Mistakes
 from hacore.admin.api.store_access import StoreConnection, describe_service, update_all
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
@@ -57,7 +57,7 @@ def write_configuration(
     edit: Edit,
     *,
     dry_run: bool = False,
-    mistakes: Mistakes = NO_FILE,
+    mistakes: Mistakes | None = None,
     depends_on: tuple[str, ...] = (),
     is_undo: bool = False,
 ) -> Draft:

@@ -159,10 +159,15 @@ def print_warning(text: str) -> None:
 
 
 def print_error(error: Exception, text: str) -> None:
-    """Print the text of an error in one paragraph; the mistakes in a file as a compiler does, each with its line."""
+    """Print an error in one paragraph per refusal; the mistakes in a file as a compiler does, each with its line."""
     from hacore.admin.api.file_text import ClusterFileError
+    from hacore.admin.api.refusals import SeveralRefusalsError
 
-    lines = text.split("\n") if isinstance(error, ClusterFileError) else [f"hacore: {text}"]
+    lines = [f"hacore: {text}"]
+    if isinstance(error, ClusterFileError):
+        lines = text.split("\n")
+    elif isinstance(error, SeveralRefusalsError):
+        lines = [f"hacore: {refusal}" for refusal in text.split("\n")]
     for line in lines:
         print_step(line)
 

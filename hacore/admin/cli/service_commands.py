@@ -15,6 +15,7 @@ from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, S
 from hacore.admin.api.setting_text import SettingText
 from hacore.admin.cli.api_calls import Wait, open_cluster
 from hacore.admin.cli.completion import Service, complete_node, complete_service
+from hacore.admin.cli.corrected_command import advise_corrected_command
 from hacore.admin.cli.json_output import is_json, without_json
 from hacore.admin.cli.options import Directory, DryRun, Restart, check_options, flag, seconds, seconds_option
 from hacore.admin.cli.output import format_paragraph, print_answer, print_warning, wrap
@@ -243,7 +244,8 @@ class ServiceAddition(ConfigurationChange, frozen=True, kw_only=True):
 def add(
     sid: str = argument(metavar="SERVICE"), *, node: str | None, wait_s: Wait, dry_run: DryRun, **options: Any
 ) -> None:
-    added = open_cluster().add(sid, node, dry_run=dry_run, **given(options))
+    with advise_corrected_command(click.get_current_context().meta["all words"]):
+        added = open_cluster().add(sid, node, dry_run=dry_run, **given(options))
     summary = f"Added {added.sid} on {added.node}."
     if (options["ips"] or options["disks"]) and not dry_run:
         click.echo(wrap(f"{added.sid} has the members {', '.join(added.members)}."))
@@ -376,6 +378,8 @@ def dismiss(names: tuple[str, ...] = argument(metavar="KIND:NAME...", required=T
 
     These services can then move again. If it does belong to one of them, that service may run twice after a move, so
     declare it instead, with the command that `hacore status` shows.
+
+    The command also ends the warning about a container or guest that starts at boot.
     """
     released = open_cluster().dismiss(names, dry_run=dry_run)
     verb = "would be" if dry_run else "is"

@@ -141,6 +141,8 @@ class WarningCode(StrEnum):
     """The node's disk, or an operation on a service there, does not answer."""
     MOUNT_HANGING = "mount_hanging", "node"
     """A mounted file server does not answer, so [stops and moves](outages.md#ordinary-stops) fail on the node."""
+    AUTOSTART_UNOWNED = "autostart_unowned", "node"
+    """A container or guest [starts at boot](reference/service-types.md#other-starters), and may belong to a service."""
     DISK_FULL = "disk_full", "node"
     """The disk with the node's state is nearly full, or refuses writes. Starts of services may fail there."""
     SAFETY_TASK_FAILED = "safety_task_failed", "node"

@@ -21,6 +21,7 @@ from hacore.core.documents.node_reports import (
     MOUNTS_REPORT,
     SOFTDOG_REPORT,
     TASK_REPORTS,
+    Autostart,
     describe_defects,
     describe_hang,
     hangs_of,
@@ -34,6 +35,7 @@ from hacore.core.documents.schema import (
     settings_of,
     update_of,
 )
+from hacore.core.documents.unowned import list_unowned_autostarts
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine
 from hacore.core.protocol.locks import has_departed, is_switched_off
@@ -71,6 +73,7 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
     if node.member:
         yield from _check_defects(view, name)
         yield from _check_fencing(view, name)
+        yield from _check_autostarts(view, name)
     yield from _check_devices(view, name)
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared = format_memory(node.memory_declared_bytes)
@@ -117,6 +120,24 @@ def check_mounts(snapshot: Snapshot, name: str) -> Conditions:
             f"stops and moves on {name} will fail",
             f"reconnect it, or if no service writes there, run `hacore cluster set exempt_mounts={points}`",
             cause=f"the server of {', '.join(hanging)} does not answer",
+        )
+
+
+def _check_autostarts(view: ClusterView, name: str) -> Conditions:
+    """Yield a warning per container, project or guest; also while the node is off, because its boot is the risk."""
+    by_name: dict[str, list[Autostart]] = {}
+    for autostart in list_unowned_autostarts(view.snapshot, view.resources, name):
+        by_name.setdefault(autostart.names[0], []).append(autostart)
+    for hold, autostarts in by_name.items():
+        fix = "; ".join(autostart.advice for autostart in autostarts)
+        yield WarningCode.AUTOSTART_UNOWNED(
+            name,
+            f"{name} starts {hold} at boot, so a service that has created it would run twice after a failover",
+            join_remedies(
+                f"if it belongs to a service, then on {name}, {fix}",
+                advise_command("otherwise run", f"node dismiss {quote(hold)}"),
+            ),
+            cause="; ".join(autostart.cause for autostart in autostarts),
         )
 
 

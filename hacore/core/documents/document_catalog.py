@@ -276,6 +276,7 @@ DOCUMENT_TYPES = (
         node_reports.ADDRESSES_REPORT, "The node's own addresses and gateways, which no service may take."
     ),
     _describe_report(node_reports.DISK_NAMES_REPORT, "The stable names of disks that services use by an unstable one."),
+    _describe_report(node_reports.AUTOSTART_REPORT, "The containers and guests that start when the node boots."),
     _describe_report(node_reports.LOAD_REPORT, "The size and the usage of the node and its services."),
     _describe_report(node_reports.TASK_REPORTS["crm"], "Its failing tasks that safety needs.", "the node's CRM"),
     _describe_report(node_reports.TASK_REPORTS["lrm"], "Its failing tasks that safety needs."),

@@ -184,6 +184,15 @@ class Lack(Struct, frozen=True):
         return self.reason
 
 
+class Autostart(Struct, frozen=True):
+    """A container or a guest that its engine starts when the node boots."""
+
+    names: tuple[str, ...]
+    """The ways to declare it. The usual one is first."""
+    cause: str
+    advice: str
+
+
 PRESENCE_REPORT = NodeReport("presence/", dict[str, str])
 """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
 
@@ -214,6 +223,8 @@ ADDRESSES_REPORT = NodeReport("addresses/", dict[str, AddressRole])
 """The IP addresses that the node needs for itself, so that no service may take them."""
 DISK_NAMES_REPORT = NodeReport("disknames/", dict[str, dict[str, list[str]]], Lifetime.BOOT)
 """By request id of a running service, and by its unstable name of a disk: that disk's stable names, the best first."""
+AUTOSTART_REPORT = NodeReport[list[Autostart] | None]("autostart/", list[Autostart])
+"""What the engines start at boot, while the node has services that could own it: see hacore.core.documents.unowned."""
 PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str])
 """By service: what the node lacks for a start, or why the check has had no result."""
 LOAD_REPORT = NodeReport[LoadReport | None]("stats/nodes/", LoadReport)

@@ -6,6 +6,9 @@ asked for one, so only an operator can decide: by declaring that a service holds
 
 Until then, a stop would not show that all of the service has ended. So the service leaves its node only after a reset
 or a power-off, which ends the side effect, too. :mod:`hacore.core.evidence.side_effects` lists who enforces that.
+
+A container or guest that starts at boot is unowned, too, until it is declared or dismissed: the script of any command
+or unit may have created it. That is only a warning, and keeps no service on its node.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from shlex import join
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.node_reports import AUTOSTART_REPORT, Autostart
 from hacore.core.documents.schema import (
     LrmStatus,
     Resource,
@@ -95,6 +99,30 @@ def unowned_of(snapshot: Snapshot) -> dict[str, Unowned]:
     records = status_of(snapshot).services
     lrms = {node: lrm_of(snapshot, node) for node in {record.node for record in records.values()}}
     return join_unowned(snapshot, lrms, records, resources_of(snapshot))
+
+
+def runs_own_commands(sid: str, resource: Resource) -> bool:
+    """Whether the service is or has a command or a unit, which may create anything."""
+    return any(part.startswith(("proc:", "unit:")) for part in (sid, *resource.part_ids()))
+
+
+def list_unowned_autostarts(snapshot: Snapshot, resources: Mapping[str, Resource], node: str) -> list[Autostart]:
+    """Return what starts when the node boots, and is neither declared nor dismissed. Raises DocumentError."""
+    reported = AUTOSTART_REPORT.read(snapshot, node)
+    if not reported or not any(runs_own_commands(sid, resource) for sid, resource in resources.items()):
+        return []
+    settled = {name for resource in resources.values() for name in (*resource.holds, *resource.dismissed)}
+    return [autostart for autostart in reported if settled.isdisjoint(autostart.names)]
+
+
+def dismiss_autostarts(resources: Mapping[str, Resource], names: Collection[str]) -> dict[str, Resource]:
+    """Return all services, with these containers and guests dismissed for each one that could have created them."""
+    changed = {
+        sid: replace(resource, dismissed=[*dict.fromkeys((*resource.dismissed, *sorted(names)))])
+        for sid, resource in resources.items()
+        if runs_own_commands(sid, resource)
+    }
+    return {**resources, **changed}
 
 
 def add_dismissals(

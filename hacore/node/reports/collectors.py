@@ -22,6 +22,7 @@ from hacore.core.documents.disk_names import UnstableName, list_unstable_names
 from hacore.core.documents.node_reports import (
     ADDRESSES_REPORT,
     AUTHORITY_REPORT,
+    AUTOSTART_REPORT,
     DEVICES_REPORT,
     DISK_NAMES_REPORT,
     DISK_REPORT,
@@ -29,12 +30,14 @@ from hacore.core.documents.node_reports import (
     MOUNTS_REPORT,
     PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
+    Autostart,
     Lack,
     LoadReport,
     NodeReport,
     is_active,
 )
 from hacore.core.documents.schema import Capacity, Usage, dump
+from hacore.core.documents.unowned import runs_own_commands
 from hacore.core.operations.driver import (
     Config,
     Details,
@@ -58,9 +61,9 @@ from hacore.node.reports.device_problems import name_device, read_problems
 from hacore.node.reports.softdog_fallback import has_fallen_back
 from hacore.node.reports.usage import Reading, read_cgroup, read_machine, read_size
 from hacore.node.stores import Store, StoreError
-from hacore.services import known_secrets
+from hacore.services import engines, known_secrets
 from hacore.services.execution.helper_process import HelperTimeoutError
-from hacore.services.local_host import LocalHost, open_service
+from hacore.services.local_host import LocalHost, StartedConfigs, open_service
 from hacore.services.pending_writes import find_hanging_mounts
 from hacore.services.stable_names import list_names_in_use
 
@@ -407,6 +410,32 @@ class DeviceCollector(Collector[dict[str, list[str]]]):
             if any(by_level := ["; ".join(filter(None, level)) for level in errors]):
                 report[target] = by_level
         return report
+
+
+class AutostartCollector(Collector[list[Autostart]]):
+    """Publishes the containers and guests that start at boot, while the node has a command or a unit.
+
+    A service with which the node has failed still counts, because the next boot is what starts its containers again.
+    """
+
+    report = AUTOSTART_REPORT
+    interval_s = 60.0
+
+    def __init__(self, home: Path) -> None:
+        self._started = StartedConfigs(home)
+
+    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
+        return duties is not collected and _list_running(collected) != _list_running(duties)
+
+    def collect(self, duties: NodeDuties) -> list[Autostart]:
+        sids = {sid for sid, _ in duties.local_records}.union(self._started.list_sids())
+        if any(runs_own_commands(sid, duties.resources[sid]) for sid in sids & duties.resources.keys()):
+            return engines.list_autostarts()
+        return []
+
+
+def _list_running(duties: NodeDuties) -> list[str]:
+    return [sid for sid, record in duties.local_records if record.running]
 
 
 DiskNames: TypeAlias = dict[str, dict[str, list[str]]]

@@ -39,6 +39,7 @@ from hacore.core.protocol.requests import (
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.collectors import (
+    AutostartCollector,
     Collector,
     DeviceCollector,
     DiskCollector,
@@ -101,6 +102,8 @@ class LrmHost(DaemonHost[Lrm]):
             PrerequisiteCollector(home),
             *list_plain_collectors(directory, home, self.config),
         ]
+        if not self.config.is_local:  # the nodes of a local cluster never boot
+            collectors.append(AutostartCollector(home))
         self.publishers = [ReportPublisher(collector, self.connect_as_node) for collector in collectors]
         self._nodes_revision = 0
         self.handlers |= self.peers.handlers

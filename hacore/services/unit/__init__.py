@@ -67,7 +67,7 @@ from hacore.core.protocol.requests import EmitEvent
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_root
-from hacore.services import footprint, systemctl
+from hacore.services import footprint, quadlets, systemctl
 from hacore.services.execution import is_start_aborted, pause, wait_until
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.systemctl import UnitProperties
@@ -340,11 +340,10 @@ def _require_startable(reader: UnitReader) -> None:
 def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
     state = properties["LoadState"]
     if state == "not-found":
-        raise NoSuchServiceError(
-            f"{name} does not exist on this node",
-            sid,
-            advice="install it, or find its name with `systemctl list-unit-files`",
-        )
+        advice = "install it, or find its name with `systemctl list-unit-files`"
+        if generated := quadlets.find_unit(name.removesuffix(".service")):
+            advice = f"Quadlet names its unit {generated}, so use the id unit:{generated.removesuffix('.service')}"
+        raise NoSuchServiceError(f"{name} does not exist on this node", sid, advice=advice)
     if state == "masked":
         raise NoSuchServiceError(f"{name} is masked", sid, advice=f"on every node, run `systemctl unmask {name}`")
     if state != "loaded":

@@ -210,6 +210,42 @@ def test_exec_lines_of_parts_and_with_prefixes_are_checked_but_not_those_of_quad
     assert not find_refusal(machine, "unit:quadlet")
 
 
+def write_mount(machine: UnitMachine, *lines: str) -> None:
+    """Write run-disk.mount, and it.service, which pulls it in. ``lines`` begin in the section [Mount]."""
+    machine.write_file(f"{UNITS}/run-disk.mount", "\n".join(("[Mount]", "What=/run/none", "Where=/run/disk", *lines)))
+    machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/run/disk/data /var")
+
+
+def test_mount_that_a_unit_pulls_in_needs_a_declaration_and_the_advice_works(machine: UnitMachine) -> None:
+    write_mount(machine, "Options=bind")
+    assert "--holds mount:/run/disk" in find_refusal(machine, "unit:it")
+    assert "StopWhenUnneeded=yes" in find_refusal(machine, "unit:it", "mount:/run/other")
+    assert not find_refusal(machine, "unit:it", "mount:/run/disk")
+    write_mount(machine, "Options=bind", "[Unit]", "StopWhenUnneeded=yes")
+    service = machine.open("unit:it", {"holds": ["mount:/run/disk"]}).start()
+    machine.run_shell("systemctl start it; findmnt /run/disk")
+    service.stop(20)
+    machine.run_shell("! findmnt /run/disk")
+
+
+def test_mount_that_no_move_could_leave_behind_needs_no_declaration(machine: UnitMachine) -> None:
+    for lines in (["Type=tmpfs"], ["Options=bind,ro"], ["Options=bind", "[Unit]", "PartOf=it.service"]):
+        write_mount(machine, *lines)
+        machine.run_shell("systemctl start it")  # systemd links the parts only of a unit that it keeps loaded
+        assert not find_refusal(machine, "unit:it"), lines
+        machine.run_shell("systemctl stop it run-disk.mount")
+    write_mount(machine, "Options=bind")
+    machine.write_file(f"{UNITS}/remote-fs.target", "[Unit]\nRequires=run-disk.mount\n")  # as for a line of fstab
+    machine.run_shell("systemctl start remote-fs.target")
+    assert not find_refusal(machine, "unit:it")
+
+
+@pytest.mark.parametrize(("file", "sid"), [("web.container", "web"), ("web.pod", "web-pod"), ("web.kube", "web")])
+def test_name_of_a_quadlet_file_is_answered_with_the_id_of_its_unit(machine: UnitMachine, file: str, sid: str) -> None:
+    with fails(f"use the id unit:{sid}$"):
+        machine.open(f"unit:{file}")("check_starters")
+
+
 @needs("ip", f"{AGENTS}/heartbeat/IPaddr2")
 def test_plain_services_are_contained_next_to_each_other_and_to_routine_changes(machine: UnitMachine) -> None:
     machine.run_shell(f"{GUEST}; ip link add eth0 up type veth; ln -s /run /var/run; mkdir /run/resource-agents")

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.cli.service_commands import Dismissal
+from hacore.core.documents.node_reports import AUTOSTART_REPORT
 from hacore.core.documents.schema import STATUS
 from hacore.services.engines import ListedContainer
 from tests.support.json_answers import decode_answer
@@ -193,3 +194,33 @@ def test_dismissal_needs_a_warning_and_outlasts_a_cluster_file(warned: FakeClust
         shell.run_each("node dismiss", "mount:/mnt", f"{MOUNT} --dry-run", MOUNT)
     warned.run_ok("apply", file)
     assert warned.resources[WEB]["dismissed"] == [MOUNT]
+
+
+def test_add_gives_all_its_refusals_at_once(cluster: FakeCluster) -> None:
+    cluster.run_ok(f"add {DB} --node node1 --command ./run --holds address:192.0.2.7")
+    command = "mount /dev/sdb /srv; virsh start db; docker run --restart always image; docker wait web"
+    refused = cluster.run(f"add {WEB} --node node1 --holds address:192.0.2.7 --command", command)
+    refusals = [" ".join(text.split()) for text in refused.output.split("hacore: ")[1:]]
+    causes = f"{DB} holds address", "restart policy always", "calls docker", "calls virsh", "calls mount"
+    assert len(refusals) == len(causes)
+    assert all(cause in refusal for cause, refusal in zip(causes, refusals, strict=True))
+    assert WEB not in cluster.resources
+
+
+def publish_autostart(cluster: FakeCluster, node: str, *names: str) -> None:
+    cluster.put(AUTOSTART_REPORT.key(node), [{"names": [*names], "cause": "it has a policy", "advice": "remove that"}])
+
+
+@pytest.mark.parametrize("words", ["node dismiss container:wiki", f"set {DB} --holds container:wiki-web-1"])
+def test_container_that_starts_at_boot_is_a_warning_until_it_is_settled(warned: FakeCluster, words: str) -> None:
+    warned.run_ok(f"node dismiss {MOUNT}")
+    publish_autostart(warned, "node2", "container:wiki", "container:wiki-web-1")
+    assert "`hacore node dismiss container:wiki`" in warned.run_flat("status")
+    warned.run_ok(words)
+    assert "container:wiki " not in warned.run_flat("status")
+
+
+def test_container_that_starts_at_boot_is_no_warning_without_a_command_or_a_unit(cluster: FakeCluster) -> None:
+    publish_autostart(cluster, "node1", "container:wiki")
+    assert "container:wiki" not in cluster.run("status").output
+    assert "no warning names" in cluster.run_refused("node dismiss container:wiki")
