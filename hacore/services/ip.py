@@ -79,6 +79,7 @@ class IpDriver(Inspectable, Killable):
     is_identified_by_config = True
     stop_timeout_s = CALL_TIMEOUT_S
     can_continue_elsewhere = False
+    is_restorable = True  # sockets stay bound to an address that is gone, and work again when it is back
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:

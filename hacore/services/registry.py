@@ -3,7 +3,16 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 
+from hacore.core.documents.attachments import (
+    ATTACHED_TYPES,
+    drop_attachments,
+    list_attached,
+    name_attachment,
+    order_parts,
+)
 from hacore.core.documents.schema import InvalidNameError, check_sid
 from hacore.core.operations.driver import (
     Config,
@@ -58,18 +67,37 @@ def _require_valid_id(sid: str) -> str:
 
 
 def list_parts(sid: str, config: Config) -> list[Part]:
-    """Return the parts of a group in start order, or else the service itself.
+    """Return the members of a group, or else the service itself, with the addresses and disks, in start order.
 
     Raises :class:`ServiceError`, also if the driver of a part is unavailable.
     """
-    parts = list_members(_require_valid_id(sid), config) if is_group(sid) else [Part(sid, config)]
+    own = drop_attachments(config)
+    parts = list_members(_require_valid_id(sid), own) if is_group(sid) else [Part(sid, own)]
     for part in parts:
         # Each registration moves by itself, so the members could end up on different nodes.
         if is_registered(find_driver(part.sid)) and is_group(sid):
             raise ServiceError(
                 f"{part.sid} cannot be part of a group", sid, advice="add it alone, and see `hacore cluster rule`"
             )
-    return parts
+    return parts if own == config else _attach(sid, config, parts)
+
+
+def _attach(sid: str, config: Config, own: list[Part]) -> list[Part]:
+    """Return the service's own parts with its addresses and disks. Raises :class:`ServiceError`."""
+    if not is_group(sid) and (is_registered(driver := find_driver(sid)) or _can_migrate(driver)):
+        raise ServiceError("an ip or a disk would belong to its host", sid, advice="configure that in the guest")
+    parts = {part.sid: part for part in own}
+    for kind in ATTACHED_TYPES:
+        for value in list_attached(config, kind):
+            part = Part(name_attachment(kind, value), {kind: value}, is_attached=True)
+            if part.sid in parts:
+                raise ServiceError(f"it would have {part.sid} twice", sid, advice="remove or rename one of them")
+            parts[part.sid] = part
+    return [parts[part_id] for part_id in order_parts(sid, [part.sid for part in own], config)]
+
+
+def _can_migrate(driver: type[ServiceDriver]) -> bool:
+    return issubclass(driver, Migratable) and driver.can_migrate
 
 
 def list_exclusive_uses(sid: str, config: Config) -> list[str]:
@@ -77,17 +105,25 @@ def list_exclusive_uses(sid: str, config: Config) -> list[str]:
 
     Raises :class:`DriverUnavailableError`.
     """
+    uses = [sid]
+    with _unless_invalid():
+        for part in list_parts(sid, config):
+            if part.sid != sid:
+                uses.append(part.sid)
+            with _unless_invalid():  # an invalid part hides no other, because those before it are started all the same
+                uses += find_driver(part.sid).describe_uses(part.sid, part.config).exclusive
+    return uses
+
+
+@contextmanager
+def _unless_invalid() -> Iterator[None]:
+    """Suppress the error of an invalid configuration, but not that of a missing driver."""
     try:
-        if is_group(sid):  # an invalid part hides no other, because those before it are started all the same
-            return [
-                sid,
-                *(use for part in list_parts(sid, config) for use in list_exclusive_uses(part.sid, part.config)),
-            ]
-        return [sid, *find_driver(sid).describe_uses(sid, config).exclusive]
+        yield
     except DriverUnavailableError:
         raise
     except ServiceError:
-        return [sid]
+        pass
 
 
 def describe_service(sid: str, config: Config) -> ServiceDescription:
@@ -97,12 +133,11 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
         drivers = [find_driver(part.sid) for part in parts]
         instances = tuple(map(_name_instance, drivers, parts))
         replicas = tuple(part.sid for it, part in zip(drivers, parts, strict=True) if issubclass(it, Replicated))
-        if is_group(sid):
+        if is_group(sid) or len(parts) > 1:
             return ServiceDescription(False, True, uses, instances, replicas=replicas)
         (driver,) = drivers
-        can_migrate = issubclass(driver, Migratable) and driver.can_migrate
         return ServiceDescription(
-            can_migrate,
+            _can_migrate(driver),
             driver.is_identified_by_config,
             uses,
             instances,

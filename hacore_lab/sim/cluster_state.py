@@ -9,7 +9,8 @@ The digits in the id of a service of type ``fa`` determine how it fails. After t
 5. the number of the only node on which starts and moves fail (0: all nodes)
 
 A service of type ``group`` has the parts :data:`GROUP_PARTS`. It runs on a node while any part does, so a group with
-a single owner has no part on a second node.
+a single owner has no part on a second node. If the id of any service ends in ``-with-ip``, its first part is
+:data:`RESTORABLE_ADDRESS`.
 """
 
 from __future__ import annotations
@@ -57,11 +58,15 @@ class MemoryStore(Struct, eq=False):
 
 GROUP_PARTS = ("ocf:address", "ocf:disk", "unit:server")
 """The parts of each group, in start order."""
+RESTORABLE_ADDRESS = "ip:address"
 
 
 def list_parts(sid: str) -> tuple[str, ...]:
-    """Return the parts of a group, or else the service itself."""
-    return GROUP_PARTS if sid.startswith("group:") else (sid,)
+    """Return the parts of a group, or else the service itself, after its address if it has one."""
+    is_group = sid.startswith("group:")
+    if sid.endswith("-with-ip"):
+        return (RESTORABLE_ADDRESS, *GROUP_PARTS[1:]) if is_group else (RESTORABLE_ADDRESS, sid)
+    return GROUP_PARTS if is_group else (sid,)
 
 
 def name_part(sid: str, part: str) -> str:

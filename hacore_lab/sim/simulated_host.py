@@ -65,7 +65,7 @@ from hacore.core.protocol.requests import (
     Start,
     ask,
 )
-from hacore_lab.sim.cluster_state import list_parts, name_part
+from hacore_lab.sim.cluster_state import RESTORABLE_ADDRESS, list_parts, name_part
 from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, Operation
@@ -433,6 +433,12 @@ class GuestDriver(SimulatedDriver, Claiming):
         return True
 
 
+class AddressDriver(SimulatedDriver):
+    """The type ``ip``."""
+
+    is_restorable = True
+
+
 class CopyDriver(SimulatedDriver):
     """Also observes what something else has started on the node, and stops only that."""
 
@@ -492,17 +498,23 @@ class SimulatedHost(ServiceHost):
         self._node = node
         self._driver = driver(sim, node)
         self._guests = GuestDriver(sim, node) if driver is SimulatedDriver else self._driver
+        self._addresses = AddressDriver(sim, node) if driver is SimulatedDriver else self._driver
         self.started = _Records(node.started, node.started_parts)
         self.unflushed = _Records(node.unflushed, set())
         self.side_effects = node.side_effects
 
     def list_parts(self, sid: str, config: Config) -> list[Part]:
-        return [Part(part, config if part == sid else {"part_of": sid}) for part in list_parts(sid)]
+        return [
+            Part(part, config) if part == sid else Part(part, {"part_of": sid}, is_attached=part == RESTORABLE_ADDRESS)
+            for part in list_parts(sid)
+        ]
 
     def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
         return [*self._driver.describe_uses(sid, config).exclusive]
 
     def get_driver(self, sid: str) -> ServiceDriver:
+        if sid == RESTORABLE_ADDRESS:
+            return self._addresses
         return self._guests if sid.startswith("guest:") else self._driver
 
     def observe_storage(

@@ -54,6 +54,8 @@ def get_configured(configured: dict[str, Resource], sid: str) -> Resource:
                 f"{sid} is a member of {group}; name the group instead. To change the member, run "
                 f"`hacore set {group} --set {sid.partition(':')[2]}.KEY=VALUE`"
             )
+        if sid in resource.list_part_ids(group):
+            raise NotFoundError(f"{sid} belongs to {group}; name that service instead")
     raise NotFoundError(f"there is no service {sid}; {suggest_name(sid, configured)}")
 
 

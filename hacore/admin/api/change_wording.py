@@ -42,7 +42,7 @@ def _describe_value(entry: Entry, path: str) -> str:
     """Describe one value of the entry, or its old and new side."""
     text = entry.about[path]
     name = re.sub(r"^member_health\.([^.]+)", r"\1.health", re.sub(r"^fencing\b", "fence_devices", path))
-    name = name.removeprefix("config.")
+    name = name.removeprefix("config.").removeprefix("+")
     sides = entry.values.get(path, [text])
     if name.endswith("_s"):
         sides = [format_duration(float(it)) if re.fullmatch(r"\d+(\.\d+)?", it) else it for it in sides]

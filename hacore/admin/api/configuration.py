@@ -34,7 +34,9 @@ from hacore.core.documents.schema import (
     STATIC_STATS,
     STATUS,
     UPDATE,
+    Admitted,
     FenceDevice,
+    admitted_of,
     commands_of,
     dump,
     dynamic_stats_of,
@@ -205,6 +207,22 @@ class Draft(Configuration):
                 stats.services.pop(sid, None)
             if stats != read_stats(self.snapshot):
                 self._cleanup[key] = dump(stats)
+
+    def keep_running_definitions(self) -> None:
+        """Copy the old definition of a service that gets its first address or disk into the admitted ones.
+
+        The master keeps no copy for a type such as ``proc``, whose id determines what it manages. Without one, it would
+        admit the change at once, although another node may have that disk mounted.
+        """
+        admitted = admitted_of(self.snapshot)
+        copies = {}
+        for sid in self.redefined.intersection(status_of(self.snapshot).services).difference(admitted):
+            old = self.old.services[sid]
+            was_identified = describe_service(sid, old.config).is_identified_by_config
+            if not was_identified and describe_service(sid, self.services[sid].config).is_identified_by_config:
+                copies[sid] = Admitted(old.config, self.snapshot[RESOURCES].revision, old.version, old.restart_version)
+        if copies:
+            self._cleanup[ADMITTED] = dump({**admitted, **copies})
 
     def place_services(self) -> None:
         """Choose a node for each service that has none, by the new rules and settings."""

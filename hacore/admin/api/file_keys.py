@@ -9,11 +9,13 @@ from typing import Annotated, Any, Literal, TypeAlias
 
 import msgspec
 from msgspec import Meta, Struct
-from msgspec.structs import fields
+from msgspec.structs import fields, replace
 
+from hacore.admin.api.attachment_keys import list_free_keys
 from hacore.admin.api.cluster_settings import SETTINGS, nest_timing
 from hacore.admin.api.file_text import Mistakes, Place, format_key
 from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STORED_STATES, list_member_keys
+from hacore.core.documents.attachments import IP_LAST
 from hacore.core.documents.checks import KINDS, Check
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField, parse_memory
 from hacore.core.documents.time_units import parse_duration
@@ -87,6 +89,13 @@ _COMMON = {
     "holds": Key(Annotated[list[str], Meta(description='a list such as ["mount:/srv"]')], "What its commands create."),
     **{key: Key(Nodes if key in NODE_RULES else Services, text) for key, text in OWN_RULES.items()},
 }
+_Addresses: TypeAlias = Annotated[str | list[str], Meta(description='an address such as "10.0.0.50/24", or a list')]
+_Disks: TypeAlias = Annotated[str | list[str], Meta(description='a disk such as "UUID=...:/srv/data", or a list')]
+_ATTACHMENTS = {
+    "ip": Key(_Addresses, "The virtual addresses that move with it, each as ADDRESS/PREFIX."),
+    "disk": Key(_Disks, "The shared disks that move with it, each as DEVICE:/DIRECTORY."),
+    IP_LAST: Key(Flag, "Add its addresses after its start, and remove them before its stop, as a file server needs."),
+}
 _MEMBERS = {"members": Key(Services, "The members in start order. NAME.KEY is a setting of one.", is_required=True)}
 RULE_KEYS = {
     "services": Key(Services, is_required=True),
@@ -150,6 +159,14 @@ def _list_type_keys(sid: str, table: JSON) -> dict[str, Key]:
     return max(forms, key=lambda keys: len(keys.keys() & names), default=undeclared)
 
 
+def _add_attachment_keys(sid: str, table: Mapping[str, JSON], keys: Keys) -> dict[str, Key]:
+    """Return the keys with ``ip`` and ``disk``. The type of the same name still requires its key."""
+    added = dict(keys)
+    for name in list_free_keys(sid, table):
+        added[name] = replace(_ATTACHMENTS[name], is_required=name in keys and keys[name].is_required)
+    return added
+
+
 def read_service(sid: str, table: JSON, mistakes: Mistakes) -> dict[str, JSON]:
     """Do the same as :func:`read_table` for a service, whose keys depend on its type."""
     place = ("services", sid)
@@ -166,7 +183,7 @@ def read_service(sid: str, table: JSON, mistakes: Mistakes) -> dict[str, JSON]:
             keys = _list_type_keys(sid, table)
             if sid in table:  # see show_service
                 keys[sid] = Key({key: keys.pop(key) for key in _COMMON if key in keys})
-    return read_table(table, keys | _COMMON, mistakes, *place)
+    return read_table(table, _add_attachment_keys(sid, table, keys) | _COMMON, mistakes, *place)
 
 
 def read_table(table: JSON, keys: Keys, mistakes: Mistakes, *place: str | int) -> dict[str, JSON]:
@@ -260,7 +277,11 @@ def _describe_services() -> dict[str, JSON]:
     members: list[JSON] = []
     for name, driver in SERVICE_TYPES.load_all()[0].items():
         forms = [_declare_fields(form) for form in driver.settings]
-        by_id[f"^{name}:"] = {"anyOf": [_describe_keys(keys | _COMMON) for keys in forms] or [{"type": "object"}]}
+        services = [_describe_keys(_add_attachment_keys(f"{name}:any", {}, keys) | _COMMON) for keys in forms]
+        by_id[f"^{name}:"] = {"anyOf": services or [{"type": "object"}]}
         members += [_describe_keys(keys | {"health": _HEALTH}) for keys in forms] or [{"type": "object"}]
-    by_id["^group:"] = _describe_keys(_MEMBERS | _COMMON) | {"additionalProperties": {"anyOf": members}}
+    group = _describe_keys(_MEMBERS | _ATTACHMENTS | _COMMON)
+    for key in _ATTACHMENTS:  # a member may have that name
+        group["properties"][key] = {"anyOf": [group["properties"][key], *members]}
+    by_id["^group:"] = group | {"additionalProperties": {"anyOf": members}}
     return by_id

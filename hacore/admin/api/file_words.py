@@ -3,6 +3,7 @@
 stored                                            in the file
 config.command, config.stop_timeout_s = 30        command, stop_timeout = "30s"
 config.db.agent, member_health.db.interval_s      db.agent, db.health.interval
+config."+ip" = ["10.0.0.50/24"]                   ip = "10.0.0.50/24"
 state = "disabled" or "ignored"                   state = "stopped" or "unmanaged"
 the rule with the id proc:app/requires            requires, in the table of proc:app
 type, resources, nodes, affinity, restart         services, prefer, avoid, together, apart, requires
@@ -17,7 +18,9 @@ from typing import Any
 import msgspec
 
 from hacore.admin.api.arguments import check_node_names
+from hacore.admin.api.attachment_keys import list_free_keys, show_attachments, store_attachments
 from hacore.admin.explain.vocabulary import REQUEST_WORDS
+from hacore.core.documents.attachments import drop_attachments
 from hacore.core.documents.checks import Check
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.rules import Rule
@@ -110,9 +113,10 @@ def show_service(sid: str, stored: Mapping[str, JSON]) -> dict[str, JSON]:
             name = member.partition(":")[2]
             table[key] = _show_part(member, config.get(name, {}), stored.get("member_health", {}).get(name, {}))
     else:
-        table = _show_part(sid, config, {})
+        table = _show_part(sid, drop_attachments(config), {})
         # A plug-in may have a setting with the name of a common key. That one stands below the service's id.
         table[sid] = {key: table.pop(key) for key in COMMON_KEYS if key in table}
+    table |= show_attachments(sid, config)
     common = _show_durations({name: stored[name] for name in _COMMON_FIELDS if name in stored}, SERVICE_SETTINGS)
     if "state" in common:
         common["state"] = REQUEST_WORDS.get(common["state"], common["state"])
@@ -128,6 +132,8 @@ def store_service(sid: str, table: Mapping[str, JSON]) -> dict[str, JSON]:
     """Undo :func:`show_service` for a result of ``read_service``."""
     stored = {key: value for key, value in table.items() if key in _COMMON_FIELDS and key not in OWN_RULES}
     config = {key: value for key, value in table.items() if key not in _COMMON_FIELDS}
+    attachments = {key: config.pop(key) for key in list_free_keys(sid, table) if key in config}
+    config = store_attachments(sid, config, attachments)
     config |= config.pop(sid, {})
     checks = {}
     for key, member in list_member_keys(sid, table).items():

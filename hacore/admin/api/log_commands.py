@@ -64,8 +64,8 @@ def _read_resource(directory: Path, sid: str, warn: Report) -> Resource | None:
             raise
         warn(f"the node of {sid} is unknown: {problem}")
         return None
-    for group in configured.values():
-        if sid in group.part_ids():
+    for owner, group in configured.items():
+        if sid != owner and sid in group.list_part_ids(owner):
             return Resource(group.node, config=group.config.get(sid.partition(":")[2], {}))
     try:
         return get_configured(configured, sid)

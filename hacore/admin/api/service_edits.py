@@ -20,7 +20,6 @@ from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import follow, read_view
 from hacore.admin.api.file_text import Refusals
 from hacore.admin.api.file_words import change_own_rules
-from hacore.admin.api.group_options import add_group_members
 from hacore.admin.api.service_options import (
     ServiceOptions,
     apply_options,
@@ -76,7 +75,6 @@ class Addition(Applied, frozen=True, kw_only=True):
     """A new service. ``wait`` returns when the service is in its requested state."""
 
     sid: str
-    """With ``ips`` or ``disks``, that of the group."""
     members: tuple[str, ...]
     node: str
     requested_state: str
@@ -97,8 +95,6 @@ class ServiceEditor(StoreConnection):
         sid: str,
         node: str | None = None,
         *,
-        ips: Sequence[str] = (),
-        disks: Sequence[str] = (),
         check_timeout_s: float = CHECK_TIMEOUT_S,
         dry_run: bool = False,
         **options: Any,
@@ -108,13 +104,9 @@ class ServiceEditor(StoreConnection):
         By default, the node is chosen as for a recovery. Waits up to ``check_timeout_s`` for the other nodes to report
         that the service does not run there; a dry run does not ask them. Raises RefusedError if the service exists,
         runs on another node, or would use the same unit, address or disk as another.
-
-        ``ips`` (``ADDRESS/PREFIX``) and ``disks`` (``DEVICE:/DIRECTORY``) put the service into a group with these.
         """
         check_new_sid(sid)
         check_option_types(options)
-        if ips or disks:
-            sid, options = add_group_members(sid, options, ips, disks)
         wanted = apply_options(check_sid(sid), Resource("" if node is None else check_node(node)), options)
 
         def insert(new: Draft) -> None:
@@ -138,7 +130,7 @@ class ServiceEditor(StoreConnection):
         return Addition(
             **asdict(conclude(self, draft, [sid])),
             sid=sid,
-            members=tuple(added.part_ids()),
+            members=tuple(added.list_part_ids(sid)),
             node=added.node,
             requested_state=added.state,
         )

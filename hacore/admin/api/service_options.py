@@ -10,10 +10,12 @@ from typing import Any, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
+from hacore.admin.api.attachment_keys import store_attachments
 from hacore.admin.api.disk_name_checks import adopt_corrections
 from hacore.admin.api.file_words import OWN_RULES, list_type_fields
 from hacore.admin.api.setting_text import SettingText, parse_setting_text
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.attachments import IP_LAST
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.schema import (
@@ -29,9 +31,14 @@ ServiceOptions: TypeAlias = Mapping[str, Any]
 """The keyword arguments of ``add`` and ``change``: see docs/reference/api.md."""
 TYPE_SETTINGS = ("command", "user", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
+_ATTACHMENT_OPTIONS = {"ips": "ip", "disks": "disk", IP_LAST: IP_LAST}
+"""The key of the cluster file that each of these options sets."""
 _OPTION_TYPES: dict[str, Any] = {
     **dict.fromkeys((*SERVICE_SETTINGS, *TYPE_SETTINGS, *OWN_RULES, "holds"), Any),
     "members": list[str],
+    "ips": list[str],
+    "disks": list[str],
+    IP_LAST: bool,
     "settings": dict[str, JSON],
     "secrets": dict[str, str],
     "health": dict[str, JSON],
@@ -66,6 +73,8 @@ def apply_options(sid: str, resource: Resource, options: ServiceOptions) -> Reso
             raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
         _set_path(config, key.split("."), {"file": path})
     config |= {key: value for key, value in options.items() if key in TYPE_SETTINGS}
+    attachments = {key: options[name] for name, key in _ATTACHMENT_OPTIONS.items() if name in options}
+    config = store_attachments(sid, config, attachments)
     try:
         # As the nodes will read them: a tuple becomes a list.
         changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))
@@ -137,7 +146,7 @@ def changed_start_settings(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> 
     from hacore.core.operations.driver import split_config
 
     before, after = split_config(old)[0], split_config(new)[0]
-    return tuple(sorted(key for key in {*before, *after} if before.get(key) != after.get(key)))
+    return tuple(sorted(key.removeprefix("+") for key in {*before, *after} if before.get(key) != after.get(key)))
 
 
 def count_change(resource: Resource, *, restart: bool) -> Resource:
@@ -156,5 +165,7 @@ def update_version(view: ClusterView, sid: str, old: Resource, new: Resource, *,
     if not changed_start_settings(corrected, new.config):
         return new
     new = count_change(new, restart=restart)
-    added = old.added_versions | {part: new.version for part in new.part_ids() if part not in old.part_ids()}
-    return replace(new, added_versions={part: added[part] for part in new.part_ids() if part in added})
+    old_parts = [sid, *old.list_part_ids(sid)]
+    parts = new.list_part_ids(sid)
+    added = old.added_versions | {part: new.version for part in parts if part not in old_parts}
+    return replace(new, added_versions={part: added[part] for part in parts if part in added})

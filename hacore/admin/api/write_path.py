@@ -80,6 +80,7 @@ def write_configuration(
         draft.place_services()
         if not is_undo:
             draft.forget_figures()
+            draft.keep_running_definitions()
         for key, value in draft.writes.items():
             if invalid := check_document(key, value):  # a struct, such as a rule, does not check its types
                 raise ArgumentError(f"nothing was changed, because the result is invalid: {invalid[0]}")

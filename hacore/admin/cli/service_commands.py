@@ -18,7 +18,7 @@ from hacore.admin.cli.completion import Service, complete_node, complete_service
 from hacore.admin.cli.corrected_command import advise_corrected_command
 from hacore.admin.cli.json_output import is_json, without_json
 from hacore.admin.cli.options import Directory, DryRun, Restart, check_options, flag, seconds, seconds_option
-from hacore.admin.cli.output import format_paragraph, print_answer, print_warning, wrap
+from hacore.admin.cli.output import format_paragraph, print_answer, print_warning
 from hacore.admin.cli.parameters import Decorator, Function, argument, command, from_signature, option
 from hacore.admin.cli.plan_commands import ConfigurationChange, describe_change, report_change
 from hacore.admin.cli.results import Change
@@ -62,6 +62,11 @@ def split_names(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -
     return ",".join(texts).replace(",", " ").split() if texts else None
 
 
+def _drop_empty(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> list[str] | None:
+    """Return the values of a repeatable option, which "" clears; None if it is not given."""
+    return [*filter(None, texts)] if texts else None
+
+
 def rule_option(key: str, text: str = "", callback: Function = split_names) -> Decorator:
     """Return the option for one of OWN_RULES. ``text`` replaces its help."""
     return click.option(
@@ -77,6 +82,27 @@ def rule_option(key: str, text: str = "", callback: Function = split_names) -> D
 _OPTIONS: tuple[Decorator, ...] = (
     click.option("--command", metavar="TEXT", help="Shell command to run (proc services only)."),
     click.option("--user", metavar="NAME", help="The user who runs it (proc services only). Default: root."),
+    click.option(
+        "--ip",
+        "ips",
+        multiple=True,
+        metavar="ADDRESS/PREFIX",
+        callback=_drop_empty,
+        help='An address that moves with it. Repeat the option for each; "" removes all.',
+    ),
+    click.option(
+        "--disk",
+        "disks",
+        multiple=True,
+        metavar="DEVICE:/DIR",
+        callback=_drop_empty,
+        help='A shared disk that moves with it. Repeat the option for each; "" removes all.',
+    ),
+    click.option(
+        "--ip-last/--no-ip-last",
+        default=None,
+        help="Add its addresses only after its start, as a file server needs. Default: no.",
+    ),
     *map(rule_option, OWN_RULES),
     click.option(
         "--members",
@@ -88,7 +114,7 @@ _OPTIONS: tuple[Decorator, ...] = (
         "--holds",
         multiple=True,
         metavar="KIND:NAME",
-        callback=lambda _, __, names: [*filter(None, names)] if names else None,
+        callback=_drop_empty,
         help="A container:NAME, guest:NAME, mount:/DIR or address:IP that its commands create, and whose end a stop "
         'awaits; or "nothing". Repeat the option for each, because it replaces the earlier ones; "" removes all.',
     ),
@@ -148,8 +174,7 @@ Examples:
       --requires unit:postgresql --stop-timeout 30s
   hacore add unit:mariadb --ip 192.0.2.8/24 \\
       --disk /dev/disk/by-label/db:/var/lib/mysql
-  hacore add ocf:ip --set agent=heartbeat:IPaddr2 \\
-      --set parameters.ip=192.0.2.7 --set require_link=eth0
+  hacore add ip:web --ip 192.0.2.7/24
   hacore add group:shop --members unit:redis,proc:app \\
       --set app.command="exec ./app"
   hacore add vm:100 --node pve1 --stop-timeout 5min
@@ -168,10 +193,8 @@ A VALUE has the type of its KEY: text stays as you type it, and a list is given 
 read command lines, so pass passwords as --secret KEY=FILE: FILE contains only the password, and must exist on every
 node. KEY is environment.NAME or parameters.NAME.
 
---ip and --disk put TYPE:NAME into the new group:NAME, or extend the members of a new group. They define the members
-ocf:NAME-ip (IPaddr2, with require_link) and ocf:NAME-disk (Filesystem, with check_level=20), then NAME-ip2 and so on.
-These start first, but after drbd; a service that runs without them is restarted. The interface and the type of the file
-system are looked up on this machine, unless you set NAME-ip.parameters.nic and NAME-disk.parameters.fstype.
+The addresses of --ip start first, then the disks of --disk, then the service; only drbd precedes them. A service that
+already runs without its disk is restarted.
 
 The requested states:
 {STATES_HELP}"""
@@ -183,15 +206,15 @@ Examples:
   hacore set proc:web --prefer node1,node2 --requires unit:db
   hacore set proc:web --prefer ""         remove that rule
   hacore set proc:web --command "exec ./web --port 8000" --restart now
-  hacore set ocf:ip --set parameters.nic=eth1 --set start_timeout=2min
+  hacore set unit:nginx --ip 192.0.2.7/24 --ip 2001:db8::7/64
+  hacore set ocf:db --set parameters.pgport=5433 --set start_timeout=2min
   hacore set group:shop --health-member db --health-command pg_isready
 
 Timeouts, limits, health checks and the comment take effect at once. All other settings of a type, such as --command,
 take effect when the service starts: with --restart now, or whenever it is started next. Until then it is monitored and
 stopped with the configuration with which it was started. `hacore status` shows changes that wait for a restart.
 
-A change of an ocf, unit, container or group service is refused if the new configuration, such as an address, already
-runs on another node.
+A change is refused if the new address, disk, unit or container is already in use on another node.
 
 To change the node of a service, use `hacore move`.
 
@@ -225,7 +248,6 @@ class ServiceAddition(ConfigurationChange, frozen=True, kw_only=True):
     """The answer of ``hacore add``."""
 
     service: str
-    """With --ip or --disk, the new group."""
     node: str
     members: tuple[str, ...]
 
@@ -237,8 +259,6 @@ class ServiceAddition(ConfigurationChange, frozen=True, kw_only=True):
     shell_complete=complete_node,
     help="The node that runs the service now, or on which to start it. Default: chosen by rules and load.",
 )
-@click.option("--ip", "ips", multiple=True, metavar="ADDRESS/PREFIX", help="An address that moves with the service.")
-@click.option("--disk", "disks", multiple=True, metavar="DEVICE:/DIR", help="A file system that moves with it.")
 @service_options
 @from_signature
 def add(
@@ -247,8 +267,6 @@ def add(
     with advise_corrected_command(click.get_current_context().meta["all words"]):
         added = open_cluster().add(sid, node, dry_run=dry_run, **given(options))
     summary = f"Added {added.sid} on {added.node}."
-    if (options["ips"] or options["disks"]) and not dry_run:
-        click.echo(wrap(f"{added.sid} has the members {', '.join(added.members)}."))
     answer = None
     if is_json():
         change = asdict(describe_change(added))

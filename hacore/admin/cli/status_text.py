@@ -22,6 +22,7 @@ from hacore.admin.explain.conditions import drop_explained_transitions, find_con
 from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
+from hacore.core.documents.attachments import ATTACHED_TYPES, list_attached
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import mask_document
 from hacore.core.documents.rules import describe_effect, list_named_services, rules_of
@@ -197,12 +198,18 @@ def format_service(view: ClusterView, history: ClusterHistory, sid: str, verbose
     )
 
 
+_LABELS = {"ip": "Address", "disk": "Disk"}
+
+
 def _list_configuration(view: ClusterView, sid: str) -> Iterator[tuple[str, str]]:
     if resource := view.resources.get(sid):
         masked = mask_document(RESOURCES, {sid: dump(resource)})[sid]
-        for name, value in masked.get("config", {}).items():
+        config = masked.get("config", {})
+        for name, value in config.items():
             if name != "members" and isinstance(value, str):
-                yield name.replace("_", " ").capitalize(), value
+                yield _LABELS.get(name, name.replace("_", " ").capitalize()), value
+        for kind in ATTACHED_TYPES:
+            yield from ((_LABELS[kind], str(value)) for value in list_attached(config, kind))
         yield "Memory", resource.memory
         yield from (("Check", f"{kind} {test}") for kind, test in masked.get("health", {}).items() if kind in KINDS)
 

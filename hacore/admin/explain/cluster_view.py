@@ -586,15 +586,15 @@ class ClusterView(Struct, frozen=True, dict=True):
     def _list_members(
         self, sid: str, record: ServiceRecord, exits: Counter[str], outcome: str | None, parts: Mapping[str, Health]
     ) -> list[PartStatus]:
-        """Return the status of each configured member of a group."""
+        """Return the status of each configured member of a group, or of a service with its addresses and disks."""
         resource = self.resources.get(sid)
         if resource is None:
             return []
         started_version = self.lrms[record.node].versions.get(sid, 0)
         if not (outcome or parts) and self.get_pause_s(sid, Cause.CRASH_PAUSE):
-            parts = dict.fromkeys(resource.part_ids(), Health(WAITING))  # a group that has ended has no report
+            parts = dict.fromkeys(resource.list_part_ids(sid), Health(WAITING))  # a group that has ended has no report
         members = []
-        for part in dict.fromkeys(resource.part_ids()):
+        for part in dict.fromkeys(resource.list_part_ids(sid)):
             is_new = resource.added_versions.get(part, 0) > started_version
             members.append(_build_part(part, exits[member_key(sid, part)], record, outcome, parts, is_new=is_new))
         return members

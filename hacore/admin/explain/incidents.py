@@ -295,7 +295,8 @@ def _explain_restart(course: Sequence[Entry]) -> str:
     """Return why a service was started again, or "". ``course`` has its entries since the start before."""
     problem = next((entry.about.get("problem", "") for entry in course if entry.event == "operation_failed"), "")
     for entry in course:
-        if entry.event in EXIT_EVENTS:
+        is_own_part = entry.event == "member_failed" and entry.about.get("member") in entry.services
+        if entry.event in EXIT_EVENTS or is_own_part:
             return join_texts(": ", "because it had failed", problem)
         if entry.event == "member_failed":
             return f"because its member {entry.about.get('member')} had failed"

@@ -465,7 +465,7 @@ def _check_health(sid: str, service: ServiceStatus) -> Conditions:
     if not service.state == service.requested == "started":
         return
     for member in service.members:
-        subject = f"{member.id} of {sid}"
+        subject = sid if member.id == sid else f"{member.id} of {sid}"
         if member.problem and member.state != FAILED:
             verb = "stopped, which would block a move" if member.state == STUCK else "monitored"
             yield WarningCode.MEMBER_STUCK(

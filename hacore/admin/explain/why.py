@@ -79,7 +79,7 @@ def explain(view: ClusterView, history: ClusterHistory, subject: str = "") -> An
 def advise_name(view: ClusterView, name: str) -> str:
     """Return the error for a name that is neither a service nor a node."""
     for sid, resource in view.resources.items():
-        if name in resource.part_ids():
+        if name in resource.list_part_ids(sid):
             return f"{name} is a member of {sid}; run `hacore why {sid}`"
     advice = suggest_closest(name, [*view.services, *view.nodes], "`hacore status` lists them")
     return f"the cluster has no service or node {name}; {advice}"

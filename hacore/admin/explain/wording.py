@@ -225,6 +225,8 @@ def _describe_event(entry: Entry) -> str:
     about = entry.about
     subject = ", ".join(entry.services)
     sentence = SENTENCES.get(f"{entry.event} {entry.new_state}") or SENTENCES.get(entry.event)
+    if entry.event == "member_failed" and about.get("member") == subject:  # a service with an address or a disk
+        sentence = SENTENCES["service_exited"]
     if "own_node" in about:
         sentence = OWN_NODE_SENTENCES.get(entry.new_state)
     if sentence:

@@ -148,7 +148,8 @@ class ServiceReport(Struct):
         is_repaired = (outcome.failed_member and outcome.code != "held") or (
             job.is_known_down and outcome.code == "success"
         )
-        if self.sid in duties.required_by and (outcome.started or is_repaired):
+        has_new_run = outcome.started or (is_repaired and not outcome.has_only_restored)
+        if self.sid in duties.required_by and has_new_run:
             self.start_id = f"{outcome.request_id} at {now_s:.3f}"
 
     def record_result(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:

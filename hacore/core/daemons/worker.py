@@ -131,8 +131,9 @@ class Worker(StateMachine):
         return self.job.is_urgent and not (busy and busy.is_upgrade)
 
     def _is_crash_looping(self) -> bool:
-        # A start that has waited for a health check is no exit.
-        is_routine_repair = self.observation.is_repairable and not self.observation.failed_member
+        # A start that has waited for a health check is no exit. And a move helps only if an address cannot be put back.
+        seen = self.observation
+        is_routine_repair = seen.is_repairable and (seen.is_restorable or not seen.failed_member)
         return self.job.crash_looping and not (self.state == "begin" and is_routine_repair)
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:

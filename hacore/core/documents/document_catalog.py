@@ -198,7 +198,13 @@ DOCUMENT_TYPES = (
         find_unknown_state=_find_unknown_state,
         required=True,
     ),
-    DocumentType(ADMITTED, dict[str, Admitted], "the master", "The configurations in effect.", parts=_EACH_ENTRY),
+    DocumentType(
+        ADMITTED,
+        dict[str, Admitted],
+        "the master; a command for a first address or disk",
+        "The configurations in effect.",
+        parts=_EACH_ENTRY,
+    ),
     DocumentType(
         lrm_key("NODE"),
         LrmStatus,

@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.attachments import order_parts
 from hacore.core.documents.time_units import format_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
@@ -295,6 +296,11 @@ class Resource(ServiceConfig, omit_defaults=True):
         """The members of a group, in start order. Only for display, because traces hide the configuration."""
         members = self.config.get("members")
         return [str(member) for member in members] if isinstance(members, list) else []
+
+    def list_part_ids(self, sid: str) -> list[str]:
+        """Return the same with the addresses and disks. Any other service is among these, unless it has none."""
+        ids = order_parts(sid, self.part_ids() or [sid], self.config)
+        return [] if ids == [sid] else ids
 
 
 class Admitted(Struct, omit_defaults=True):

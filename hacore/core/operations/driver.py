@@ -31,10 +31,12 @@ Config = Mapping[str, JSON]
 
 
 class Part(Struct, frozen=True):
-    """A part of a group, or a service that is no group."""
+    """A member of a group, an address or a disk of a service, or a service that is no group."""
 
     sid: str
     config: Config
+    is_attached: bool = False
+    """Whether it stems from the key ``ip`` or ``disk``: see :mod:`hacore.core.documents.attachments`."""
 
 
 def is_duration(value: object) -> TypeGuard[float]:
@@ -220,6 +222,8 @@ class ServiceDriver(ABC):
     This is not inherited, because a subclass may observe more."""
     runs_commands: ClassVar[bool] = False
     """Whether a start runs commands that hacore does not know, so that anything may be its side effect."""
+    is_restorable: ClassVar[bool] = False
+    """Whether the other parts of a service keep running while this one is stopped and started again after a failure."""
 
     def __init_subclass__(cls) -> None:
         """Refuse a method of a capability that the class lacks. hacore would skip it, such as the check of replicas."""

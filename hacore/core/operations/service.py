@@ -1,6 +1,7 @@
 """A service on one node, as a list of parts. A service that is no group is its own only part.
 
-The setting ``members`` lists the parts of a group, so events, traces and messages call them members.
+The setting ``members`` lists the parts of a group, so events, traces and messages call them members. A service with
+an address or a disk has several parts, too, and counts as a group here. One of these parts has the service's own id.
 
 This module has the operations on single parts, the searches and the kill. The part table
 (:mod:`hacore.core.supervision.parts`) puts the starts and stops in order.
@@ -93,13 +94,17 @@ class Service:
         self.config = config
         self.footprints = Footprints(host.side_effects, holds, unrelated)
         self.parts = host.list_parts(sid, config)
-        self.is_group = self.parts[0].sid != sid
+        self.is_group = len(self.parts) > 1 or self.parts[0].sid != sid
         self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
 
     @property
     def works_while_alive(self) -> bool:
         """Whether the probe of each part depends only on its main process."""
         return all(driver.works_while_alive for driver in self._drivers.values())
+
+    def is_restorable(self, part: Part) -> bool:
+        """See :attr:`ServiceDriver.is_restorable`."""
+        return self._drivers[part.sid].is_restorable
 
     def select(self, capability: Callable[..., D]) -> Iterator[tuple[D, Part]]:
         """Yield the parts whose drivers are instances of the class ``capability``."""

@@ -463,6 +463,8 @@ class Outcome(Immutable, omit_defaults=True):
     """The :attr:`Observation.side_effects` of the last probe."""
     is_aborted: bool = False
     """Whether an operator's stop or move has ended the job's start or repair. That is no failure of the service."""
+    has_only_restored: bool = False
+    """Added by the host: whether the job has put an address back, and has started no other part."""
 
 
 class ExitNotice(Immutable, tag_field="notice", tag="may_have_ended"):
@@ -604,6 +606,8 @@ class Observation(Immutable):
     """In a group of which some members run: the first that has failed."""
     is_repairable: bool = False
     """Whether :class:`RestartMembers` may be used: see the worker's fact REPAIRABLE."""
+    is_restorable: bool = False
+    """Whether only an address has failed, so that the repair leaves all other parts running."""
     busy: Busy | None = None
     has_local_data: bool = False
     """Only for a move: whether the service has data that no other node can reach."""

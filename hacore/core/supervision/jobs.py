@@ -71,6 +71,8 @@ class JobOperations:
         """The parts that were found before any change, although hacore had not started them."""
         self._stopped: set[str] = set()
         """The parts whose stop this worker has requested."""
+        self._were_restorable: set[bool] = set()
+        """For the parts whose start this worker has requested."""
         self.failure: ServiceError | None = None
         """Why an operation has failed. Later probes find only the consequences."""
 
@@ -98,7 +100,13 @@ class JobOperations:
         detection_s = find_detection_s(supervisor.list_checks().values()) if supervisor else 0.0
         unstarted = self._unstarted & self._stopped if self._job.wants_running else self._unstarted
         health = self._supervision.report(self._sid)
-        return replace(outcome, health=health, detection_s=detection_s, unstarted_parts=tuple(sorted(unstarted)))
+        return replace(
+            outcome,
+            health=health,
+            detection_s=detection_s,
+            unstarted_parts=tuple(sorted(unstarted)),
+            has_only_restored=self._were_restorable == {True},
+        )
 
     def add_holder(self, outcome: Outcome) -> Outcome:
         """Return the worker's outcome with its :attr:`Outcome.holder`. Raises :class:`ServiceError`.
@@ -206,11 +214,13 @@ class JobOperations:
                 part.advance()
         if supervisor.has_ended:
             return Observation("broken" if self._host.started.has(self._sid) else "stopped")
-        is_repairable = supervisor.parts[0].is_up
+        is_repairable = supervisor.is_repairable
         if failed := supervisor.find_failed():
             # During the pause of a repair, the failed member may be the only one that was left running.
             is_paused = self._job.is_known_down and self._job.is_start_withheld
             member = failed.name if is_paused or any(part.is_up for part in supervisor.parts) else ""
+            if is_repairable and failed.is_restorable and select_settings(failed.part) in self._list_settings():
+                return Observation("broken", member, is_repairable=True, is_restorable=True)
             # After a change, all of the service restarts, because a former part may belong to another service.
             return Observation("broken", member, is_repairable and self._is_current(supervisor.service.config))
         if unhealthy := supervisor.explain_unhealthy(WHOLE):
@@ -300,11 +310,14 @@ class JobOperations:
 
     def _start_part(self, service: Service, server_ports: ServerPorts | None, part: Part) -> None:
         """Start one part. ``server_ports`` is None unless writes of an earlier instance may still be on their way."""
+        is_restorable = service.is_restorable(part)
+        self._were_restorable.add(is_restorable)
         try:
             # Its former address or unit may belong to another service.
             if select_settings(part) not in self._list_settings():
                 raise ServiceError(f"its change waits for `hacore restart {self._sid}`", part.sid)
-            if server_ports is not None:
+            # An address writes nothing, and the connections that wait for it could not end without it.
+            if server_ports is not None and not is_restorable:
                 require_end(part.sid, self._host.observe_storage(self._sid, server_ports, skips_flush=True))
         except ServiceError as problem:
             raise StartRefusedError(problem.reason) from problem

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Generator, Mapping
 from enum import Enum, auto
 from functools import partial
+from itertools import pairwise
 from math import inf
 from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
 
@@ -102,8 +103,6 @@ class PartMachine(StateMachine):
         super().__init__(supervisor.supervision.tables)
         self.supervisor: Supervisor = supervisor
         self.part = part
-        self.name: str = part.sid if supervisor.service.is_group else WHOLE
-        """Its key among health checks and reports."""
         self.is_recorded: bool = supervisor.service.is_recorded(part)
         self.task: PartTask | None = None
         self._action: RunningAction | None = None
@@ -129,6 +128,15 @@ class PartMachine(StateMachine):
         """Why it has failed or is stuck, until it is started again."""
 
     @property
+    def name(self) -> str:
+        """Its key among health checks and reports."""
+        return self.part.sid if self.supervisor.service.is_group else WHOLE
+
+    @property
+    def is_restorable(self) -> bool:
+        return self.supervisor.service.is_restorable(self.part)
+
+    @property
     def earlier(self) -> list[PartMachine]:
         return self.supervisor.parts[: self.supervisor.parts.index(self)]
 
@@ -140,6 +148,16 @@ class PartMachine(StateMachine):
     def is_up(self) -> bool:
         """Whether it was found running, and no failure has been found since."""
         return self.state == "running" or (self.state == "unknown" and self.is_recorded)
+
+    @property
+    def delays_checks(self) -> bool:
+        """Whether a failed health check must wait for its monitor, because a lost address may be the cause."""
+        return not self.is_answered and self.is_restorable
+
+    @property
+    def is_lost_address(self) -> bool:
+        """Whether it is restorable, and its monitor has found that it has failed."""
+        return self.is_restorable and self.state == "failed" and self.last_seen.state != "running"
 
     @property
     def slow_action(self) -> RunningAction | None:
@@ -181,6 +199,18 @@ class PartMachine(StateMachine):
     def have_later_ended(self) -> bool:
         return all(part.has_ended for part in self.supervisor.parts[len(self.earlier) + 1 :])
 
+    def _is_earlier_down(self) -> bool:
+        return any(part.state in protocol.DOWN_STATES and not part.is_restorable for part in self.earlier)
+
+    def _explain_unhealthy(self) -> ServiceError | None:
+        """Return the failure of its own health check, or of the service's if this part is restarted for that."""
+        supervisor = self.supervisor
+        if self.is_up and any(part.delays_checks for part in supervisor.parts):
+            return None
+        if problem := supervisor.explain_unhealthy(self.name):
+            return problem
+        return supervisor.explain_unhealthy(WHOLE) if self is supervisor.checked_part else None
+
     def _is_overdue(self) -> bool:
         return self.task is not None and self.supervisor.now_s - self.task.began_s > EXPIRY_S
 
@@ -191,7 +221,7 @@ class PartMachine(StateMachine):
         protocol.SEEN_BROKEN: lambda part: part.event == "broken",
         protocol.NO_ANSWER: lambda part: part.event == "unknown" or part._is_overdue(),
         protocol.MONITOR_FAILING: _is_monitor_failing,
-        protocol.UNHEALTHY: lambda part: part.supervisor.explain_unhealthy(part.name),
+        protocol.UNHEALTHY: _explain_unhealthy,
         protocol.RECORDED: lambda part: part.is_recorded,
         protocol.ACTION_DONE: lambda part: part.event == "done",
         protocol.ACTION_FAILED: lambda part: part.event == "failed",
@@ -200,7 +230,8 @@ class PartMachine(StateMachine):
         protocol.STOPS_ONLY: lambda part: part.supervisor.request is PartsRequest.STOP_FAILED,
         protocol.END_REQUESTED: lambda part: part.supervisor.is_ending,
         protocol.EARLIER_READY: are_earlier_ready,
-        protocol.EARLIER_DOWN: lambda part: any(earlier.state in protocol.DOWN_STATES for earlier in part.earlier),
+        protocol.EARLIER_DOWN: _is_earlier_down,
+        protocol.RESTORABLE: lambda part: part.is_restorable,
         protocol.LATER_ENDED: have_later_ended,
         protocol.TRIED: lambda part: part.was_tried,
     }
@@ -229,7 +260,7 @@ class PartMachine(StateMachine):
     def _report_failure(self) -> None:
         supervisor = self.supervisor
         if self.event not in {"failed", "refused"}:
-            self.problem = supervisor.explain_unhealthy(self.name) or ServiceError(self.last_seen.explain_failure())
+            self.problem = self._explain_unhealthy() or ServiceError(self.last_seen.explain_failure())
         self.is_answered = True
         self.was_tried = self.state == "stuck" or not supervisor.is_ending  # a stop includes parts that fail meanwhile
         # A stop of the whole service raises the problem, and the end of a part after an upgrade is none.
@@ -239,7 +270,8 @@ class PartMachine(StateMachine):
     # ------------------------------------------------------------------------------------------------------ events
 
     def advance(self) -> bool:
-        """Take one step, with the result of the task if that has ended. Returns whether the state has changed."""
+        """Take one step, with the result of the task if that has ended. Returns whether others may now take one."""
+        was_awaited = self.delays_checks
         if (task := self.task) and task.is_done:
             self.task = None
             self.is_recorded = self.supervisor.service.is_recorded(self.part)
@@ -267,7 +299,7 @@ class PartMachine(StateMachine):
             self._note_action("start")
         if self.task and self.state == "launching":
             self.task.is_aborted = self.is_aborted
-        return self.state != before
+        return self.state != before or was_awaited != self.delays_checks
 
     def record_answer(self, observations: Observations) -> None:
         """Make a monitor's observations the event of the next step."""
@@ -337,6 +369,9 @@ class Supervisor:
         self.service = service
         self.job = job
         self.parts: list[PartMachine] = []
+        self.checked_part: PartMachine | None = None
+        """The part that is restarted if the check of the whole service fails, so that the attached disks and addresses
+        before it stay. Without one, all of the service is restarted."""
         self.request: PartsRequest | None = None
         self.actions: Mapping[str, PartAction] = {}
         """How the current request stops and starts a part, under the keys ``stop`` and ``start``."""
@@ -371,6 +406,8 @@ class Supervisor:
                     machine.task = None
             parts.append(machine)
         self.parts = parts
+        users = (later for earlier, later in pairwise(parts) if earlier.part.is_attached and not later.part.is_attached)
+        self.checked_part = next(users, None)
 
     @property
     def has_ended(self) -> bool:
@@ -397,12 +434,20 @@ class Supervisor:
         has_processes = all(part.last_seen.list_main_pids() for part in self.parts)
         return has_processes and self.service.works_while_alive and not self.list_checks()
 
+    @property
+    def is_repairable(self) -> bool:
+        """Whether a repair would leave any part running."""
+        for part in self.parts:
+            if part.is_up or not part.is_restorable:
+                return part.is_up
+        return False
+
     def find_failed(self) -> PartMachine | None:
-        """Return the first part that the current job has found to have failed."""
+        """Return the first part that the current job has found to have failed. Restorable parts count last."""
         failed = (
             part for part in self.parts if part.was_tried or (part.is_answered and part.state in {"failed", "stuck"})
         )
-        return next(failed, None)
+        return min(failed, key=lambda part: part.is_restorable, default=None)
 
     def report_problem(self, problem: Any) -> None:
         self.service.host.report_problem(self.job.sid, problem)
@@ -510,8 +555,15 @@ class Supervisor:
 
     def list_checks(self) -> dict[str, JSON]:
         """Return the settings of all checks, by part or WHOLE. A configured check replaces a part's own."""
-        found = {part.name: self.job.checks.get(part.name.partition(":")[2], part.own_check) for part in self.parts}
-        return {name: check for name, check in ({WHOLE: self.job.checks.get(WHOLE)} | found).items() if check}
+        configured = self.job.checks
+        found = {WHOLE: configured.get(WHOLE)}
+        for part in self.parts:
+            if part.part.sid == self.job.sid:
+                if WHOLE not in configured:
+                    found[part.name] = part.own_check
+            elif not part.part.is_attached:  # its name may equal that of a member
+                found[part.name] = configured.get(part.name.partition(":")[2], part.own_check)
+        return {name: check for name, check in found.items() if check}
 
     def get_check(self, name: str) -> Health:
         """Return the result of the check of a part or WHOLE; its state is "" if no check runs."""
@@ -528,8 +580,11 @@ class Supervisor:
         wanted = {}
         for name, settings in self.list_checks().items():
             parts = [part for part in self.parts if name in {part.name, WHOLE}]
+            if any(part.is_lost_address for part in (*parts, *parts[0].earlier)):
+                continue  # the check may need that address, so it begins anew
             is_up = all(part.is_up for part in parts) and not self.is_ending
-            is_left = not any(part.has_ended for part in parts)
+            restarted = [self.checked_part] if name == WHOLE and self.checked_part else parts
+            is_left = not any(part.has_ended for part in restarted)
             if self.job.wants_running and (is_up or (is_left and self.explain_unhealthy(name))):
                 wanted[name] = settings
         self.supervision.health.follow(self.job.sid, wanted, self.now_s)

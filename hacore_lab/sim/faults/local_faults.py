@@ -16,7 +16,7 @@ from hacore.core.documents.schema import RULES, Resource, dump, settings_of
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.properties import AVAILABILITY, CALM, TRUTH
 from hacore.core.protocol.requests import CollectOutcomes, Read, Spawn
-from hacore_lab.sim.cluster_state import GROUP_PARTS, list_parts, name_part
+from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK, Action
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
 from hacore_lab.sim.faults.operation_checker import OperationChecker
@@ -118,7 +118,7 @@ class LocalFaults(FaultInjector):
     def _add_companion(self) -> None:
         """Add a group, and make a service that must share its node the subject."""
         self.sid = "ct:exporter"
-        self.configure(GROUP_SID, Resource(self.home, config={"members": [*GROUP_PARTS]}))
+        self.configure(GROUP_SID, Resource(self.home, config={"members": [*list_parts(GROUP_SID)]}))
         self.configure(self.sid, Resource(self.home))
         self._write(RULES, dump({"local": ResourceAffinity([self.sid, GROUP_SID], "positive")}))
 

@@ -78,7 +78,7 @@ from hacore.core.protocol.requests import (
 )
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.observer import MasterTransaction
-from hacore_lab.sim.cluster_state import GROUP_PARTS
+from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.faults.disturbance_counter import DisturbanceCounter
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Node, SimProcess
@@ -547,7 +547,7 @@ class OperationChecker(TruthChecker):
         node = worker.node.name
         sid = request.sid
         calls = self.services.driver_calls
-        stops = {part: calls["stop", node, sid, part] for part in GROUP_PARTS}
+        stops = {part: calls["stop", node, sid, part] for part in list_parts(sid)}
         if isinstance(request, Probe):
             self._forbidden_stops[node, sid] = stops if self._is_group_working(worker) else {}
         for part, count in self._forbidden_stops.get((node, sid), {}).items():

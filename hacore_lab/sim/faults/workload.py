@@ -45,7 +45,7 @@ from hacore.core.manager.dry_run import check_change, with_documents
 from hacore.core.manager.node_lifecycle import refusal_reason
 from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing
 from hacore.core.protocol.requests import JSON
-from hacore_lab.sim.cluster_state import GIB, GROUP_PARTS
+from hacore_lab.sim.cluster_state import GIB, list_parts
 from hacore_lab.sim.faults.fault_actions import EXTRA_SIDS, QUICK_CHECK, Action, FaultActions
 from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import Simulator
@@ -75,7 +75,7 @@ TIMING_CHANGES: Sequence[Mapping[str, float]] = ({}, {"outage_s": 4.0}, {"pause_
 RULE_IDS = ("first", "second", "third", "fourth")
 DISK_SIDS = ("disk:a", "disk:b")
 DEVICES = ("sda", "sdb")
-GROUP_SID = "group:parts"
+GROUP_SID = "group:parts-with-ip"
 """A group whose configuration names its members, so the status shows them."""
 REMOVAL_RETRY_S = 3.0
 
@@ -247,10 +247,12 @@ class Workload(FaultActions):
     def _crash_member(self) -> str:
         """Let a member of the group crash. The first time, add the group."""
         if GROUP_SID not in (resources := self.resources):
-            resources[GROUP_SID] = Resource(self.rng.choice(self.node_names), config={"members": [*GROUP_PARTS]})
+            resources[GROUP_SID] = Resource(
+                self.rng.choice(self.node_names), config={"members": [*list_parts(GROUP_SID)]}
+            )
             self._write(RESOURCES, dump(resources))
             return f"an operator adds {GROUP_SID}"
-        return self.crash(GROUP_SID, self.rng.choice(GROUP_PARTS))
+        return self.crash(GROUP_SID, self.rng.choice(list_parts(GROUP_SID)))
 
     def _assign_device(self) -> str:
         """Add a service that uses a device, or give it another one. The other such service may have that device."""

@@ -37,6 +37,7 @@ VIRTUAL = ("192.0.2.50", "192.0.2.51", "192.0.2.52", "2001:db8::50")
 def test_own_addresses_and_gateways_are_refused_but_virtual_ones_are_adopted(tmp_path: Path) -> None:
     run_shell(NETWORK)
     cluster = FakeCluster(tmp_path)
+    cluster.mark_updated()
     add = partial(cluster.operator.add, "proc:web", command="serve", dry_run=True)
     for address in OWN:
         with expect_error(ErrorKind.REFUSED, quote("an address of") + " this machine"):

@@ -15,7 +15,8 @@ The events are the answer of a monitor, the end of a start or stop, a deadline, 
 
 1. Rows start and stop parts only while the service's worker requests that. Between requests they only record events.
 2. The guards state the order. A part starts when the parts before it are ready, and stops when those after it have
-   ended. A part also stops when one before it is down, so a restart includes the later parts.
+   ended. A part also stops when one before it is down, so a restart includes the later parts. The exception is a
+   *restorable* part, an address: a repair stops and starts it while the parts after it keep running.
 3. A part that fails during a start, or whose stop fails, is left as it is. The worker's table decides what follows.
 4. A monitor that hangs or has no clear answer makes its own part *unknown*, and no other part. Such a part is left
    running, but a stop runs the stop action all the same.
@@ -33,7 +34,7 @@ SEEN_BROKEN = device_fact(
 )
 NO_ANSWER = device_fact("NO_ANSWER", "The monitor has just ended without a clear answer, or is overdue.")
 MONITOR_FAILING = local_fact("MONITOR_FAILING", "The last three monitors have had no clear answer.")
-UNHEALTHY = local_fact("UNHEALTHY", "The part's health check has failed too often in a row.")
+UNHEALTHY = local_fact("UNHEALTHY", "A health check for which the part is restarted has failed too often in a row.")
 RECORDED = device_fact("RECORDED", "The part was started or found here, and no stop has succeeded since.")
 ACTION_DONE = local_fact("ACTION_DONE", "The start has just returned, or the stop has just verified the part's end.")
 ACTION_FAILED = local_fact("ACTION_FAILED", "The start or stop has just failed, perhaps halfway.")
@@ -45,7 +46,10 @@ EARLIER_READY = local_fact(
     "EARLIER_READY",
     "Each part before this one was found running, has not failed since, and awaits no first health check.",
 )
-EARLIER_DOWN = local_fact("EARLIER_DOWN", "A part before this one has failed, stops or has ended.")
+EARLIER_DOWN = local_fact(
+    "EARLIER_DOWN", "A part before this one that is not restorable has failed, stops or has ended."
+)
+RESTORABLE = local_fact("RESTORABLE", "The parts after this one keep running while it is repaired.")
 LATER_ENDED = local_fact("LATER_ENDED", "Each part after this one has ended.")
 TRIED = local_fact("TRIED", "It has failed during the current start or repair, or its current stop has failed.")
 
@@ -81,6 +85,13 @@ def _broken_rows(state: str) -> tuple[Row, ...]:
             "stopping",
             STOP_PART,
             why="only a stop shows that nothing of the part is left",
+        ),
+        state_row(
+            f"part.{state}.clear",
+            RUN_REQUESTED & RESTORABLE & ~TRIED,
+            "stopping",
+            STOP_PART,
+            why="an address may be left on the wrong interface, or on one without a link",
         ),
         state_row(f"part.{state}.wait", ALWAYS, state),
     )
@@ -118,6 +129,13 @@ PART = Table(
             RUN_REQUESTED & ~STOPS_ONLY & EARLIER_READY & LATER_ENDED & ~TRIED,
             "launching",
             START_PART,
+        ),
+        state_row(
+            "part.stopped.restore",
+            RUN_REQUESTED & ~STOPS_ONLY & EARLIER_READY & RESTORABLE & ~TRIED,
+            "launching",
+            START_PART,
+            why="a network manager that removes an address must not restart a database",
         ),
         state_row("part.stopped.wait", ALWAYS, "stopped"),
         state_row("part.launching.done", ACTION_DONE, "starting"),

@@ -44,13 +44,14 @@ def stored(cluster: FakeCluster) -> FakeCluster:
     "words",
     [
         f"proc:a --command db --disk {UNSTABLE}:/srv/a",
-        f"proc:a --command db --disk /dev/shop/a:/srv/a --set a-disk.parameters.fstype=xfs --disk {UNSTABLE}:/srv/b",
+        f"proc:a --command db --disk /dev/shop/a:/srv/a --disk {UNSTABLE}:/srv/b",
         f"ocf:a --set agent=heartbeat:Filesystem --set parameters.device={UNSTABLE}",
         f"ocf:a --set agent=heartbeat:iSCSILogicalUnit --set parameters.path={UNSTABLE} --state unmanaged",
         f"group:a --members ocf:b --set b.agent=heartbeat:crypt --set b.parameters.encrypted_dev={UNSTABLE} --dry-run",
     ],
 )
 def test_add_refuses_an_unstable_name(cluster: FakeCluster, words: str) -> None:
+    cluster.mark_updated()
     assert f"{UNSTABLE} {REFUSAL}; use a name in /dev/disk/by-id" in cluster.run_refused(f"add {words}")
 
 
@@ -58,7 +59,8 @@ def test_add_refuses_an_unstable_name(cluster: FakeCluster, words: str) -> None:
     "name", ["/dev/disk/by-id/SHARED", "UUID=12ab", "/dev/vg/lv", "/dev/mapper/mpatha", "/dev/drbd0"]
 )
 def test_add_accepts_a_stable_name(cluster: FakeCluster, name: str) -> None:
-    cluster.run_ok(f"add proc:a --command db --disk {name}:/srv/a --set a-disk.parameters.fstype=xfs")
+    cluster.mark_updated()
+    cluster.run_ok(f"add proc:a --command db --disk {name}:/srv/a")
 
 
 def test_each_way_to_change_a_service_refuses_a_new_name(stored: FakeCluster, tmp_path: Path) -> None:

@@ -27,6 +27,7 @@ def make_problem(sid: str, reason: str) -> dict[str, Problem]:
 
 def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OCF_ROOT", "/nonexistent")
+    cluster.mark_updated()
     with compare_with_golden("add", cluster.directory) as shell:
         with cluster.run_master():
             shell.run_each("add proc:app --command 'exec ./app'", "--dry-run", "")
@@ -84,7 +85,8 @@ def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
                 "unit:a --ip 127.0.1.0/24",
                 "unit:a --disk /dev/sdz",
                 "unit:a --disk /dev/sdz://",
-                "unit:php8.2-fpm --ip 127.0.0.50/8",
+                "unit:a --ip 127.0.0.50/8 --ip 127.0.0.50/24",
+                "unit:a --ip-last",
                 "vm:100 --ip 127.0.0.50/8",
             )
         with cluster.run_master({"started": "failed"}, problems=make_problem("proc:bad", "./ngnix: not found")):

@@ -14,7 +14,7 @@ VIP = {"agent": "heartbeat:IPaddr2", "parameters": {"ip": "203.0.113.50"}}
 @pytest.mark.parametrize(
     ("command", "refusal"),
     [
-        ("add proc:a --command a --ip 203.0.113.2/24 --set a-ip.parameters.nic=eth0", "is an address of node2"),
+        ("add proc:a --command a --ip 203.0.113.2/24", "is an address of node2"),
         ("add proc:a --command a --holds address:203.0.113.2 --dry-run", "is an address of node2"),
         ("add ocf:a --set agent=heartbeat:IPaddr2 --set parameters.ip=203.0.113.1", "is the gateway of node2"),
         ("add ocf:a --set agent=heartbeat:IPv6addr --set parameters.ipv6addr=2001:DB8:0::2", "an address of node2"),
@@ -24,6 +24,7 @@ VIP = {"agent": "heartbeat:IPaddr2", "parameters": {"ip": "203.0.113.50"}}
 def test_address_of_a_node_or_its_gateway_is_refused(cluster: FakeCluster, command: str, refusal: str) -> None:
     cluster.put(RESOURCES, {"ocf:vip": resource("node1", config=VIP)})
     cluster.put("addresses/node2", REPORT)
+    cluster.mark_updated()
     assert refusal in cluster.run_refused(command)
 
 

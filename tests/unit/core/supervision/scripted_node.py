@@ -78,6 +78,7 @@ class ScriptedNode:
     """
 
     stop_timeout_s, runs_commands, works_while_alive = 10.0, False, True
+    is_restorable = False
 
     def __init__(self, *members: str, **shown: Observations) -> None:
         self.sid = GROUP if members else PLAIN

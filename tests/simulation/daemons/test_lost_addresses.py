@@ -1,0 +1,89 @@
+"""An address that a network manager has removed is put back through the gate, while its service keeps running."""
+
+from collections.abc import Callable
+
+import pytest
+
+from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.schema import Resource
+from hacore_lab.sim.cluster_state import RESTORABLE_ADDRESS
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+
+SID = "ct:db-with-ip"
+APPLICATION = "ct:app"
+
+
+class AddressCluster(SimulatedCluster):
+    """Runs a service with an address on n2, and an application that requires it."""
+
+    def __init__(self) -> None:
+        super().__init__(APPLICATION)
+        self.configure(SID, Resource("n2", config={"+ip": ["address/24"]}))
+        self.wait_for_running(SID, APPLICATION)
+        self.set_rules(needs=StartOrder([APPLICATION], [SID], restart=True))
+        self.run(20)
+        self.services.driver_calls.clear()
+
+    def has_address(self) -> bool:
+        return RESTORABLE_ADDRESS in self.services.running_parts("n2", SID)
+
+    def remove_address(self) -> None:
+        self.services.crash("n2", SID, RESTORABLE_ADDRESS)
+
+    def list_touched_parts(self, verb: str) -> set[str]:
+        return {part for (called, _, _, part), count in self.services.driver_calls.items() if called == verb and count}
+
+
+@pytest.mark.parametrize("has_store", [True, False])
+def test_only_the_address_is_started_however_often_it_is_removed(has_store: bool) -> None:
+    cluster = AddressCluster()
+    if not has_store:
+        cluster.lose_store()
+        cluster.run(10)
+    for _ in range(cluster.timing.crash_limit + 1):
+        cluster.remove_address()
+        cluster.wait_until(30, cluster.has_address)
+        cluster.run(3)
+    cluster.regain_store()
+    cluster.run(20)
+    assert cluster.list_touched_parts("stop") == cluster.list_touched_parts("start") == {RESTORABLE_ADDRESS}
+    assert cluster.show(SID).running
+
+
+def test_address_waits_for_the_restart_delay_and_status_shows_that() -> None:
+    cluster = AddressCluster()
+    cluster.change(SID, restart_delay_s=60)
+    cluster.run(5)
+    cluster.remove_address()
+    cluster.assert_never(50, cluster.has_address)
+    shown = cluster.show(SID)
+    assert (shown.running, [member.state == "running" for member in shown.members]) == (False, [False, True])
+    cluster.wait_until(30, cluster.has_address)
+    cluster.run(20)
+    assert cluster.list_touched_parts("stop") == {RESTORABLE_ADDRESS}
+
+
+@pytest.mark.parametrize("leave_alone", [AddressCluster.disarm, lambda cluster: cluster.change(SID, state="ignored")])
+def test_address_is_not_put_back_while_paused_or_unmanaged(leave_alone: Callable[[AddressCluster], None]) -> None:
+    cluster = AddressCluster()
+    leave_alone(cluster)
+    cluster.run(10)
+    cluster.remove_address()
+    cluster.assert_never(40, cluster.has_address)
+
+
+def test_address_is_not_put_back_without_a_lease() -> None:
+    cluster = AddressCluster()
+    cluster.change(SID, restart_delay_s=2 * cluster.timing.lock_ttl_s)
+    cluster.run(5)
+    cluster.remove_address()
+    cluster.cut("n2")
+    cluster.assert_never(4 * cluster.timing.lock_ttl_s, cluster.has_address)
+    assert cluster.is_running_elsewhere(SID, "n2")
+
+
+def test_service_moves_if_its_address_cannot_be_put_back() -> None:
+    cluster = AddressCluster()
+    cluster.inject("n2", SID, "start", "fails", RESTORABLE_ADDRESS)
+    cluster.remove_address()
+    cluster.wait_for_move(SID, "n2", 60)

@@ -1,0 +1,102 @@
+"""A service with an address and a disk: what is restarted after each failure, and what keeps running."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from hacore.core.documents.attachments import drop_attachments, order_parts
+from hacore.core.operations.driver import Config, Part, StartRefusedError
+from tests.unit.core.supervision.scripted_node import ABSENT, BROKEN, WHOLE_CHECK, ScriptedNode
+
+
+class AddressDriver:
+    """The node's scripted driver, but restorable."""
+
+    is_restorable = True
+
+    def __init__(self, node: ScriptedNode) -> None:
+        self._node = node
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._node, name)
+
+
+class AttachedNode(ScriptedNode):
+    """Runs ``db`` with the parts ``ip:a`` and ``disk:d``."""
+
+    def __init__(self, *, is_ip_last: bool = False) -> None:
+        super().__init__()
+        self.config = {"+ip": ["a/24"], "+disk": ["device:/d"], "+ip_last": is_ip_last}
+
+    def list_parts(self, sid: str, config: Config) -> list[Part]:
+        own = Part(sid, drop_attachments(config))
+        return [own if part == sid else Part(part, {}, is_attached=True) for part in order_parts(sid, [sid], config)]
+
+    def get_driver(self, sid: str) -> Any:
+        return AddressDriver(self) if sid.startswith("ip:") else self
+
+
+in_both_orders = pytest.mark.parametrize("is_ip_last", [False, True])
+
+
+@in_both_orders
+def test_lost_address_is_put_back_alone(is_ip_last: bool) -> None:
+    node = AttachedNode(is_ip_last=is_ip_last).launch()
+    node.shown["ip:a"] = ABSENT
+    node.pending_writes = "a connection waits for the address"
+    node.config["directory"] = "/a/change/that/waits/for/a/restart"
+    outcome = node.run("watch", crash_looping=True)
+    assert (outcome.code, outcome.failed_member, outcome.has_only_restored) == ("success", "ip:a", True)
+    assert node.changes == "stop ip:a, start ip:a"
+
+
+@in_both_orders
+def test_address_is_not_put_back_while_its_start_is_withheld(is_ip_last: bool) -> None:
+    node = AttachedNode(is_ip_last=is_ip_last).launch()
+    node.shown["ip:a"] = ABSENT
+    assert node.work("watch", is_start_withheld=True) == ("held", "stop ip:a")
+    assert node.work("watch", is_start_withheld=True, is_known_down=True) == ("held", "")
+    assert node.work("watch", is_known_down=True) == ("success", "start ip:a")
+
+
+def test_stop_does_not_put_the_address_back() -> None:
+    node = AttachedNode().launch()
+    node.shown["ip:a"] = ABSENT
+    assert node.work("request_stop") == ("success", "stop db, stop disk:d, stop ip:a")
+
+
+def test_service_is_stopped_if_its_address_cannot_be_put_back() -> None:
+    node = AttachedNode().launch()
+    node.shown["ip:a"] = BROKEN
+    node.make_fail("start ip:a", StartRefusedError)
+    assert node.work("watch") == ("down", "stop ip:a, start ip:a, stop db, stop disk:d")
+
+
+def test_crash_together_with_the_loss_of_the_address_is_a_new_run() -> None:
+    node = AttachedNode().launch()
+    node.shown.update({"ip:a": ABSENT, "db": ABSENT})
+    outcome = node.run("watch")
+    assert (outcome.code, outcome.failed_member, outcome.has_only_restored) == ("success", "ocf:db", False)
+    assert "disk:d" not in node.changes
+
+
+@pytest.mark.parametrize(
+    ("is_ip_last", "changes"), [(False, "stop db, start db"), (True, "stop ip:a, stop db, start db, start ip:a")]
+)
+def test_failed_health_check_leaves_the_disk_mounted(is_ip_last: bool, changes: str) -> None:
+    node = AttachedNode(is_ip_last=is_ip_last).launch(checks=WHOLE_CHECK)
+    assert "start ip:a" in node.changes  # the check may need the address, so that must not wait for it
+    node.end_check("", "failed")
+    assert node.work("watch", checks=WHOLE_CHECK) == ("success", changes)
+    assert node.states == {"": "starting"}
+
+
+@in_both_orders
+def test_health_check_that_has_failed_without_the_address_restarts_nothing_else(is_ip_last: bool) -> None:
+    node = AttachedNode(is_ip_last=is_ip_last).launch(checks=WHOLE_CHECK)
+    node.shown["ip:a"] = ABSENT
+    node.durations_s["monitor ip:a"] = 0.5
+    node.end_check("", "failed")
+    assert node.work("watch", checks=WHOLE_CHECK) == ("success", "stop ip:a, start ip:a")
