@@ -311,7 +311,7 @@ def rule(
       hacore cluster rule spread proc:web1 proc:web2 --apart --dry-run
       hacore cluster rule big proc:a proc:b --prefer node1,node2 --strict
       hacore cluster rule boot vm:101 --after vm:100 --timeout 2min
-      hacore cluster rule gateway ocf:vip --check-command 'ping -c 1 192.0.2.1'
+      hacore cluster rule gateway ip:web --check-command 'ping -c 1 192.0.2.1'
       hacore cluster rule spread --remove
 
     A plain rule for one service needs no ID: see --prefer and --requires in `hacore set --help`. `hacore export` shows

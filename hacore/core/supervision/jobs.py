@@ -50,7 +50,7 @@ from hacore.core.protocol.requests import (
     Stop,
     StopMembers,
 )
-from hacore.core.supervision.parts import PartsRequest, Supervision, Supervisor, Waiting, select_settings
+from hacore.core.supervision.parts import PartMachine, PartsRequest, Supervision, Supervisor, Waiting, select_settings
 
 _LEAVING_JOBS = frozenset({"request_stop", "relocate"})
 
@@ -214,23 +214,27 @@ class JobOperations:
                 part.advance()
         if supervisor.has_ended:
             return Observation("broken" if self._host.started.has(self._sid) else "stopped")
-        is_repairable = supervisor.is_repairable
         if failed := supervisor.find_failed():
-            # During the pause of a repair, the failed member may be the only one that was left running.
-            is_paused = self._job.is_known_down and self._job.is_start_withheld
-            member = failed.name if is_paused or any(part.is_up for part in supervisor.parts) else ""
-            if is_repairable and failed.is_restorable and select_settings(failed.part) in self._list_settings():
-                return Observation("broken", member, is_repairable=True, is_restorable=True)
-            # After a change, all of the service restarts, because a former part may belong to another service.
-            return Observation("broken", member, is_repairable and self._is_current(supervisor.service.config))
+            return self._conclude_failed(supervisor, failed)
         if unhealthy := supervisor.explain_unhealthy(WHOLE):
             supervisor.report_problem(unhealthy)
             return Observation("broken")
         if self._job.wants_running and not self._has_changed and supervisor.is_start_due():
-            return Observation("broken", is_repairable=is_repairable)
+            return Observation("broken", is_repairable=supervisor.is_repairable)
         if self._needs_stop(supervisor) or supervisor.parts[0].has_ended:
             return Observation("broken")
         return self._conclude_running(supervisor)
+
+    def _conclude_failed(self, supervisor: Supervisor, failed: PartMachine) -> Observation:
+        """Return the state of a service of which this part has failed."""
+        is_repairable = supervisor.is_repairable
+        # During the pause of a repair, the failed member may be the only one that was left running.
+        is_paused = self._job.is_known_down and self._job.is_start_withheld
+        member = failed.name if is_paused or any(part.is_up for part in supervisor.parts) else ""
+        if is_repairable and failed.is_restorable and select_settings(failed.part) in self._list_settings():
+            return Observation("broken", member, is_repairable=True, is_restorable=True)
+        # After a change, all of the service restarts, because a former part may belong to another service.
+        return Observation("broken", member, is_repairable and self._is_current(supervisor.service.config))
 
     def _conclude_running(self, supervisor: Supervisor) -> Observation:
         """Return the state of a service that counts as running, and note the end of its start."""

@@ -36,10 +36,10 @@ def stop_engine(cluster: EngineCluster, machine: EngineMachine) -> Iterator[Engi
     server = machine.run_ok(FIND_SERVER)
     with stop_docker(cluster, machine):
         cluster.wait_for_warning(
-            machine, WarningCode.HEALTH_UNKNOWN, "group:shop", "docker " + quote("does not answer")
+            machine, WarningCode.HEALTH_UNKNOWN, "container:shop", "docker " + quote("does not answer")
         )
         yield machine
-    cluster.wait_for_status(machine, "its health", lambda status: status.services["group:shop"].health == HEALTHY)
+    cluster.wait_for_status(machine, "its health", lambda status: status.services["container:shop"].health == HEALTHY)
     assert machine.run_ok(FIND_SERVER) == server, "a healthy container was restarted"
 
 
@@ -58,7 +58,7 @@ def test_guide_survives_faults(cluster: EngineCluster) -> None:
     assert "container:shop" in logs[-1]
     workload = Workload(
         cluster,
-        "group:shop",
+        "container:shop",
         write=lambda number: number in ask(address, str(number), 2),
         read=lambda: ask(address, None, 60),
         parts={"server": lambda it: it.has_process("^httpd"), "address": lambda it: it.has_address(address)},

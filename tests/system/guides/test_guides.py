@@ -10,6 +10,7 @@ import pytest
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.documents.checks import HEALTHY
 from hacore.core.protocol.durations import Timing
 from tests.support.cluster_operator import quote
 from tests.support.doc_commands import read_sections
@@ -43,35 +44,66 @@ def test_virtual_ip(tmp_path: Path) -> None:
         cluster.follow("virtual-ip.md")
         assert cluster.find_address() == {"node2"}
         cluster.net.unplug_second(1)
-        node = cluster.wait_for_move("ocf:vip", "node2")
+        node = cluster.wait_for_move("ip:web", "node2")
         assert cluster.find_address() == {node}
-        cluster.run_on(node, "ip link set eth1 down; ip link set eth1 name renamed up")
-        node = cluster.wait_for_move("ocf:vip", node)
+        cluster.run_on(node, "ip link set eth1 down; ip link set eth1 name renamed")
+        node = cluster.wait_for_move("ip:web", node)
         assert cluster.find_address() == {node} != {"node2"}
+
+
+def test_service_keeps_running_when_its_address_is_put_back_and_keeps_its_disk_when_it_hangs(
+    cluster: GuideCluster,
+) -> None:
+    def list_starts() -> list[str]:
+        return [
+            line["about"]["member"] for line in cluster.trace("node1", "lrm") if line.get("event") == "member_started"
+        ]
+
+    sid = "proc:db"
+    address = f"ip:{cluster.address}"
+    cluster.run_on("node1", "mkfs.ext4 -q /dev/disk/by-id/SHARED")
+    operator = cluster.log_in("node1")
+    operator.add(
+        sid,
+        node="node1",
+        ip=f"{cluster.address}/24",
+        disk="/dev/disk/by-id/SHARED:/srv/db",
+        command="touch /srv/db/healthy; exec sleep 1000",
+        health_command="test -e /srv/db/healthy",
+        health_interval=1,
+    )
+    assert list_starts() == [address, "disk:srv-db", sid]
+    cluster.run_on("node1", f"ip address flush to {cluster.address}")
+    cluster.wait_for("the address", lambda: list_starts()[3:] == [address])
+    cluster.wait_for("a passed check", lambda: operator.status().services[sid].health == HEALTHY)
+    cluster.run_on("node1", "rm /srv/db/healthy")
+    cluster.wait_for("the restart", lambda: list_starts()[3:] == [address, sid])
+    operator.move(sid, "node2")
+    assert cluster.find_mounts() == cluster.find_address() == {"node2"}
 
 
 @needs("nginx", "curl")
 def test_web_server(cluster: GuideCluster) -> None:
     assert cluster.follow("web-server.md") == "served by node2\n"
     operator = cluster.log_in("node2")
-    answer = operator.why("group:web")
+    answer = operator.why("proc:web")
     assert answer.state == ServiceState.RUNNING
     assert quote("moved from") + " node1 to node2" in answer.text
-    operator.stop("group:web", timeout=60)
+    operator.stop("proc:web", timeout=60)
     operator.add("proc:app", node="node2", command="exec sleep 1000", state="stopped")
-    operator.add_rule("boot", "proc:app", after="group:web", strict=True)
+    operator.add_rule("boot", "proc:app", after="proc:web", strict=True)
     operator.start("proc:app", no_wait=True)
 
     def is_waiting() -> bool:
         answer = operator.why("proc:app")
-        return WarningCode.WAITS_FOR_SERVICE in answer.obstacles and "group:web" in answer.text
+        return WarningCode.WAITS_FOR_SERVICE in answer.obstacles and "proc:web" in answer.text
 
     cluster.wait_for("the wait", is_waiting)
-    operator.start("group:web")
+    operator.start("proc:web")
     cluster.settle()
     cluster.power_off("node2")
     cluster.wait_for_move("proc:app", "node2")
-    node = cluster.find_node("group:web")
+    node = cluster.find_node("proc:web")
     assert cluster.run_on_client(f"curl -fsS http://{cluster.address}/") == f"served by {node}\n"
 
 
@@ -80,7 +112,7 @@ def test_nfs(cluster: GuideCluster) -> None:
     note = "written before the move\n"
     assert cluster.follow("nfs.md") == note
     cluster.power_off("node2")
-    node = cluster.wait_for_move("group:nfs", "node2")
+    node = cluster.wait_for_move("proc:nfs", "node2")
     assert cluster.run_on_client(f"nfs-cat 'nfs://{cluster.address}/files/note.txt?version=4'") == note
     assert cluster.find_mounts() == {node}
 
@@ -112,8 +144,8 @@ def test_postgresql(cluster: GuideCluster) -> None:
         is_probing = "pgrep -f 'heartbeat/[p]gsql monitor'"
         cluster.run_on("node2", f"until {is_probing}; do sleep 0.02; done; while {is_probing}; do sleep 0.02; done")
         cluster.fail_disk("node2")
-        cluster.wait_for("a new mount", lambda: find_starts()[4:] == ["ocf:shop-disk", "ocf:shop-db"])
-        cluster.wait_for("the count", lambda: count_crashes(cluster)["ocf:shop-disk"] == 1)
+        cluster.wait_for("a new mount", lambda: find_starts()[4:] == ["disk:srv-shop", "ocf:shop-db"])
+        cluster.wait_for("the count", lambda: count_crashes(cluster)["disk:srv-shop"] == 1)
         # Maintenance is first, because services return late to a node that has failed recently.
         for fault in (workload.maintain, workload.update, workload.kill):
             workload.survive(fault)
@@ -141,7 +173,7 @@ def test_restore_of_postgresql(cluster: GuideCluster) -> None:
 
     cluster.log_in("node2").stop(GROUP)
     cluster.run_on("node2", "mount /dev/disk/by-id/SHARED /srv/shop")
-    cluster.wait_for("the report of the mount", lambda: list_copies() == [("node2", "stopped", ["ocf:shop-disk"])])
+    cluster.wait_for("the report of the mount", lambda: list_copies() == [("node2", "stopped", ["disk:srv-shop"])])
     assert not cluster.find_mounts()
 
 

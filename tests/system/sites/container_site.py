@@ -8,8 +8,8 @@ from tests.system.sites.clients import Client, HttpClient
 from tests.system.sites.namespace_site import NamespaceSite
 from tests.system.sites.site import HANG_COMMAND, Change, Part, hang_unit
 
-SHOP = "group:shop"
-KIOSK = "group:kiosk"
+SHOP = "container:shop"
+KIOSK = "unit:kiosk-pod"
 SHOP_SERVER = "^httpd -f -h /www"
 KIOSK_SERVER = "^httpd -p 8080"
 

@@ -10,7 +10,7 @@ from tests.system.sites.namespace_site import NamespaceSite
 from tests.system.sites.outside_server import collect_posts
 from tests.system.sites.site import Change, Part, hang_unit
 
-ADDRESS = "ocf:web"
+ADDRESS = "ip:web"
 BACKEND_PORT = 8080
 
 

@@ -12,9 +12,6 @@ from tests.system.sites.clients import Client, HttpClient, SqlClient
 from tests.system.sites.namespace_site import NamespaceSite
 from tests.system.sites.site import Change, Part, hang_unit
 
-DATABASE = "group:postgresql"
-SHOP = "group:shop"
-
 RECORD_DUMPS = """
 mkdir /etc/systemd/system/dump.service.d
 cat > /etc/systemd/system/dump.service.d/record.conf <<'END'
@@ -29,7 +26,7 @@ class PostgresqlSite(NamespaceSite):
     """The site on three nodes. Each minute is a night, so that the job runs during the events."""
 
     guide = "database-and-application.md"
-    services = (DATABASE, SHOP)
+    services = ("unit:postgresql", "unit:shop")
     packaged_units = "postgresql"
     disks = ("DATABASE",)
 
@@ -58,15 +55,17 @@ class PostgresqlSite(NamespaceSite):
         }
 
     def create_clients(self) -> Sequence[Client]:
-        return SqlClient("database", [DATABASE], self.address(51)), HttpClient("shop", self.services, self.address(50))
+        database, _ = self.services
+        return SqlClient("database", [database], self.address(51)), HttpClient("shop", self.services, self.address(50))
 
     def list_parts(self) -> Sequence[Part]:
+        database, shop = self.services
         return [
-            self.address_part(DATABASE, 51),
-            self.mount_part(DATABASE, "DATABASE"),
-            self.process_part(DATABASE, "PostgreSQL", "^/usr/lib/postgresql/17/bin/postgres -D"),
-            self.address_part(SHOP, 50),
-            self.process_part(SHOP, "application", "^/usr/bin/python3 /opt/shop/shop.py"),
+            self.address_part(database, 51),
+            self.mount_part(database, "DATABASE"),
+            self.process_part(database, "PostgreSQL", "^/usr/lib/postgresql/17/bin/postgres -D"),
+            self.address_part(shop, 50),
+            self.process_part(shop, "application", "^/usr/bin/python3 /opt/shop/shop.py"),
         ]
 
     def list_repeated_jobs(self) -> list[str]:
@@ -93,6 +92,11 @@ class PairSite(PostgresqlSite):
 
 class ReleasedSite(PostgresqlSite):
     """The site on three nodes, with the cluster file of release 0.3.0. It gets that release's package."""
+
+    services = ("group:postgresql", "group:shop")
+
+    def adapt_guide(self) -> dict[str, str]:
+        return super().adapt_guide() | {"install -y postgresql": "install -y resource-agents psmisc postgresql"}
 
     def copy_examples(self) -> None:
         super().copy_examples()
