@@ -35,7 +35,7 @@ def list_attached(config: Mapping[str, JSON], kind: str) -> list[JSON]:
 
 def name_attachment(kind: str, value: JSON) -> str:
     """Return the id of the part: ``ip:10.0.0.51``, or ``disk:srv-db`` for a disk that is mounted on /srv/db."""
-    subject = str(value).partition("/")[0] if kind == "ip" else str(value).rpartition(":/")[2]
+    subject = str(value).partition("/")[0] if kind == "ip" else str(value).split(":/", 1)[-1]
     name = re.sub(r"[^A-Za-z0-9.]", "-", subject)[-_MAX_NAME_LENGTH:].strip(".-")
     return f"{kind}:{name or 'unnamed'}"
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
+from hacore.core.documents.attachments import STORED_KEYS, list_attached
 from hacore.core.protocol.requests import JSON
 
 _DISK_PARAMETERS = {
@@ -88,8 +89,10 @@ class UnstableName(Struct, frozen=True):
 
 
 def list_unstable_names(sid: str, config: Mapping[str, JSON]) -> list[UnstableName]:
-    """Return the unstable names of a service or its members. Accepts any configuration."""
+    """Return the unstable names of a service, its disks or its members. Accepts any configuration."""
     names = list(_find_in_part(sid, config))
+    for value in list_attached(config, "disk"):
+        names += _find_in_disk(str(value), STORED_KEYS["disk"])
     members = config.get("members")
     if isinstance(members, list):
         for member in map(str, members):
@@ -102,12 +105,15 @@ def _find_in_part(sid: str, config: JSON, *section: str) -> Iterator[UnstableNam
     if not isinstance(config, Mapping):
         return
     if sid.startswith("disk:"):
-        value = str(config.get("disk", ""))
-        device, directory = split_disk(value)
-        if is_unstable(device):
-            yield UnstableName(device, (*section, "disk"), value, directory)
+        yield from _find_in_disk(str(config.get("disk", "")), *section, "disk")
     elif sid.startswith("ocf:"):
         yield from _find_in_parameters(config, section)
+
+
+def _find_in_disk(value: str, *path: str) -> Iterator[UnstableName]:
+    device, directory = split_disk(value)
+    if is_unstable(device):
+        yield UnstableName(device, path, value, directory)
 
 
 def _find_in_parameters(config: Mapping[str, JSON], section: tuple[str, ...]) -> Iterator[UnstableName]:

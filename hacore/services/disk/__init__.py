@@ -49,7 +49,7 @@ class DiskDriver(Inspectable, Killable):
 
     usage = (
         "disk:NAME       a file system on a shared disk",
-        "  disk=DEVICE:/DIRECTORY; start_timeout, monitor_timeout",
+        "  --disk DEVICE:/DIRECTORY; start_timeout, monitor_timeout",
     )
     settings = (DiskSettings,)
     is_identified_by_config = True

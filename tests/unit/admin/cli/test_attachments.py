@@ -45,7 +45,6 @@ def export(cluster: FakeCluster, sid: str) -> dict[str, object]:
 def test_service_keeps_its_name_and_its_own_settings(cluster: FakeCluster) -> None:
     assert "Added proc:db on node1" in add(cluster, f"proc:db {IP} {DISK} --command db --health-command ping")
     assert export(cluster, "proc:db") == {
-        "node": "node1",
         "command": "db",
         "ip": "203.0.113.50/24",
         "disk": "/dev/disk/by-id/SHARED:/srv/db",
@@ -97,7 +96,7 @@ def test_set_replaces_and_removes_the_values(cluster: FakeCluster) -> None:
     cluster.run_ok("set unit:db --ip 203.0.113.51/24 --ip 2001:db8::51/64")
     assert list_part_ids(cluster, "unit:db") == ["ip:203.0.113.51", "ip:2001-db8--51", "disk:srv-db", "unit:db"]
     cluster.run_ok("set unit:db --ip '' --disk ''")
-    assert export(cluster, "unit:db") == {"node": "node1"}
+    assert export(cluster, "unit:db") == {}
 
 
 def test_first_disk_of_a_command_waits_for_the_search_on_the_other_nodes(cluster: FakeCluster) -> None:
