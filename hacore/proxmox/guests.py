@@ -169,8 +169,8 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
-        """Return nothing: only its id identifies a guest."""
-        return Uses()
+        """Return only its hold, because its id identifies a guest."""
+        return Uses(holds=[f"guest:{sid.partition(':')[2]}"])
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """Never contained. The control group shows the end of the guest, but not that of a backup that will resume it,

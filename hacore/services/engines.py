@@ -10,6 +10,7 @@ import re
 import shutil
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from datetime import datetime
 from pathlib import Path
 
 from msgspec import Struct
@@ -27,10 +28,17 @@ QEMU_PID_DIR = Path("/run/libvirt/qemu")
 ENABLED_LINKS = Path("/etc/systemd/system")
 PODMAN_RESTART_UNIT = "podman-restart.service"
 CALL_TIMEOUT_S = 20.0
+STOP_TIMEOUT_S = 120.0
 
 _TEMPLATE = (
     "{{.Id}} {{.Name}} {{.HostConfig.RestartPolicy.Name}} {{.State.Running}} "
+    "{{.State.Status}} {{.State.ExitCode}} {{json .State.StartedAt}} {{if .HostConfig.PortBindings}}ports{{end}} "
+    '{{with .Config.Labels}}{{index . "com.docker.compose.oneoff" | printf "%.4v"}}{{end}} '
     '{{with .Config.Labels}}{{index . "com.docker.compose.project"}}{{end}}'
+)
+_LINE = re.compile(
+    r"(?m)^(?P<id>\w+) /?(?P<name>\S+) (?P<policy>\S*) (?P<running>\w+) "
+    r'(?P<status>\w+) (?P<code>-?\d+) "(?P<started>\S+)" (?P<ports>\w*) (?P<one_off>\S*) (?P<project>[\w.-]*)'
 )
 
 
@@ -43,6 +51,15 @@ class ListedContainer(Struct, frozen=True):
     policy: str
     is_running: bool
     project: str
+    is_new: bool = False
+    """Whether it was created, and has never been started."""
+    started_at_s: float = 0.0
+    """The time of day of its last start."""
+    exit_code: int = 0
+    has_ports: bool = False
+    """Whether it publishes a port."""
+    is_one_off: bool = False
+    """Whether `compose run` has created it."""
 
     @property
     def names(self) -> list[str]:
@@ -65,16 +82,44 @@ class ListedContainer(Struct, frozen=True):
         return Autostart(tuple(self.names), f"the container {self.name} has the restart policy {self.policy}", fix)
 
 
-@share_calls
 def list_containers() -> list[ListedContainer]:
     """Return the containers of the engines that answer."""
-    containers = []
+    return [container for containers in ask_engines().values() for container in containers]
+
+
+@share_calls
+def ask_engines() -> dict[str, list[ListedContainer]]:
+    """Return the containers of each engine that answers."""
+    answers = {}
     for engine in filter(is_available, ENGINES):
-        ids = _read_output([engine, "ps", "--all", "--quiet"]).split()
-        answer = _read_output([engine, "container", "inspect", "--format", _TEMPLATE, *ids]) if ids else ""
-        for id_, name, policy, state, project in re.findall(r"(?m)^(\w+) /?(\S+) (\S*) (\w+) ?([\w.-]*)", answer):
-            containers.append(ListedContainer(engine, id_, name, policy, state == "true", project))
-    return containers
+        with suppress(ServiceError):
+            ids = run(engine, [engine, "ps", "--all", "--quiet"], CALL_TIMEOUT_S).require_success("ps", engine).split()
+            text = _read_output([engine, "container", "inspect", "--format", _TEMPLATE, *ids]) if ids else ""
+            containers = [_parse_container(engine, line) for line in _LINE.finditer(text)]
+            if containers or not ids:
+                answers[engine] = containers
+    return answers
+
+
+def _parse_container(engine: str, line: re.Match[str]) -> ListedContainer:
+    return ListedContainer(
+        engine,
+        line["id"],
+        line["name"],
+        line["policy"],
+        is_running=line["running"] == "true",
+        project=line["project"],
+        is_new=line["status"] in {"created", "configured", "initialized"},
+        started_at_s=datetime.fromisoformat(line["started"]).timestamp(),
+        exit_code=int(line["code"]),
+        has_ports=bool(line["ports"]),
+        is_one_off=line["one_off"] == "True",
+    )
+
+
+def run_stop_command(name: str, command: Sequence[str]) -> None:
+    """Have an engine stop a second copy. The next search shows the result. Raises :class:`ServiceError`."""
+    run(name, command, STOP_TIMEOUT_S)
 
 
 def list_guests() -> dict[int, str]:

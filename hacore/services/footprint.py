@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgspec
 
+from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import Baseline, Footprint
 from hacore.core.operations.driver import Containment, Part, Starters, as_service_error
@@ -74,6 +75,22 @@ class LocalSideEffects(SideEffectHost):
     def find_held(self, names: Collection[str]) -> dict[str, Leftover | Unknown]:
         with as_service_error(_SUBJECT):
             return holds.find_held(names)
+
+    def list_shareable(self, names: Collection[str]) -> list[str]:
+        with as_service_error(_SUBJECT):
+            return [name for name in names if holds.get_kind(name).is_shareable(name)]
+
+    def observe_activity(self, name: str, seen: Collection[str], since_s: float) -> Activity | Unknown:
+        with as_service_error(name):
+            return holds.get_kind(name).observe_activity(name, seen, since_s)
+
+    def is_evident(self, name: str) -> bool:
+        with as_service_error(name):
+            return holds.get_kind(name).is_evident(name)
+
+    def stop_copy(self, name: str) -> None:
+        with as_service_error(name):
+            holds.get_kind(name).stop_copy(name)
 
     def check_starters(self, names: Collection[str]) -> Starters:
         with as_service_error(_SUBJECT):

@@ -98,7 +98,8 @@ class IpDriver(Inspectable, Killable):
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
         """Return the address, spelled as for the agent IPaddr2."""
-        return Uses([str(_parse_address(sid, config).ip)])
+        address = _parse_address(sid, config).ip
+        return Uses([str(address)], holds=[f"address:{address}"])
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         return Containment(True, "the kernel shows whether its address is released")

@@ -237,8 +237,10 @@ class OcfDriver(Inspectable, Killable, Packaged):
         if f"ocf:{instance}" != sid:  # a service with that id or that instance would share the agent's state files
             exclusive.append(f"ocf:{instance}")
         # Two services may mount one share on the same directory, and the agent cannot tell which of them has.
-        check = CHECKS.get(agent)
-        return Uses(exclusive, [sid, *exclusive, check.name_hold(parameters)] if check else ())
+        if check := CHECKS.get(agent):
+            hold = check.name_hold(parameters)
+            return Uses(exclusive, [sid, *exclusive, hold], [hold])
+        return Uses(exclusive, holds=_list_containers(agent.partition(":")[2], instance, parameters))
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
@@ -379,13 +381,10 @@ class _Resource:
     def list_workloads(self) -> list[str]:
         """Return the container, Compose project or guest that the parameters name, of an agent of any provider."""
         name, parameters = self.program.name, self.list_plain_parameters()
-        if name in engines.ENGINES:
-            container = parameters.get("container") or parameters.get("name") or _instance_name(self.sid, self.config)
-            return [f"container:{container}"]
-        if name == "docker-compose":
-            return [f"container:{Path(parameters.get('dirpath', '')).name.lower()}"]
         guest = engines.read_guest_name(Path(parameters.get("config", ""))) if name == "VirtualDomain" else ""
-        return [f"guest:{guest}"] if guest else []
+        if guest:
+            return [f"guest:{guest}"]
+        return _list_containers(name, _instance_name(self.sid, self.config), parameters)
 
     # ------------------------------------------------------------------------------------------------------ observing
 
@@ -509,6 +508,16 @@ class _Resource:
         if action != "monitor" or not _is_routine_monitor(result):
             log(f"exit code {result.code}", result)
         return result
+
+
+def _list_containers(agent_name: str, instance: str, parameters: Mapping[str, str]) -> list[str]:
+    """Return the container or the Compose project that the parameters name, as a hold."""
+    if agent_name in engines.ENGINES:
+        container = parameters.get("container") or parameters.get("name") or instance
+        return [f"container:{container}"]
+    if agent_name == "docker-compose":
+        return [f"container:{Path(parameters.get('dirpath', '')).name.lower()}"]
+    return []
 
 
 def _is_routine_monitor(result: ProcessResult) -> bool:

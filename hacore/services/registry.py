@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 
 from hacore.core.documents.attachments import (
     ATTACHED_TYPES,
@@ -133,8 +133,9 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
         drivers = [find_driver(part.sid) for part in parts]
         instances = tuple(map(_name_instance, drivers, parts))
         replicas = tuple(part.sid for it, part in zip(drivers, parts, strict=True) if issubclass(it, Replicated))
+        holds = tuple(name for part in parts for name in _list_holds(part))
         if is_group(sid) or len(parts) > 1:
-            return ServiceDescription(False, True, uses, instances, replicas=replicas)
+            return ServiceDescription(False, True, uses, instances, replicas=replicas, holds=holds)
         (driver,) = drivers
         return ServiceDescription(
             _can_migrate(driver),
@@ -143,6 +144,7 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
             instances,
             replicas=replicas,
             is_registered=is_registered(driver),
+            holds=holds,
         )
     except Exception as problem:  # a bug in a plug-in must not end one master after the other
         # An invalid service starts nowhere, so its repair is admitted like any change. Any other may run and use more.
@@ -150,6 +152,13 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
         return ServiceDescription(
             can_migrate=False, is_identified_by_config=is_invalid, uses=(sid,), instances=(), is_complete=is_invalid
         )
+
+
+def _list_holds(part: Part) -> Sequence[str]:
+    """Return what the type of the part manages; nothing if its configuration is invalid."""
+    with suppress(ServiceError):
+        return find_driver(part.sid).describe_uses(part.sid, part.config).holds
+    return ()
 
 
 def _name_instance(driver: type[ServiceDriver], part: Part) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from hacore.linux import procfs
@@ -26,6 +26,7 @@ _USER_MANAGER = re.compile(r"user@\d+\.service")
 _SHARED_HELPER = b"aardvark-dns\n"
 """Podman's name server starts with the first container of a network, and serves all of them."""
 CONTAINER = re.compile(r"\b(?:docker[-/]|libpod-(?:conmon-)?)([0-9a-f]{64})")
+_CONTAINER_PAYLOAD = re.compile(r"\b(?:docker[-/]|libpod-(?:payload-)?)([0-9a-f]{64})")
 LXC_OR_PROXMOX_GUEST = re.compile(r"(?:qemu\.slice/|lxc(?:\.monitor)?/|lxc\.\w+\.|.*/pve-container@)([\w-]+)")
 _SYSTEM_UNIT = re.compile(r"(?:[^/]+\.slice/)*_?([^/]+\.(?:service|scope))")
 """systemd prefixes the names that the kernel uses, such as memory.service, with _."""
@@ -75,6 +76,15 @@ def _find_workload_cgroups(root: Path) -> Iterator[Path]:
 def name_workloads(groups: Collection[str]) -> set[str]:
     """Return the names under which an operator would declare the workloads. Those of users have no such name."""
     containers = {it.id: it.names[0] for it in engines.list_containers()} if any(map(CONTAINER.search, groups)) else {}
+    return _name_workloads(groups, containers)
+
+
+def list_units_and_guests() -> set[str]:
+    """Return the names of the workloads without asking an engine, so that containers have only their ids."""
+    return _name_workloads(list_workloads(), {})
+
+
+def _name_workloads(groups: Collection[str], containers: Mapping[str, str]) -> set[str]:
     guests = {f"{find_cgroup(pid)}/": name for pid, name in engines.list_guests().items()} if groups else {}
 
     def name_workload(group: str) -> str:
@@ -89,6 +99,23 @@ def name_workloads(groups: Collection[str]) -> set[str]:
         return next((guest for path, guest in guests.items() if f"/{group}/" in path), name)
 
     return {printable(name_workload(group)) for group in groups}
+
+
+@share_calls
+def list_running_containers() -> frozenset[str]:
+    """Return the ids of root's containers whose own control group has processes, also inside a unit. Is cheap."""
+    if not (root := find_root()):
+        return frozenset()
+    ids = set()
+    for directory, below, _ in os.walk(root):
+        group = directory.removeprefix(f"{root}/")
+        if not is_of_root(group) or LXC_OR_PROXMOX_GUEST.match(group):
+            below.clear()
+        elif container := _CONTAINER_PAYLOAD.search(group):
+            below.clear()
+            if ControlGroup(Path(directory)).is_populated():
+                ids.add(container[1])
+    return frozenset(ids)
 
 
 def is_of_root(group: str) -> bool:

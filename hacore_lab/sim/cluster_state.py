@@ -116,6 +116,8 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """Services that survive a kill unnoticed."""
     undetectable: set[str] = set()
     """Services of which an examination misses that they use shared storage, or are not contained."""
+    containers: dict[str, str] = {}
+    """By service: a container that it has declared, and that starts and stops with its last part."""
     leaking: dict[str, str] = {}
     """By service: a container that each of its starts creates, and that neither a stop nor a kill ends."""
     hidden: set[str] = set()

@@ -10,7 +10,8 @@ from typing import Any, TypeAlias
 from msgspec import Struct, field
 
 from hacore.core.evidence.health import HealthTracker
-from hacore.core.evidence.observations import Leftover
+from hacore.core.evidence.hold_rules import Activity
+from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import Baseline, Footprint
 from hacore.core.operations.driver import Config, Part, Starters
 from hacore.core.operations.footprints import SideEffectHost
@@ -39,6 +40,9 @@ class SideEffects(SideEffectHost):
         """Unrelated side effects that appear during the next start."""
         self.footprints: dict[tuple[str, object], Footprint] = {}
         """By part and group, because all groups have parts with the same ids."""
+        self.crashed: set[str] = set()
+        """The containers that have ended by themselves, until their service is stopped."""
+        self.is_engine_silent = False
 
     def read(self, part: Part) -> Footprint:
         return self.footprints.get((part.sid, part.config.get("part_of")), Footprint())
@@ -57,6 +61,22 @@ class SideEffects(SideEffectHost):
 
     def find_held(self, names: Collection[str]) -> dict[str, Leftover]:
         return {name: Leftover(f"it still holds {name}") for name in names if name in self.present}
+
+    def list_shareable(self, names: Collection[str]) -> list[str]:
+        return []
+
+    def observe_activity(self, name: str, seen: Collection[str], since_s: float) -> Activity | Unknown:
+        if self.is_engine_silent:
+            return Unknown("its engine does not answer")
+        if name in self.present:
+            return Activity((name,))
+        return Activity(crashed=(name,)) if name in self.crashed else Activity()
+
+    def is_evident(self, name: str) -> bool:
+        return name in self.present and not self.is_engine_silent
+
+    def stop_copy(self, name: str) -> None:
+        self.present.pop(name, None)
 
     def check_starters(self, names: Collection[str]) -> Starters:
         return Starters(())
@@ -267,6 +287,7 @@ class Node(Struct, eq=False):
         records = self.started, self.started_parts, self.unflushed, self.side_effects.footprints
         for lost in (*processes, *records, self.pending_writes, self.survivors, self.side_effects.present):
             lost.clear()
+        self.side_effects.crashed.clear()
 
     def list_threads(self, daemon: SimProcess) -> list[SimProcess]:
         return [thread for thread in self.workers + self.replica_runs if thread.parent is daemon]

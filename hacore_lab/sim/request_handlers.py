@@ -250,7 +250,7 @@ class RequestHandler(PeerNetwork, Replicas):
         outcomes = lrm.copy_outcomes
         lrm.copy_outcomes = []
         for job in request.jobs:
-            code = "running" if search.list_copies(job, request.own) else "absent"
+            code = "running" if search.has_copy(job, request.own) else "absent"
             outcomes.append(Outcome(job.request_id, job.sid, code))
         return tuple(outcomes)
 

@@ -370,6 +370,19 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         effects.upcoming.clear()
         if service in self._services.leaking:
             effects.present[self._services.leaking[service]] = service
+        self._follow_with_container(service, sid)
+
+    def _follow_with_container(self, service: str, part: str) -> None:
+        """Start or stop the service's container with its last part."""
+        container = self._services.containers.get(service)
+        if container is None or part != list_parts(service)[-1]:
+            return
+        effects = self._machine.side_effects
+        effects.crashed.discard(container)
+        if part in self._services.running_parts(self.node, service):
+            effects.present[container] = service
+        elif service not in self._services.leaking:
+            effects.present.pop(container, None)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         service = _find_service(sid, config)
@@ -377,6 +390,8 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
             return _NO_ANSWER
         self._try(service, sid, "stop")
         self._services.stop(self.node, service, sid)
+        if sid not in self._services.running_parts(self.node, service):
+            self._follow_with_container(service, sid)
         return self._observe_processes(service, sid)
 
     def kill(self, sid: str, config: Config) -> Observations:

@@ -147,7 +147,8 @@ class Simulator(RequestHandler):
         """Remove the containers that a service has left, and let its starts leave none any more."""
         container = self.services.leaking.pop(sid, "")
         for node in self.nodes.values():
-            node.side_effects.present.pop(container, None)
+            if not (sid in self.services.containers and sid in node.running):  # otherwise its next stop ends it
+                node.side_effects.present.pop(container, None)
 
     def pause(self, process: SimProcess, duration_s: float) -> None:
         """Send SIGSTOP to a process, and SIGCONT later."""

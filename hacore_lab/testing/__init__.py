@@ -10,6 +10,7 @@ from typing import Any
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.side_effects import list_unexplained
 from hacore.core.operations.driver import Config, Containment, ServiceError, Starters
+from hacore.core.operations.hold_watch import HoldWatch
 from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import Job
@@ -94,6 +95,11 @@ class ServiceCalls:
         if appeared is None:
             raise ServiceError("its side effects cannot be examined", sid)
         return list_unexplained(appeared, service.footprints.holds, ())
+
+    def watch_holds(self, sid: str, config: Config) -> str:
+        """Examine the holds as a worker's probe does. Return the failure, or else their states, such as ``active``."""
+        findings = HoldWatch(self._open(sid, config)).examine()
+        return findings.failure or " ".join(findings.states.values())
 
     def adopt(self, sid: str, config: Config) -> None:
         service = self._open(sid, config)

@@ -53,7 +53,9 @@ groups:
           summary: "{{ $labels.node }} does not answer a peer, so an outage of the store may interrupt services"
           description: "Run: hacore doctor"
       - alert: HacoreServiceDown
-        expr: max by (job, service) (hacore_service_state{state="failed"} == 1 or hacore_service_running == 0)
+        expr: >-
+          max by (job, service) (hacore_service_state{state="failed"} == 1 or hacore_service_running == 0)
+          unless max by (job, service) (hacore_service_state{state="unmonitored"}) == 1
         for: 2m
         labels: {severity: critical}
         annotations:

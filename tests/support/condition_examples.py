@@ -73,6 +73,10 @@ def in_state(state: str, documents: Mapping[str, Any] = {}, **changes: Any) -> E
     return Example(documents, record={"state": state, **UNANSWERED}, **changes)
 
 
+def with_hold(state: str) -> Example:
+    return Example(config={"holds": ["container:web"]}, lrm={"holds": {WEB: {"states": {"container:web": state}}}})
+
+
 def with_health(state: str) -> Example:
     return Example(lrm={"health": {"1": {WHOLE: {"state": state, "reason": "refused"}}}})
 
@@ -194,6 +198,8 @@ EXAMPLES = {
     WarningCode.WAITS_FOR_OPERATION: in_state("request_stop", config={"state": "stopped"}, lrm=BACKUP),
     WarningCode.SERVICE_LOCKED: Example(lrm={"busy": {WEB: {"operation": "backup", "is_in_progress": False}}}),
     WarningCode.SIDE_EFFECT: Example(lrm={"side_effects": {WEB: ["mount:/backup"]}}),
+    WarningCode.HOLD_MISSING: with_hold("missing"),
+    WarningCode.HOLD_UNKNOWN: with_hold("unknown"),
     WarningCode.MOVE_FAILED: Example(
         record={"failed_target": "node2"}, status={"failures": {"node2": {WEB: 1}}}, documents=PREFERS_NODE2
     ),

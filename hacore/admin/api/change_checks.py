@@ -19,7 +19,7 @@ from hacore.admin.api.configuration import Draft
 from hacore.admin.api.disk_name_checks import refuse_unstable_names
 from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.api.file_words import NODE_RULES, show_rule
-from hacore.admin.api.holds import check_holds, refuse_second_holder
+from hacore.admin.api.holds import check_holds
 from hacore.admin.api.lasting_stops import refuse_lasting_stops
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.service_options import changed_start_settings
@@ -66,7 +66,7 @@ def _check_documents(draft: Draft, mistakes: Mistakes) -> None:
     """Make the checks that need no machine."""
     from hacore.admin.api.service_configs import validate
 
-    old, managed = draft.old, list_managed(draft.services)
+    old = draft.old
     for sid, resource in draft.services.items():
         before = old.services.get(sid)
         with mistakes.at("services", sid):
@@ -74,10 +74,6 @@ def _check_documents(draft: Draft, mistakes: Mistakes) -> None:
                 validate(sid, resource.config)
             if before is None or (before.health, before.member_health) != (resource.health, resource.member_health):
                 validate_checks(sid, resource)
-    for sid, resource in managed.items():
-        if resource.holds and (sid in draft.newly_managed or old.services[sid].holds != resource.holds):
-            with mistakes.at("services", sid, "holds"):
-                refuse_second_holder(sid, managed)
     if draft.nodes != old.nodes:
         check_node_names(draft.nodes)
     # A takeover confirms that all other nodes are off. Without old nodes, a lost list is restored.

@@ -25,7 +25,14 @@ from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules, mask_
 from hacore.admin.api.service_edits import CHECK_TIMEOUT_S
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
-from hacore.admin.api.write_path import Applied, conclude, is_outdated, warn_of_services, write_configuration
+from hacore.admin.api.write_path import (
+    Applied,
+    conclude,
+    is_outdated,
+    warn_of_services,
+    withdraw_lacking,
+    write_configuration,
+)
 from hacore.admin.explain.request_conditions import warn_of_other_nodes
 from hacore.core.documents.node_reports import sizes_of
 from hacore.core.documents.redaction import find_masks, mask_secrets
@@ -107,6 +114,8 @@ class FileEditor(StoreConnection):
                 follow(self, partial(goals.finish_removals, file.services), CHECK_TIMEOUT_S)
             edit = partial(_merge_file, self.directory, file, mistakes, prune=prune, restart=restart)
             draft = write_configuration(self, edit, dry_run=dry_run, mistakes=mistakes)
+        if not dry_run:
+            _confirm_new_services(self, draft)
         return _conclude_file(self, file, draft)
 
     def apply_edits(self, original: Path, edited: Path, *, restart: bool = False, dry_run: bool = False) -> Applied:
@@ -132,6 +141,8 @@ class FileEditor(StoreConnection):
 
         with mistakes:
             draft = write_configuration(self, merge, dry_run=dry_run, mistakes=mistakes)
+        if not dry_run:
+            _confirm_new_services(self, draft)
         return _conclude_file(self, files[-1], draft)
 
 
@@ -158,6 +169,17 @@ def _list_unknown_names(configuration: Configuration, rule: Rule) -> list[str]:
     nodes = set(list_named_nodes(rule))
     services = set(list_named_services(rule))
     return sorted(services.difference(configuration.services) | nodes.difference(configuration.nodes))
+
+
+def _confirm_new_services(cluster: StoreConnection, draft: Draft) -> None:
+    """Wait for the first probes of the new services with holds, and take those back that run without them."""
+    added = [sid for sid in draft.newly_managed if draft.services[sid].holds and sid not in draft.old.services]
+    if added:
+        follow(cluster, partial(goals.answer_first_probes, added), CHECK_TIMEOUT_S)
+        try:
+            withdraw_lacking(cluster, added)
+        except RefusedError as problem:
+            raise RefusedError(f"{problem}; the other changes were made") from None
 
 
 def _conclude_file(cluster: StoreConnection, file: ClusterFile, draft: Draft) -> Applied:

@@ -32,6 +32,7 @@ STILL_REQUESTED = "The request remains in effect."
 BLOCKING_CODES = frozenset(
     {
         WarningCode.DECISIONS_BLOCKED,
+        WarningCode.HOLD_MISSING,
         WarningCode.NO_ROOM,
         WarningCode.NO_SUITABLE_NODE,
         WarningCode.NODE_UNSUITABLE,
@@ -271,16 +272,25 @@ def describe_services(sids: Iterable[str], view: ClusterView) -> str:
     """Return the sentence for services that are in their requested states."""
     words = {**REQUEST_WORDS, "started": "running"}
     states = {sid: words[view.resources[sid].state] for sid in sids}
+    for sid, state in states.items():
+        if state == "running" and view.services[sid].unmonitored == "no process":
+            states[sid] = "unmonitored"
     if len(states) == 1:
         ((sid, state),) = states.items()
         required_by = view.resources.keys() & view.dependents.get(sid, ())
         dependents = sorted(it for it in required_by if view.resources[it].state == "started")
         if state == "stopped" and dependents:
             return f"{sid} is stopped. That also stops {join_names(dependents)}, until `hacore start {sid}`."
+        if state == "unmonitored":
+            return _describe_unmonitored(sid, view.services[sid].node)
         return f"{sid} is running on {view.services[sid].node}." if state == "running" else f"{sid} is {state}."
     counts = sorted(Counter(states.values()).items())
     clauses = [f"1 service is {state}" if count == 1 else f"{count} services are {state}" for state, count in counts]
     return f"{', and '.join(clauses)}." if clauses else ""
+
+
+def _describe_unmonitored(sid: str, node: str) -> str:
+    return f"{sid} was started on {node}, but nothing shows whether it works."
 
 
 def clear_failed_stop(sid: str, view: ClusterView) -> Obstacles:
@@ -296,6 +306,14 @@ def search_other_nodes(sid: str, view: ClusterView) -> Obstacles:
         raise _make_failure(view, sid)
     if _is_operating(view) and (record is None or record.state == "new"):
         yield describe_wait(view, sid)
+
+
+def answer_first_probes(sids: Iterable[str], view: ClusterView) -> Obstacles:
+    """Wait until the nodes of these new services have probed them, unless hacore does not run."""
+    for sid in sids:
+        record = view.manager.services.get(sid)
+        if _is_operating(view) and (record is None or record.state == "new"):
+            yield ""
 
 
 def finish_removals(sids: Iterable[str], view: ClusterView) -> Obstacles:
@@ -366,6 +384,8 @@ def describe_move(sid: str, view: ClusterView) -> str:
     service = view.services[sid]
     if service.state == "stopped":
         return f"{sid} is stopped, and is assigned to {service.node}."
+    if service.unmonitored == "no process":
+        return _describe_unmonitored(sid, service.node)
     return f"{sid} is running on {service.node}." if service.running else f"{sid} stays on {service.node}."
 
 

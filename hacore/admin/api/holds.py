@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from os.path import realpath
@@ -65,15 +65,6 @@ def check_holds(sid: str, resource: Resource) -> None:
                 with suppress(ServiceError):  # without systemd, the other members must still be checked
                     refusals += _check_units(sid, part, resource.holds, _list_own_mounts(parts))
     raise_refusals(refusals)
-
-
-def refuse_second_holder(sid: str, managed: Mapping[str, Resource]) -> None:
-    """Raise RefusedError if another of the managed services declares what this one holds."""
-    for other, resource in managed.items():
-        if other != sid and (shared := ({*resource.holds} & {*managed[sid].holds}) - {NOTHING}):
-            raise RefusedError(
-                f"{other} holds {min(shared)}, so with {sid} it could be on two nodes; make both one group"
-            )
 
 
 def _check_name(sid: str, name: str) -> None:

@@ -47,7 +47,7 @@ METRICS = {
         "A service's node, and its state as in `hacore status --json`.",
         "service node state",
     ),
-    "hacore_service_running": Metric("Whether a service that must run now is running.", "service"),
+    "hacore_service_running": Metric("Whether a service that must run now is seen to run.", "service"),
     "hacore_service_health": Metric("The health of a service whose checks run.", "service health"),
     "hacore_service_monitored": Metric(
         "Whether the monitor and the health checks of a service in state started can be run.", "service"

@@ -35,6 +35,7 @@ from hacore.admin.api.write_path import (
     get_admitted,
     is_search_needed,
     warn_of_services,
+    withdraw_lacking,
     write_configuration,
 )
 from hacore.admin.explain.cluster_view import ClusterView
@@ -287,6 +288,8 @@ def _await_adoption(cluster: StoreConnection, sid: str, draft: Draft, timeout_s:
     is_managed = draft.services[sid].state != "ignored"
     if is_managed and not follow(_silence(cluster), partial(goals.search_other_nodes, sid), timeout_s).done:
         _withdraw_if_running(cluster, sid)
+    if draft.services[sid].holds:
+        withdraw_lacking(cluster, [sid])
     if any(warning.code == WarningCode.RESTART_NEEDED for warning in draft.warnings):
         write_configuration(cluster, mark_outdated)  # only now, because the LRM adopts a service at its current version
     follow(cluster, partial(goals.finish_first_start, sid), min(timeout_s, MAX_FIRST_START_WAIT_S))

@@ -4,7 +4,8 @@ Every command that changes the configuration passes an :data:`Edit` to :func:`wr
 
 1. reads the documents, and applies the edit,
 2. checks the result, first by the documents alone, then with this machine's drivers, fence agents and corosync,
-3. writes it in one transaction, unless this is a dry run, and begins again if another writer was faster.
+3. has the nodes of running services confirm the holds that these are to declare,
+4. writes it in one transaction, unless this is a dry run, and begins again if another writer was faster.
 
 ``hacore cluster document`` must also work while documents are invalid. So it reads and writes them itself, and uses
 :class:`ChangeChecks` for step 2.
@@ -15,13 +16,13 @@ The daemons do not depend on these checks: see :mod:`hacore.core.manager.admissi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property, partial
 from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from hacore.admin.api import goals
+from hacore.admin.api import goals, hold_confirmation
 from hacore.admin.api.change_checks import ChangeChecks
 from hacore.admin.api.configuration import (
     READ_KEYS,
@@ -29,8 +30,9 @@ from hacore.admin.api.configuration import (
     Draft,
     find_differences,
 )
-from hacore.admin.api.control import Operation
+from hacore.admin.api.control import Operation, follow
 from hacore.admin.api.file_text import Mistakes
+from hacore.admin.api.hold_confirmation import Proposals
 from hacore.admin.api.store_access import StoreConnection, describe_service, update_all
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
@@ -39,13 +41,15 @@ from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.core.documents.schema import (
     Resource,
 )
-from hacore.core.errors import ArgumentError
+from hacore.core.errors import ArgumentError, RefusedError
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.dry_run import (
     Plan,
 )
 from hacore.core.protocol.requests import JSON, Snapshot
 
+PROPOSAL_TIMEOUT_S = 30.0
+"""How long a command waits for a node to examine new holds."""
 RESTARTABLE_STATES = frozenset({"started", "freeze"})
 """States in which a service runs, and in which a requested restart is carried out."""
 Edit: TypeAlias = Callable[[Draft], None]
@@ -72,6 +76,7 @@ def write_configuration(
     """
     checks = ChangeChecks(cluster, mistakes)
     attempts: list[Draft] = []
+    proposals: dict[str, Sequence[str]] = {}
 
     def attempt(snapshot: Snapshot) -> dict[str, JSON]:
         draft = Draft(snapshot)
@@ -88,8 +93,51 @@ def write_configuration(
             checks.run(draft)
         return {} if dry_run else draft.writes
 
-    update_all(cluster.store, attempt, READ_KEYS + depends_on)
+    def attempt_unless_proposing(snapshot: Snapshot) -> dict[str, JSON]:
+        writes = attempt(snapshot)
+        proposals.clear()
+        if writes and not is_undo:
+            proposals.update(hold_confirmation.list_proposals(attempts[-1]))
+        return {} if proposals else writes
+
+    update_all(cluster.store, attempt_unless_proposing, READ_KEYS + depends_on)
+    if proposals:
+        _confirm_holds(cluster, proposals)
+        update_all(cluster.store, attempt, READ_KEYS + depends_on)
     return attempts[-1]
+
+
+def _confirm_holds(cluster: StoreConnection, proposals: Proposals) -> None:
+    """Raise RefusedError if a node reports that its running service lacks one of these holds."""
+    # They are not declared for this trial, because the other nodes would stop a container with a wrong name.
+
+    def propose(names: Proposals, new: Draft) -> None:
+        for sid in proposals.keys() & new.services.keys():
+            new.services[sid] = replace(new.services[sid], proposed_holds=[*names.get(sid, ())])
+
+    try:
+        write_configuration(cluster, partial(propose, proposals), is_undo=True)
+        progress = follow(cluster, partial(hold_confirmation.examine_proposals, proposals), PROPOSAL_TIMEOUT_S)
+    finally:  # also after Ctrl-C
+        write_configuration(cluster, partial(propose, {}), is_undo=True)
+    if progress.done is False:  # without an answer, `status` warns later
+        raise RefusedError(f"nothing was changed, because {progress.text}")
+
+
+def withdraw_lacking(cluster: StoreConnection, sids: Iterable[str]) -> None:
+    """Remove those of these new services that were found running without a declared hold, and raise RefusedError."""
+    refusals: dict[str, str] = {}
+
+    def withdraw(new: Draft) -> None:
+        refusals.clear()
+        for sid in sorted(new.services.keys() & sids):
+            if lacking := hold_confirmation.list_lacking(new.before, sid):
+                refusals[sid] = hold_confirmation.explain_lack(new.before, sid, lacking)
+                new.remove_service(sid)
+
+    write_configuration(cluster, withdraw, is_undo=True)
+    if refusals:
+        raise RefusedError("; ".join(f"{sid} was not added, because {text}" for sid, text in refusals.items()))
 
 
 class Applied(Operation, frozen=True, kw_only=True, dict=True):
@@ -122,9 +170,12 @@ def conclude(cluster: StoreConnection, draft: Draft, sids: Iterable[str] = (), *
     failing = (sid for sid in states if sid in before.problems or sid in before.manager.crash_loops)
     is_corrected = any(services[sid] != draft.old.services.get(sid) for sid in failing)
     goal = goals.recover_states(before, states) if is_corrected else partial(goals.reach_states, before, states)
+    all_goals = [*awaited, goal]
+    if added := [sid for sid, state in states.items() if state == "started" and sid not in draft.old.services]:
+        all_goals.append(hold_confirmation.match_declarations(added))
     applied = Applied(
         cluster,
-        partial(goals.reach_all, [*awaited, goal]),
+        partial(goals.reach_all, all_goals),
         draft.warnings,
         _outcome=partial(goals.describe_services, states),
         is_changed=draft.is_changed,

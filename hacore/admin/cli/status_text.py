@@ -45,7 +45,7 @@ _UNMONITORED = {
     "frozen": "hacore restarts on its node",
     "error": "it needs an operator",
     "monitor fails": "its node cannot determine whether it runs",
-    "no process": "it has neither a process nor a health check",
+    "no process": "it has no process, health check or active hold",
 }
 
 
@@ -94,7 +94,7 @@ def _remark(view: ClusterView, sid: str) -> str:
     remarks = {
         "may still run": may_run_after_failure(view, sid),
         "keeps failing": view.is_crashing(sid),
-        "not monitored": service.unmonitored == "no process",
+        "no process or health check": service.unmonitored == "no process",
         "being removed": service.requested is None and not view.invalid,
         f"to abort: `hacore move {sid} --cancel`": service.state == "migrate",
         "changes wait for a restart": service.restart == "needed",

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.codes import Condition, Remedy, WarningCode, advise_command, join_remedies, join_texts
 from hacore.admin.explain.document_repair import advise_repair
-from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNOBSERVED, WAITING, is_unmonitored
+from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNMONITORED, UNOBSERVED, WAITING, is_unmonitored
 from hacore.core.documents.node_reports import (
     COPIES_REPORT,
     REPLICAS_REPORT,
@@ -147,8 +147,8 @@ class PartStatus(Struct, frozen=True):
     id: str
     exits: int
     state: str
-    """``running``, ``stopping``, ``stopped``, ``unknown``, ``failed``, ``stuck`` if it cannot be stopped, or
-    ``waiting``: for an earlier part, for the end of its start, or as a new member for the restart of its group."""
+    """``running``, ``unmonitored``, ``stopping``, ``stopped``, ``unknown``, ``failed``, ``stuck`` if it cannot be
+    stopped, or ``waiting``: for an earlier part, for the end of its start, or as a new member for a restart."""
     health: str | None = None
     """As for a service."""
     health_reason: str | None = None
@@ -200,7 +200,7 @@ class ServiceStatus(Struct, frozen=True):
     health_reason: str | None
     unmonitored: str | None
     """Why a failure would not be noticed now: ``ignored``, ``disarmed``, ``frozen``, ``error``, ``monitor fails``,
-    or ``no process`` if the service or a part has neither a process nor a health check."""
+    or ``no process`` if the service or a part has no process, health check or active hold."""
     followed: bool
     """Whether a new service was moved to its node without hacore."""
     restart: Literal["needed", "requested"] | None
@@ -847,7 +847,8 @@ def _build_part(
         state = "stopped" if has_ended else _DOWN_STATES[health.state]
         return PartStatus(part, exits, state, problem=health.reason or None)
     if health and is_started:
-        return PartStatus(part, exits, "running", health.state, health.reason or None)
+        state = UNMONITORED if health.state == UNMONITORED else "running"
+        return PartStatus(part, exits, state, health.state, health.reason or None)
     if is_started and (outcome == "success" or _select_absent(parts)):
         return PartStatus(part, exits, WAITING if is_new else "running")
     return PartStatus(part, exits, "unknown")

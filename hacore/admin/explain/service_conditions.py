@@ -22,7 +22,7 @@ from hacore.admin.explain.codes import (
     join_texts,
 )
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, STORED_SERVICE_WORDS, find_node_state, is_stopped_for_reboot
-from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNOBSERVED, is_ready
+from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNMONITORED, UNOBSERVED, is_ready
 from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.documents.node_reports import (
     HANGS_REPORT,
@@ -32,12 +32,13 @@ from hacore.core.documents.node_reports import (
     read_stable_names,
     sizes_of,
 )
-from hacore.core.documents.schema import UNREADABLE, JobWait, ServiceRecord, join_names
-from hacore.core.documents.unowned import unowned_of
+from hacore.core.documents.schema import NOTHING, UNREADABLE, JobWait, ServiceRecord, join_names
+from hacore.core.documents.unowned import Unowned, describe_missing, unowned_of
 from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_stable_run_s
 from hacore.core.manager.start_order import STOPPING_STATES, describe_requirement, find_awaited_stops
 from hacore.core.protocol.reasons import Cause, Reason
+from hacore.core.protocol.requests import NO_HOLDS, HoldState
 
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
@@ -65,6 +66,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
         failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.explain(), outlook)
         yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)
+    yield from _check_unknown_holds(view, sid, service)
     yield from _check_departure(view, sid, service)
     yield from _check_request(view, sid, service)
     yield from _check_disk_names(view, sid)
@@ -475,7 +477,7 @@ def _check_health(sid: str, service: ServiceStatus) -> Conditions:
                 cause=member.problem,
                 outlook="hacore keeps trying",
             )
-        elif service.running and member.state != "running":
+        elif service.running and member.state not in {"running", UNMONITORED}:
             yield WarningCode.STEP_PENDING(
                 sid, f"{subject} is not started yet", f"a new member starts with `hacore restart {sid}`"
             )
@@ -529,21 +531,48 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Condi
         yield WarningCode.NOT_MONITORED(
             sid,
             f"{sid} is not monitored, because it has no process",
-            f"run `hacore set {sid} --health-command COMMAND`",
+            f"run `hacore set {sid} --health-command COMMAND`, or declare what it starts with --holds",
         )
 
 
 def check_side_effects(view: ClusterView) -> Conditions:
+    """Yield the undeclared side effects and the missing holds that keep services on their nodes."""
     for sid, found in unowned_of(view.snapshot).items():
         node = found.node
-        holds = [*view.resources[sid].holds, *found.names]
-        options = " ".join(f"--holds {shlex.quote(name)}" for name in holds)
-        remedy = Remedy(f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`", (found.command,))
+        problem = f"{sid} leaves {node} only if that node is reset or switched off"
+        if found.names:
+            condition = _describe_side_effects(view, sid, found, problem)
+        else:
+            condition = WarningCode.HOLD_MISSING(sid, problem, found.advise(sid), cause=found.describe(sid))
         if not view.is_online(node):
             confirmation = advise_command(f"if {node} is powered off, run", f"node fence {node} --already-off")
-            remedy = join_remedies(remedy, confirmation)
-        yield WarningCode.SIDE_EFFECT(
-            sid, f"{sid} leaves {node} only if that node is reset or switched off", remedy, cause=found.describe(sid)
+            condition = replace(condition, remedy=join_remedies(condition.remedy, confirmation))
+        yield condition
+
+
+def _describe_side_effects(view: ClusterView, sid: str, found: Unowned, problem: str) -> Condition:
+    """Return the warning with the complete declaration, which leaves out what was never seen."""
+    kept = [name for name in view.resources[sid].holds if name not in {NOTHING, *found.missing}]
+    options = " ".join(f"--holds {shlex.quote(name)}" for name in [*kept, *found.names])
+    declaration = f"run `hacore set {sid} {options}`"
+    cause = found.describe(sid)
+    if found.missing:
+        cause += f"; {describe_missing(sid, found.missing, found.node)}"
+    if starter := view.lrms[found.node].holds.get(sid, NO_HOLDS).starter:
+        cause += f"; {starter.text}, so it could run twice after a failover"
+        declaration = join_texts("; then ", starter.advice, declaration)
+    remedy = Remedy(f"{found.advise(sid)}; if it belongs to {sid}, {declaration}", (found.command,))
+    return WarningCode.SIDE_EFFECT(sid, problem, remedy, cause=cause)
+
+
+def _check_unknown_holds(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+    states = view.lrms[service.node].holds.get(sid, NO_HOLDS).states
+    declared = view.resources[sid].holds if service.running and sid in view.resources else []
+    if unknown := [name for name in declared if states.get(name) is HoldState.UNKNOWN]:
+        yield WarningCode.HOLD_UNKNOWN(
+            sid,
+            f"it is unknown whether {sid} still has {join_names(unknown)}, so a failure would not be noticed",
+            f"check that on {service.node}; for a container, start its engine",
         )
 
 

@@ -42,7 +42,7 @@ def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
     can_lose = None
     verdict = ""
     running = counts[ServiceState.RUNNING]
-    unknown = counts[ServiceState.UNKNOWN]
+    unknown = counts[ServiceState.UNKNOWN] + counts[ServiceState.UNMONITORED]
     if (states and is_outdated(view)) or any(part.blocks for part in view.invalid):
         headline = "It is unknown which services run, and whether any would be recovered."
     elif not wanted:
@@ -160,7 +160,7 @@ def find_since_s(view: ClusterView, history: ClusterHistory, sid: str, state: Se
     service = view.services[sid]
     entries = history.find(sid, "service_state", "service_started", *_FAILURE_EVENTS)
     found = []
-    if state is ServiceState.RUNNING:
+    if state in {ServiceState.RUNNING, ServiceState.UNMONITORED}:
         ends = [entry for entry in entries if not entry.states or {*entry.states} - {"started", "freeze"}]
         found = [entry for entry in ends[-1:] if (entry.event, entry.host) == ("service_started", service.node)]
     elif state is ServiceState.FAILED and service.state != "error":

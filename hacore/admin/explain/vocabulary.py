@@ -37,6 +37,8 @@ class ServiceState(StrEnum):
 
     RUNNING = auto()
     """Its node has seen it run lately, and its health check does not object."""
+    UNMONITORED = auto()
+    """It was started, but it or a member shows no life: it has no process, health check or active hold."""
     STARTING = auto()
     """It is being started, or has not passed its first health check yet."""
     STOPPING = auto()
@@ -231,8 +233,10 @@ def _judge_started(view: ClusterView, sid: str, service: ServiceStatus) -> Servi
     """Return the state of a service that must run on its node."""
     if service.health == UNHEALTHY or service.observed == "down":
         return ServiceState.FAILED
+    if service.running and service.health == STARTING:
+        return ServiceState.STARTING
     if service.running:
-        return ServiceState.STARTING if service.health == STARTING else ServiceState.RUNNING
+        return ServiceState.UNMONITORED if service.unmonitored == "no process" else ServiceState.RUNNING
     if service.outcome == "unknown" or view.explain_unobserved_start(sid):
         return ServiceState.UNKNOWN
     has_failed_here = sid in view.lrms[service.node].problems and service.outcome != "success"

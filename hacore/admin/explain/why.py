@@ -23,6 +23,7 @@ MAX_SUBJECTS_PER_CODE = 3
 """The answer for the whole cluster only names further subjects with the same condition."""
 OPENINGS = {
     ServiceState.STOPPED: "{sid} is stopped",
+    ServiceState.UNMONITORED: "{sid} was started on {node}, but no process, health check or hold shows that it works",
     ServiceState.WAITING: "{sid} is waiting",
     ServiceState.MOVING: "{sid} is moving from {node} to {target}",
     ServiceState.FAILED: "{sid} has FAILED on {node}",
@@ -145,7 +146,9 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
     if state in {ServiceState.STOPPED, ServiceState.UNMANAGED} and service.requested not in {"started", None}:
         opening += f", as requested{_describe_request(history, sid, now_s)}"
         advice.append(f"to start it, run `hacore start {sid}`")
-    if state is ServiceState.RUNNING:
+    if state is ServiceState.UNMONITORED:
+        advice.append(f"to monitor it, run `hacore set {sid} --health-command COMMAND`")
+    if state in {ServiceState.RUNNING, ServiceState.UNMONITORED}:
         if service.exits and not view.is_crashing(sid):
             advice.append(f"unexpected exits so far: {service.exits}; see `hacore logs {sid}`")
         gaps = describe_gaps(history, 0.0, FAILOVERS, MOVES, SERVICES)

@@ -138,8 +138,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
         return list_declared(self.resources, self.node)
 
     def find_unowned(self, appeared: Mapping[str, Sequence[str]]) -> dict[str, Unowned]:
-        """Return the services that these side effects keep on this node."""
-        return select_unowned(self.node, appeared, self.status.services, self.resources)
+        """Return the services that these side effects, or a missing hold, keep on this node."""
+        return select_unowned(self.node, appeared, self.lrm_status.holds, self.status.services, self.resources)
 
     def _list_unrelated(self, sid: str) -> tuple[str, ...]:
         unrelated = tuple(self.resource_or_default(sid).dismissed)
@@ -220,6 +220,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
             follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
             holds=tuple(resource.holds),
             unrelated=self._list_unrelated(sid),
+            proposed_holds=tuple(resource.proposed_holds),
         )
 
     def find_pool(self, job: Job) -> Pool:

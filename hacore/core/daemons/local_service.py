@@ -15,7 +15,7 @@ from hacore.core.documents.schema import CrashLoop, LrmStatus
 from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Job, Outcome, Purpose
+from hacore.core.protocol.requests import NO_HOLDS, Job, Outcome, Purpose
 from hacore.core.protocol.tables.gate_table import GATE
 
 MAX_EARLY_CHECKS = 2
@@ -130,7 +130,8 @@ class LocalService(Struct):
         interval_s = self.timing.monitor_s
         if self.is_self_reporting:
             resource = duties.resource_or_default(self.sid)
-            if not (resource.health or resource.member_health):  # a new health check begins with the next probe
+            # A new health check or declaration begins with the next probe.
+            if not (resource.health or resource.member_health or resource.proposed_holds):
                 interval_s = self.timing.search_s
         return now_s - self.checked_s >= interval_s
 
@@ -371,10 +372,13 @@ class LocalServices(dict[str, LocalService]):
             self[sid].report.is_problem_obsolete = True
 
     def record_boot(self, outcomes: Collection[Outcome], duties: NodeDuties) -> None:
-        """Withdraw the side effects of an earlier boot, and have these outcomes published even if they are the same."""
+        """Withdraw the side effects and holds of an earlier boot, and have these outcomes published in any case."""
         for sid in duties.lrm_status.side_effects:
             if self[sid].report.side_effects is UNSET:
                 self[sid].report.side_effects = []
+        for sid in duties.lrm_status.holds:
+            if self[sid].report.holds is UNSET:
+                self[sid].report.holds = NO_HOLDS
         for outcome in outcomes:
             report = self[outcome.sid].report
             if outcome.code == report.get_result(outcome.request_id, duties):

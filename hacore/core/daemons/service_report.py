@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.checks import is_ready
 from hacore.core.documents.schema import CrashLoop, JobWait, LrmStatus, member_key
-from hacore.core.protocol.requests import Busy, Health, Job, Outcome, Problem, Purpose
+from hacore.core.protocol.requests import NO_HOLDS, Busy, Health, HoldsReport, Job, Outcome, Problem, Purpose
 
 _NO_CRASHES = CrashLoop()
 
@@ -54,13 +54,15 @@ class ServiceReport(Struct):
     cleared: list[str] | UnsetType = UNSET
     start_id: str | UnsetType = UNSET
     side_effects: list[str] | UnsetType = UNSET
+    holds: HoldsReport | UnsetType = UNSET
 
     @property
     def has_news(self) -> bool:
         """Whether a write is due. A version changes together with a result, and an obsolete problem can wait."""
         if self.exits or (self.answers and any(answer.has_news for answer in self.answers.values())):
             return True
-        return not (self.problem is self.busy is self.cleared is self.start_id is self.side_effects is UNSET)
+        is_unchanged = self.problem is self.busy is self.cleared is self.start_id is UNSET
+        return not (is_unchanged and self.side_effects is self.holds is UNSET)
 
     def edit_answer(self, request_id: str) -> RequestAnswer:
         """Return the unpublished answer to a request, for a change."""
@@ -107,6 +109,9 @@ class ServiceReport(Struct):
     def get_side_effects(self, duties: NodeDuties) -> list[str]:
         return duties.lrm_status.side_effects.get(self.sid, []) if self.side_effects is UNSET else self.side_effects
 
+    def get_holds(self, duties: NodeDuties) -> HoldsReport:
+        return duties.lrm_status.holds.get(self.sid, NO_HOLDS) if self.holds is UNSET else self.holds
+
     def is_restart_requested(self, duties: NodeDuties) -> bool:
         """Whether an operator has requested a restart since the service was started here."""
         wanted = duties.resource_or_default(self.sid).restart_version
@@ -127,6 +132,8 @@ class ServiceReport(Struct):
             self.busy = outcome.busy
         if outcome.side_effects is not None and list(outcome.side_effects) != self.get_side_effects(duties):
             self.side_effects = list(outcome.side_effects)
+        if outcome.side_effects is not None and outcome.holds != self.get_holds(duties):
+            self.holds = outcome.holds
         runs = job.wants_running and outcome.code == "success"
         if runs and self.is_awaited(duties) and is_ready(outcome.health):
             self.cleared = duties.ordered_starts.requests[self.sid]
@@ -230,6 +237,8 @@ class ServiceReport(Struct):
             status.versions[self.sid] = version
         if side_effects := self.get_side_effects(duties):
             status.side_effects[self.sid] = side_effects
+        if (holds := self.get_holds(duties)) != NO_HOLDS:
+            status.holds[self.sid] = holds
         if busy := self.get_busy(duties):
             status.busy[self.sid] = busy
         if health := self.get_health(request_id, duties):

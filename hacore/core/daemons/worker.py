@@ -93,6 +93,7 @@ class Worker(StateMachine):
             is_absent=is_absent,
             side_effects=self.observation.side_effects,
             is_aborted=self.observation.is_aborted,
+            holds=self.observation.holds,
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:

@@ -20,7 +20,7 @@ HEALTHY = "healthy"
 UNHEALTHY = "unhealthy"
 UNKNOWN = "unknown"
 UNMONITORED = "unmonitored"
-"""The state of a part that runs with neither a process nor a check."""
+"""The state of a part that runs without a process, a check or active holds."""
 # The states of a part that is not known to work: it waits for its start, has failed, is being stopped, cannot be
 # stopped, or its monitor has no answer.
 WAITING = "waiting"

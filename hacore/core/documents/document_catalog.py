@@ -143,6 +143,7 @@ _LRM_PARTS = (
     "waits",
     "crash_loops",
     "side_effects/*",
+    "holds/*",
     "holders",
     "not_running",
     "health/*",

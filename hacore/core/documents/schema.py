@@ -18,7 +18,7 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, Busy, Document, Health, Problem, Snapshot
+from hacore.core.protocol.requests import JSON, Busy, Document, Health, HoldsReport, Problem, Snapshot
 
 # --------------------------------------------------------------------------------------- names of services and nodes
 
@@ -238,7 +238,8 @@ class ServiceConfig(Struct):
     member_health: dict[str, Any] = {}
     """The same for the parts of a group, by name."""
     holds: list[str] = []
-    """What it holds outside its processes, such as ``container:web``; or NOTHING. A stop waits for their end."""
+    """What it holds outside its processes, such as ``container:web``; or NOTHING. These are monitored, and a stop
+    waits for their end."""
     dismissed: list[str] = []
     """The side effects that an operator has declared not to belong to it: see hacore.core.documents.unowned."""
 
@@ -269,6 +270,8 @@ class Resource(ServiceConfig, omit_defaults=True):
     """By the id of a member that was added to an existing group: the first version that has it. Only for the status."""
     searched_version: int = 0
     """The version for which the master need not search, because of `hacore set --no-check`."""
+    proposed_holds: list[str] = []
+    """What a command is about to declare, while it waits for the node to report whether the service has that."""
 
     def __post_init__(self) -> None:
         if _get_limited(self) != _DEFAULT_LIMITS:  # daemons check each service after each move
@@ -542,6 +545,8 @@ class LrmStatus(Struct):
     """By request id: a change of the service's entry in ``Status.crash_loops``."""
     waits: dict[str, JobWait] = {}
     """By request id, for operators. An LRM of release 0.3.0 reports none."""
+    holds: dict[str, HoldsReport] = {}
+    """By service: the states of its holds. An LRM below HOLD_REPORT_LEVEL reports none."""
 
     def is_paused(self, sid: str) -> bool:
         """Whether the service is locked by an operation outside hacore, and does not run."""
@@ -559,7 +564,7 @@ class CopyReport(Struct, omit_defaults=True):
     """How many copies of the service were found on the node so far."""
     problem: str = ""
     members: list[str] = []
-    """Of a group: the members that were found."""
+    """The members of a group, and the declared holds, that were found."""
     is_on_own_node: bool = False
     """Whether the service belonged on the node, but hacore had not started it there."""
     advice: str = ""
@@ -718,7 +723,10 @@ TYPE_KEY_LEVELS: dict[tuple[str, str], int] = {("ocf", "instance"): 2}
 """Likewise, by type and key."""
 HOLD_LEVELS: dict[str, int] = {}
 """Likewise, by kind of hold."""
+HOLD_REPORT_LEVEL = 2
+"""The schema level from which an LRM reports the states of holds."""
 SCHEMA_LEVEL = max(
+    HOLD_REPORT_LEVEL,
     *(field.setting.level for field in SERVICE_SETTINGS.values()),
     *(field.setting.level for field in CLUSTER_SETTINGS.values()),
     *TYPE_LEVELS.values(),

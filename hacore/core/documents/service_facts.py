@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
-from hacore.core.documents.schema import ADMITTED, RESOURCES, admitted_of, resources_of, status_summary_of
+from hacore.core.documents.schema import ADMITTED, NOTHING, RESOURCES, admitted_of, resources_of, status_summary_of
 from hacore.core.protocol.requests import JSON, UNKNOWN_USE, ServiceDescription, ServiceFacts, Snapshot
 
 Describer: TypeAlias = Callable[[str, Mapping[str, JSON]], ServiceDescription]
@@ -32,9 +32,15 @@ def collect_named_facts(snapshot: Snapshot, describe: Describer) -> tuple[dict[s
     resources = resources_of(snapshot)
     admitted = admitted_of(snapshot)
     numbers: dict[str, int] = {}
+    managed = (resource for resource in resources.values() if resource.state != "ignored")
+    declared = {name for resource in managed for name in resource.holds} - {NOTHING}
 
-    def number(description: ServiceDescription) -> tuple[int, ...]:
-        known = tuple([numbers.setdefault(use, len(numbers)) for use in description.uses])
+    def number(sid: str, description: ServiceDescription) -> tuple[int, ...]:
+        uses = description.uses
+        if declared:  # without a declaration, two types may have the same hold, such as a directory for their disks
+            holds = (*description.holds, *(resources[sid].holds if sid in resources else ()))
+            uses += tuple(name for name in holds if name in declared)
+        known = tuple([numbers.setdefault(use, len(numbers)) for use in uses])
         return known if description.is_complete else (*known, UNKNOWN_USE)
 
     def collect(sid: str) -> ServiceFacts:
@@ -43,12 +49,12 @@ def collect_named_facts(snapshot: Snapshot, describe: Describer) -> tuple[dict[s
         wanted = describe(sid, config)
         is_changed = entry is not None and entry.config != config
         current = describe(sid, entry.config) if entry and is_changed else wanted
-        earlier = [use for old in entry.earlier_configs for use in number(describe(sid, old))] if entry else []
+        earlier = [use for old in entry.earlier_configs for use in number(sid, describe(sid, old))] if entry else []
         return ServiceFacts(
             can_migrate=wanted.can_migrate,
             is_identified_by_config=wanted.is_identified_by_config,
-            wanted_uses=number(wanted),
-            admitted_uses=number(current),
+            wanted_uses=number(sid, wanted),
+            admitted_uses=number(sid, current),
             earlier_uses=tuple(earlier),
             is_changed=is_changed,
             is_proposed=entry is not None and bool(entry.proposal_id) and entry.proposed_config == config,

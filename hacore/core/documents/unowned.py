@@ -6,6 +6,7 @@ asked for one, so only an operator can decide: by declaring that a service holds
 
 Until then, a stop would not show that all of the service has ended. So the service leaves its node only after a reset
 or a power-off, which ends the side effect, too. :mod:`hacore.core.evidence.side_effects` lists who enforces that.
+The same holds for a running service with a declared hold that was never seen. The real thing may have another name.
 
 A container or guest that starts at boot is unowned, too, until it is declared or dismissed: the script of any command
 or unit may have created it. That is only a warning, and keeps no service on its node.
@@ -21,6 +22,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import AUTOSTART_REPORT, Autostart
 from hacore.core.documents.schema import (
+    NOT_RUNNING_STATES,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -30,20 +32,25 @@ from hacore.core.documents.schema import (
     resources_of,
     status_of,
 )
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.requests import NO_HOLDS, HoldsReport, Snapshot
 
 FENCED_STATES = frozenset({"fence", "recovery"})
 """The states in which a service leaves its node whatever has appeared there."""
 
 
 class Unowned(Struct, frozen=True):
-    """What has appeared on a node during the start of a service, and is neither declared nor dismissed."""
+    """Why a stop on a node would not show that all of a service has ended."""
 
     node: str
     names: tuple[str, ...]
+    """What has appeared during its start, and is neither declared nor dismissed."""
+    missing: tuple[str, ...] = ()
+    """What it has declared, but was never seen to have."""
 
     def describe(self, sid: str) -> str:
         """Return the problem as a clause."""
+        if not self.names:
+            return describe_missing(sid, self.missing, self.node)
         return f"{' and '.join(self.names)} appeared on {self.node} while {sid} was starting, and may belong to it"
 
     @property
@@ -51,9 +58,16 @@ class Unowned(Struct, frozen=True):
         """The command that releases all services which were starting at that time."""
         return f"node dismiss {join(self.names)}"
 
-    @property
-    def advice(self) -> str:
+    def advise(self, sid: str) -> str:
+        """Return how to release the service."""
+        if not self.names:
+            return f"correct the declaration with `hacore set {sid} --holds NAME`, or run `hacore restart {sid}`"
         return f"if that belongs to no service, run `hacore {self.command}`"
+
+
+def describe_missing(sid: str, names: Sequence[str], node: str) -> str:
+    """Return as a clause that a running service lacks these holds."""
+    return f"{sid} was never seen to have {' and '.join(names)} on {node}"
 
 
 def list_declared(resources: Mapping[str, Resource], node: str) -> set[str]:
@@ -64,16 +78,20 @@ def list_declared(resources: Mapping[str, Resource], node: str) -> set[str]:
 def select_unowned(
     node: str,
     appeared: Mapping[str, Sequence[str]],
+    holds: Mapping[str, HoldsReport],
     records: Mapping[str, ServiceRecord],
     resources: Mapping[str, Resource],
 ) -> dict[str, Unowned]:
-    """Return the services that must stay on the node. ``appeared`` is its ``LrmStatus.side_effects``."""
+    """Return the services that must stay on the node. ``appeared`` and ``holds`` are from its ``LrmStatus``."""
     declared = list_declared(resources, node) if appeared else set()
     found = {}
-    for sid in sorted(appeared.keys() & records.keys() & resources.keys()):
-        names = tuple(name for name in appeared[sid] if name not in declared and name not in resources[sid].dismissed)
-        if names and records[sid].node == node:
-            found[sid] = Unowned(node, names)
+    for sid in sorted({*appeared, *holds} & records.keys() & resources.keys()):
+        resource = resources[sid]
+        names = tuple(name for name in appeared.get(sid, ()) if name not in declared and name not in resource.dismissed)
+        report = NO_HOLDS if records[sid].state in NOT_RUNNING_STATES else holds.get(sid, NO_HOLDS)
+        missing = tuple(name for name in report.missing if name in resource.holds)
+        if (names or missing) and records[sid].node == node:
+            found[sid] = Unowned(node, names, missing)
     return found
 
 
@@ -89,8 +107,8 @@ def join_unowned(
     """
     found: dict[str, Unowned] = {}
     for node, lrm in sorted(lrms.items()):
-        if lrm.side_effects and is_from_this_boot(snapshot, lrm_key(node), node):
-            found |= select_unowned(node, lrm.side_effects, records, resources)
+        if (lrm.side_effects or lrm.holds) and is_from_this_boot(snapshot, lrm_key(node), node):
+            found |= select_unowned(node, lrm.side_effects, lrm.holds, records, resources)
     return {sid: unowned for sid, unowned in found.items() if records[sid].state not in FENCED_STATES}
 
 

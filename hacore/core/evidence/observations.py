@@ -137,6 +137,8 @@ class UnitMemory(Struct, frozen=True):
     """Kept here because systemd may drop the status of commands when it reloads."""
     starting_since_s: float = 0.0
     """When its pending start was first seen; 0 if it has none. systemd does not show the age of a queued start."""
+    has_lost_hold: bool = False
+    """Whether a declared hold has ended while the unit was active."""
 
 
 class Unit(Struct, frozen=True):

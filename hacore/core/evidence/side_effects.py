@@ -6,7 +6,8 @@ A side effect outlives the processes that have created it. Its name has the form
 
 The kernel does not record who has asked for a side effect. So hacore does not attribute them. It follows three rules:
 
-1. **What is declared decides.** A stop succeeds only when all has ended that the service ``holds``.
+1. **What is declared decides.** A stop succeeds only when all has ended that the service ``holds``. While it runs,
+   :mod:`hacore.core.evidence.hold_rules` applies.
 2. **What root creates during a start is a warning,** unless a service owns it. Until an operator has declared or
    dismissed it, the services that were starting leave the node only by a reset or a power-off. For that:
 
@@ -18,7 +19,7 @@ The kernel does not record who has asked for a side effect. So hacore does not a
 3. **Anything newer than the service vetoes its kill.** That false alarm only resets a node which has to give up its
    services anyway, so side effects of other users count, too, and those that appear later.
 
-A wrong warning never stops a service. Side effects are awaited, but never removed.
+A wrong warning never stops a service. On their service's node, side effects are awaited, but never removed.
 """
 
 from __future__ import annotations
@@ -48,6 +49,10 @@ class Footprint(Struct):
     is_starting: bool = False
     appeared: tuple[str, ...] = ()
     """What root has created during its starts. A stop does not clear this, because it may have left them."""
+    is_own_start: bool = False
+    """Whether hacore has begun the current run. The ``baseline`` of an adopted service may be of an earlier one."""
+    seen: dict[str, tuple[str, ...]] = {}
+    """By hold that was active since the start: its pieces. See :mod:`hacore.core.operations.hold_watch`."""
 
 
 def list_foreign(newer: Iterable[str], footprints: Iterable[Footprint]) -> list[str]:

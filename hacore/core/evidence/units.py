@@ -178,7 +178,7 @@ def update_memory(unit: Unit) -> UnitMemory:
     elif unit.reload_pid not in {0, memory.reload_pid}:
         main_pids = _replace_reloaded(unit, main_pids)
     had_processes = memory.had_processes or bool(unit.pids)
-    return UnitMemory(unit.invocation, main_pids, unit.reload_pid, had_processes)
+    return UnitMemory(unit.invocation, main_pids, unit.reload_pid, had_processes, has_lost_hold=memory.has_lost_hold)
 
 
 def get_memory(unit: Unit) -> UnitMemory:
@@ -274,6 +274,11 @@ def record_stop_request(unit: Unit) -> UnitMemory:
     return replace(memory, is_stopping=memory.is_stopping or has_worked)
 
 
+def record_lost_hold(unit: Unit) -> UnitMemory:
+    """Return the memory of a unit whose container, guest, mount or address has ended by itself."""
+    return replace(update_memory(unit), has_lost_hold=True)
+
+
 def record_stop_progress(unit: Unit) -> UnitMemory:
     """Return the memory of a unit that is being stopped."""
     memory = get_memory(unit)
@@ -305,10 +310,11 @@ def explain_failed_stop(unit: Unit) -> str:
 
     For a unit that consists of processes, the kernel decides in two cases: after a crash, when commands such as
     ``kill $MAINPID`` must fail, and after a timeout, whether that of hacore, of systemd or of the command.
+    After the loss of a declared hold, the end of all declared holds decides.
     """
-    if unit.state != "failed":
-        return ""
     memory = get_memory(unit)
+    if unit.state != "failed" or memory.has_lost_hold:
+        return ""
     is_only_evidence = outlives_processes(unit) and not memory.had_processes
     for command in unit.failed_stop_commands:
         has_timed_out = command.was_killed or (memory.was_slow and command.setting == "ExecStop")

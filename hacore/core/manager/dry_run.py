@@ -331,6 +331,7 @@ def _answer_requests(view: RoundState, online: Collection[str], waiting: Collect
         new = LrmStatus(mode, old.generation, dict.fromkeys(request_ids, "success") | old.results, versions)
         new.not_running = sorted({*old.not_running, *(request_ids & unstarted - old.results.keys())})
         new.side_effects = old.side_effects
+        new.holds = old.holds
         if new != old:
             published[lrm_key(node)] = dump(new)
         found = PRESENCE_REPORT.read(snapshot, node)
@@ -402,7 +403,7 @@ def check_change(
             _check_can_declare(before, sid, added)
     conflicts = find_conflicts(read_state(after), describe)
     for sid, resource in sorted(new.items()):
-        if sid in old and old[sid].config == resource.config:
+        if sid in old and old[sid].config == resource.config and {*resource.holds} <= {*old[sid].holds}:
             continue
         instances = describe(sid, resource.config).instances
         with locate(sid):
@@ -424,8 +425,9 @@ def check_stable(snapshot: Snapshot, sid: str, unstable_states: Collection[str] 
 
 
 def _check_side_effects(snapshot: Snapshot, sid: str) -> None:
-    if found := unowned_of(snapshot).get(sid):
-        raise RefusedError(f"{sid} must stay managed on its node, because {found.describe(sid)}; {found.advice}")
+    found = unowned_of(snapshot).get(sid)
+    if found and found.names:
+        raise RefusedError(f"{sid} must stay managed on its node, because {found.describe(sid)}; {found.advise(sid)}")
 
 
 def _check_can_declare(snapshot: Snapshot, sid: str, names: Collection[str]) -> None:

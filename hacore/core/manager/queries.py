@@ -183,6 +183,8 @@ def find_conflicts(view: RoundState, describe: Describer) -> dict[str, str]:
         holdings.add(sid, facts[sid].wanted_uses)
 
     def explain(holder: str, use: int) -> str:
+        if holder in managed and names[use] in managed[holder].holds:
+            return f"{holder} holds {names[use]} already, which could then be on two nodes; make both one group"
         if use in facts[holder].wanted_uses or holder in status.held_back:
             advice = "if both need it, run it outside hacore on every node, with a node check"
             return f"{holder} manages {names[use]} already; change or remove one of the two; {advice}"

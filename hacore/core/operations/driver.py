@@ -198,6 +198,8 @@ class Uses(Struct, frozen=True):
     probed_names: Sequence[str] = ()
     """What a probe recognizes the service by, unless that is its id and its exclusive uses. A probe cannot tell apart
     services that share such a name."""
+    holds: Sequence[str] = ()
+    """What it manages, as an operator would declare that, such as ``mount:/srv``. No other service may declare it."""
 
 
 class ServiceDriver(ABC):
@@ -288,6 +290,9 @@ class ServiceDriver(ABC):
         A service that shows in it is stopped as a second copy. It is never taken as evidence of an end.
         """
         return self.observe(sid, config)
+
+    def record_crash(self, sid: str, config: Config) -> None:  # noqa: B027 - optional
+        """Note that a declared hold of the running service has ended, so that a stop command may fail to find it."""
 
 
 def find_stop_timeout_s(driver: ServiceDriver | type[ServiceDriver], config: Config) -> float:

@@ -7,11 +7,14 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.documents.schema import NOTHING
+from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import Baseline, Footprint, list_appeared, list_foreign, list_unexplained
 from hacore.core.operations.driver import Part, ServiceError, Starters
+from hacore.core.protocol.reasons import Cause, Reason
 
 
 class SideEffectHost(ABC):
@@ -42,6 +45,22 @@ class SideEffectHost(ABC):
         """Return those of the side effects that may exist, each with the observation."""
 
     @abstractmethod
+    def list_shareable(self, names: Collection[str]) -> Collection[str]:
+        """Return those of the holds that are active here, and that many nodes may have, as a network file system."""
+
+    @abstractmethod
+    def observe_activity(self, name: str, seen: Collection[str], since_s: float) -> Activity | Unknown:
+        """Return what is active of a hold whose service was started at ``since_s``, and has had the pieces ``seen``."""
+
+    @abstractmethod
+    def is_evident(self, name: str) -> bool:
+        """Whether a cheap look shows the hold on this node. The answer False is no evidence of its end."""
+
+    @abstractmethod
+    def stop_copy(self, name: str) -> None:
+        """End a hold whose service belongs on another node. Raises :class:`ServiceError` if that could do harm."""
+
+    @abstractmethod
     def check_starters(self, names: Collection[str]) -> Starters:
         """Search these containers for restart policies, and these guests for autostart."""
 
@@ -60,8 +79,10 @@ class Footprints(Struct, frozen=True):
         return [name for name in self.holds if name != NOTHING]
 
     def observe_declared(self) -> list[Leftover | Unknown]:
-        """Return the declared side effects that have not ended."""
-        return [*self.host.find_held(self.declared).values()]
+        """Return the declared side effects that have not ended, and that only one node may have."""
+        held = self.host.find_held(self.declared)
+        shareable = self.host.list_shareable(held) if held else ()
+        return [found for name, found in held.items() if name not in shareable]
 
     def is_disk(self, part: Part) -> bool:
         """Whether the part is known to manage a mount."""
@@ -75,12 +96,11 @@ class Footprints(Struct, frozen=True):
         with suppress(ServiceError):  # a damaged footprint must not keep the service down
             earlier = self.update(part)
         baseline = self.host.take_baseline() if is_watched else None
-        self.host.write(part, Footprint(managed, baseline, is_watched, earlier))
+        self.host.write(part, Footprint(managed, baseline, is_watched, earlier, is_own_start=True))
 
     def record_adoption(self, part: Part, managed: tuple[str, ...]) -> None:
         """Record what a service manages that was found running, such as a guest after a live move."""
-        old = self.host.read(part)
-        self.host.write(part, Footprint(managed, old.baseline, old.is_starting, old.appeared))
+        self.host.write(part, replace(self.host.read(part), managed=managed))
 
     def record_end(self, part: Part) -> None:
         """Record that the processes have ended. If that fails, the next probe or start does it."""
@@ -97,10 +117,21 @@ class Footprints(Struct, frozen=True):
         unexplained = list_unexplained(names, self.holds, self.unrelated)
         ended = {*unexplained}.difference(self.host.find_held(unexplained))
         appeared = tuple(name for name in names if name not in ended)
-        if (new := Footprint(old.managed, old.baseline, old.is_starting and is_start_pending, appeared)) != old:
+        new = replace(old, is_starting=old.is_starting and is_start_pending, appeared=appeared)
+        if new != old:
             with suppress(ServiceError):  # the next probe finds at least as much
                 self.host.write(part, new)
         return appeared
+
+    def find_undeclared_starter(self, appeared: Iterable[str]) -> Reason | None:
+        """Return what else would start those side effects that are unexplained; None if nothing is found."""
+        if names := list_unexplained(appeared, self.holds, self.unrelated):
+            with suppress(ServiceError):  # it only completes a warning
+                starters = self.host.check_starters(names)
+                if starters.found:
+                    advice = "; ".join(starters.advice)
+                    return Reason(Cause.OTHER, "", "; ".join(starters.found), advice=advice).shorten()
+        return None
 
     def explain_survivor(self, part: Part, baseline: Baseline | None) -> str:
         """Return which side effect a kill may leave; "" if there is none."""

@@ -4,6 +4,8 @@ The two searches have opposite burdens of proof. A new service may start only if
 nodes. A second copy is stopped, so it needs an observation that shows the service itself: on a node without the
 service's disk many agents fail, and their stop may delete files of the legitimate instance. For the same reason the
 parts of a group are probed and stopped one by one.
+
+A declared hold is a second copy, too. Its kind decides whether it is stopped, or only reported.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
+from hacore.core.documents.schema import NOTHING
 from hacore.core.evidence.verdicts import YES, Context, judge
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, is_registered, possible_configs
 from hacore.core.operations.host import ServiceHost, StartRecords
@@ -96,32 +99,91 @@ def explain_outside_starts(host: ServiceHost, stopped: Iterable[Job]) -> list[st
 
 
 class CopySearch:
-    """Finds and stops the second copies on one node. ``own`` are the jobs of the services that belong there."""
+    """Finds and stops the second copies on one node. ``own`` are the jobs of the services that belong there.
 
-    def __init__(self, host: ServiceHost) -> None:
+    ``shares_machine``: other nodes run on this machine, as in a local cluster, and so have the same holds.
+    """
+
+    def __init__(self, host: ServiceHost, *, shares_machine: bool = False) -> None:
         self.host = host
+        self.shares_machine = shares_machine
         self._found: defaultdict[str, set[str]] = defaultdict(set)
         """By service: the parts that were found as copies, and whose end has not been seen since."""
+        self._held: dict[str, list[str]] = {}
+        """By service: the declared holds that its last search has found."""
 
     def forget(self, sid: str) -> None:
         """Void the earlier findings of a service, because it has had a worker since."""
         self._found.pop(sid, None)
+        self._held.pop(sid, None)
+
+    def has_copy(self, job: Job, own: Sequence[Job]) -> bool:
+        """Whether a part or a declared hold is here. Raises :class:`ServiceError` for an invalid configuration."""
+        held = self._list_held(job, own)
+        return bool(self.list_copies(job, own) or held)
+
+    def list_findings(self, sid: str) -> tuple[str, ...]:
+        """Return the members and the holds that the last search or stop has left here."""
+        return tuple(sorted({*self._found[sid], *self._held.get(sid, ())} - {sid}))
 
     def list_copies(self, job: Job, own: Sequence[Job]) -> list[Part]:
         """Return the parts that run here. Raises :class:`ServiceError` for an invalid configuration."""
         return [part for part in self.host.list_parts(job.sid, job.config) if self._is_copy(job, part, own)]
 
     def stop_copies(self, job: Job, own: Sequence[Job]) -> None:
-        """Stop the parts that run here, in reverse order. Raises :class:`ServiceError` unless all have ended."""
-        service = Service(self.host, job.sid, job.config)
+        """Stop the parts that run here, then the holds. Raises :class:`ServiceError` unless all have ended."""
         ports = self.host.list_server_ports()
+        try:
+            self._stop_parts(job, own)
+        finally:  # a container may be what keeps a disk in use; but a stop command would fail without that container
+            self._stop_held(job, own)
+        pass_full_barrier(self.host, job, ports)
+
+    def _stop_parts(self, job: Job, own: Sequence[Job]) -> None:
+        service = Service(self.host, job.sid, job.config)
         for part in reversed(self.list_copies(job, own)):
             self.stop_revived(job, part)
             service.stop_alone(part, None)
             self._found[job.sid].discard(part.sid)
             if self._is_copy(job, part, own):
                 raise ServiceError("it still runs after its stop", part.sid)
-        pass_full_barrier(self.host, job, ports)
+
+    def _stop_held(self, job: Job, own: Sequence[Job]) -> None:
+        problems = []
+        for name in self._list_held(job, own):
+            try:
+                self.host.side_effects.stop_copy(name)
+            except ServiceError as problem:  # the other holds must end all the same
+                problems.append(problem)
+        if problems:
+            raise problems[0]
+        if held := self._list_held(job, own):
+            raise ServiceError(f"{held[0]} is still active after its stop", job.sid)
+
+    def _list_held(self, job: Job, own: Sequence[Job]) -> list[str]:
+        """Return the declared holds that are active here, unless this node may have them."""
+        machine = self.host.side_effects
+        held = []
+        for name in job.holds:
+            with suppress(ServiceError):  # an error shows no copy
+                is_found = name != NOTHING and not self.shares_machine and machine.is_evident(name)
+                if is_found and not (machine.list_shareable([name]) or self._is_own_hold(name, own)):
+                    held.append(name)
+        self._held[job.sid] = held
+        return held
+
+    def _is_own_hold(self, name: str, own: Sequence[Job]) -> bool:
+        """Whether a service of this node declares or manages the same. Earlier releases have allowed that."""
+        if any(name in footprint.managed for footprint in self.host.side_effects.read_all()):
+            return True
+        for service in own:
+            if name in service.holds:
+                return True
+            with suppress(ServiceError):  # an invalid configuration starts nothing
+                for part in self.host.list_parts(service.sid, service.config):
+                    if name in self.host.get_driver(part.sid).describe_uses(part.sid, part.config).holds:
+                        return True
+        return False
 
     def _is_copy(self, job: Job, part: Part, own: Sequence[Job]) -> bool:
         found = self._found[job.sid]

@@ -345,6 +345,8 @@ class Job(Immutable, omit_defaults=True):
     """What the operator has declared that the service holds, such as ``container:web``."""
     unrelated: tuple[str, ...] = ()
     """The side effects that are dismissed for the service, or that another service has declared."""
+    proposed_holds: tuple[str, ...] = ()
+    """What a command is about to declare. It is only observed."""
 
     @property
     def purpose(self) -> Purpose:
@@ -430,6 +432,42 @@ class Busy(Immutable):
         return self.operation == PACKAGE_UPGRADE
 
 
+class HoldState(StrEnum):
+    """What a hold is on the node of its running service: see :mod:`hacore.core.evidence.hold_rules`."""
+
+    ACTIVE = "active"
+    MISSING = "missing"
+    """It was never seen since the start of the service."""
+    ENDED = "ended"
+    """It was seen, so the service has failed."""
+    INTERMITTENT = "intermittent"
+    """The service has a timer, so the hold need not be active."""
+    UNKNOWN = "unknown"
+
+    @classmethod
+    def _missing_(cls, _value: object) -> HoldState:
+        """Return the stand-in for a state of a later release."""
+        return cls.UNKNOWN
+
+
+class HoldsReport(Immutable, omit_defaults=True):
+    """What a probe has found of the holds of a service."""
+
+    states: Mapping[str, HoldState] = {}
+    """Of those that are declared or proposed, while all parts of the service run."""
+    is_adopted: bool = False
+    """Whether the service was found running, so that no start can still be creating a missing hold."""
+    starter: Reason | None = None
+    """What else would start an undeclared side effect of its start, such as a restart policy."""
+
+    @property
+    def missing(self) -> list[str]:
+        return [name for name, state in self.states.items() if state is HoldState.MISSING]
+
+
+NO_HOLDS = HoldsReport()
+
+
 class Outcome(Immutable, omit_defaults=True):
     """The result of a job: a final state of the worker's table. It is ``unknown``, too, if the host could not determine
     whether the service runs."""
@@ -454,7 +492,7 @@ class Outcome(Immutable, omit_defaults=True):
     detection_s: float = 0.0
     """Added by the host: how long the health checks may need, from a start, to find the service unhealthy."""
     copied_members: tuple[str, ...] = ()
-    """Of a search for second copies: the members of the group that it has found."""
+    """Of a search for second copies: the members of the group, and the declared holds, that it has found."""
     unstarted_parts: tuple[str, ...] = ()
     """Added by the host: the parts that were found here without a start by hacore, unless they are kept running."""
     is_self_reporting: bool = False
@@ -465,6 +503,8 @@ class Outcome(Immutable, omit_defaults=True):
     """Whether an operator's stop or move has ended the job's start or repair. That is no failure of the service."""
     has_only_restored: bool = False
     """Added by the host: whether the job has put an address back, and has started no other part."""
+    holds: HoldsReport = NO_HOLDS
+    """The :attr:`Observation.holds` of the last probe."""
 
 
 class ExitNotice(Immutable, tag_field="notice", tag="may_have_ended"):
@@ -612,7 +652,7 @@ class Observation(Immutable):
     has_local_data: bool = False
     """Only for a move: whether the service has data that no other node can reach."""
     is_pinned: bool = False
-    """Only for a move: whether it has such data that cannot be moved, or a side effect that no service owns."""
+    """Only for a move: whether it has such data that cannot be moved, an unowned side effect, or a missing hold."""
     is_unflushed: bool = False
     """Whether a stop for a restart may have left writes, so that the service must not leave the node yet."""
     side_effects: tuple[str, ...] | None = None
@@ -623,6 +663,8 @@ class Observation(Immutable):
     """Whether it counts as running, although a part is still being started, or waits for an earlier one."""
     completes_start: bool = False
     """Whether this is the first probe since the service's start that finds all parts running."""
+    holds: HoldsReport = NO_HOLDS
+    """It counts only if ``side_effects`` is known."""
 
 
 class Probe(Request[Observation]):
@@ -725,6 +767,8 @@ class ServiceDescription(Immutable):
     """The uses that have a replica on each of two nodes. These names are not secret."""
     is_registered: bool = False
     """See the service table's fact REGISTERED."""
+    holds: tuple[str, ...] = ()
+    """What its type manages, as an operator would declare that."""
 
     def includes(self, other: ServiceDescription) -> bool:
         """Whether the other configuration manages no instance that this one does not."""

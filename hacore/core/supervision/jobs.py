@@ -30,15 +30,18 @@ from hacore.core.operations.driver import (
     split_config,
     with_timeouts_of,
 )
+from hacore.core.operations.hold_watch import HoldFindings, HoldWatch
 from hacore.core.operations.host import ServerPorts, ServiceHost
 from hacore.core.operations.service import Service, is_upgrading, require_end
 from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier
 from hacore.core.protocol.requests import (
+    NO_HOLDS,
     PACKAGE_UPGRADE,
     WHOLE,
     AbortOperation,
     Busy,
     Flush,
+    HoldsReport,
     Job,
     Migrate,
     Observation,
@@ -145,7 +148,8 @@ class JobOperations:
             self._host.report_problem(self._sid, MoveFailedError(obstacle, self._sid))
             return replace(found, has_local_data=True, is_pinned=True)
         # The master may have decided the move before the side effect was published.
-        is_pinned = bool(list_unexplained(found.side_effects or (), self._job.holds, self._job.unrelated))
+        unexplained = list_unexplained(found.side_effects or (), self._job.holds, self._job.unrelated)
+        is_pinned = bool(unexplained) or any(name in self._job.holds for name in found.holds.missing)
         return replace(
             found,
             has_local_data=any(registration.has_local_data for registration in registrations),
@@ -176,6 +180,7 @@ class JobOperations:
         with self._explain_outdated(config):
             supervisor = self._supervise(config)
             yield from supervisor.observe(is_hurried=self._has_changed or job.state in _LEAVING_JOBS)
+            holds = self._watch_holds(supervisor)
             found = self._conclude(supervisor)
         if found.state != "stopped":
             self._note_unstarted(supervisor)
@@ -184,7 +189,25 @@ class JobOperations:
             self._host.started.write(self._sid, split_config(job.config)[0])
             return (yield from self._probe_unlocked())
         side_effects = supervisor.service.update_side_effects([part.last_seen for part in supervisor.parts])
-        return replace(found, side_effects=side_effects)
+        starter = supervisor.service.footprints.find_undeclared_starter(side_effects or ())
+        report = HoldsReport(holds.states, holds.is_adopted, starter) if holds.states or starter else NO_HOLDS
+        return replace(found, side_effects=side_effects, holds=report)
+
+    def _watch_holds(self, supervisor: Supervisor) -> HoldFindings:
+        """Examine the holds if all parts run, and let a part fail if one of them has ended."""
+        holds = HoldFindings()
+        if all(part.state == "running" for part in supervisor.parts):
+            with suppress(ServiceError):  # a damaged footprint is no failure of the service
+                watch = HoldWatch(supervisor.service)
+                if self._job.state == "new":
+                    watch.forget_run()
+                holds = watch.examine(self._job.proposed_holds)
+        supervisor.hold_states = [state for name, state in holds.states.items() if name in self._job.holds]
+        for part in supervisor.parts:
+            if part.part == holds.failed_part:
+                part.record_answer([Report("failed", holds.failure)])
+                part.advance()
+        return holds
 
     def _has_taken_change(self, supervisor: Supervisor, found: Observation) -> bool:
         """Whether the changed configuration describes all that runs, so that it can replace the recorded one.

@@ -32,7 +32,7 @@ from hacore.core.evidence.verdicts import Context, Judgement, judge
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, split_config
 from hacore.core.operations.service import Service, require_end
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, WHOLE, Health, Job, RunningAction, do_nothing
+from hacore.core.protocol.requests import JSON, WHOLE, Health, HoldState, Job, RunningAction, do_nothing
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import part_table as protocol
 
@@ -385,6 +385,8 @@ class Supervisor:
         self._action_published_for = ""
         """The :attr:`record_id` at the last report, if that had a slow action."""
         self.now_s = 0.0
+        self.hold_states: Collection[HoldState] = ()
+        """Those of the declared holds at the last probe, if all parts were running."""
 
     def assign(self, service: Service, job: Job) -> None:
         """Follow the service's parts. Those whose settings at a start are the same keep their states."""
@@ -432,7 +434,12 @@ class Supervisor:
     def is_self_reporting(self) -> bool:
         """Whether the service can fail only by the exit of a main process."""
         has_processes = all(part.last_seen.list_main_pids() for part in self.parts)
-        return has_processes and self.service.works_while_alive and not self.list_checks()
+        return has_processes and self.service.works_while_alive and not (self.list_checks() or self.hold_states)
+
+    @property
+    def has_active_holds(self) -> bool:
+        """Whether the declared holds show that the service works, even without a process."""
+        return {*self.hold_states} == {HoldState.ACTIVE}
 
     @property
     def is_repairable(self) -> bool:
@@ -595,7 +602,7 @@ class Supervisor:
         for part in self.parts:
             if not self.explain_unhealthy(part.name) and (health := part.describe()):
                 states[part.name] = health
-            elif Unmonitored() in part.last_seen.observations and WHOLE not in states:
+            elif Unmonitored() in part.last_seen.observations and not (WHOLE in states or self.has_active_holds):
                 states.setdefault(part.name, Health(checks.UNMONITORED))
             if (action := part.slow_action) and part.name in states:
                 states[part.name] = replace(states[part.name], action=action)

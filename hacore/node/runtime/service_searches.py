@@ -21,7 +21,8 @@ from hacore.core.protocol.requests import FindCopies, FindServices, Job, Outcome
 from hacore.linux.tasks import Task, TaskRunner, start_all
 from hacore.node.reports.collectors import make_problem
 from hacore.node.runtime.workers import Workers
-from hacore.services.execution import CancelledError, OperationThread, helper_process, raise_if_cancelled
+from hacore.services.engines import run_stop_command
+from hacore.services.execution import CancelledError, OperationThread, raise_if_cancelled
 from hacore.services.local_host import LocalHost
 
 
@@ -51,20 +52,16 @@ class ServiceFinder:
 
 
 CANCEL_POLL_S = 0.1
-ENGINE_TIMEOUT_S = 120.0
 NO_NODE = "_none"
 """Stands for a node that has never started anything."""
 
 
 class CopyFinder(CopySearch):
-    """Answers :class:`FindCopies` and :class:`StopCopy`. ``wake`` is set when the LRM must act on an outcome.
-
-    ``shares_machine``: other nodes run on this machine, as in a local cluster.
-    """
+    """Answers :class:`FindCopies` and :class:`StopCopy`. ``wake`` is set when the LRM must act on an outcome."""
 
     def __init__(self, workers: Workers, wake: threading.Event, *, shares_machine: bool) -> None:
-        super().__init__(workers)
-        self.workers, self.shares_machine = workers, shares_machine
+        super().__init__(workers, shares_machine=shares_machine)
+        self.workers = workers
         self._turns = threading.Semaphore(MAX_PROBES)
         # Other outcomes wait for the next round, because each further round would write to the store.
         self._tasks = TaskRunner[Outcome](wake, lambda outcome: outcome.code not in {"absent", "unknown"})
@@ -86,8 +83,7 @@ class CopyFinder(CopySearch):
 
         def work() -> Outcome:
             code = operate()
-            members = tuple(sorted(self._found[job.sid] - {job.sid}))
-            return Outcome(job.request_id, job.sid, code, copied_members=members)
+            return Outcome(job.request_id, job.sid, code, copied_members=self.list_findings(job.sid))
 
         def fail(error: BaseException) -> Outcome:
             problem = None if isinstance(error, CancelledError) else make_problem(error)
@@ -102,7 +98,7 @@ class CopyFinder(CopySearch):
             raise_if_cancelled()
         try:
             raise_if_cancelled()
-            return "running" if self.list_copies(job, own) else "absent"
+            return "running" if self.has_copy(job, own) else "absent"
         finally:
             self._turns.release()
 
@@ -118,7 +114,7 @@ class CopyFinder(CopySearch):
 
     def stop_revived(self, job: Job, part: Part) -> None:
         for command in self._list_stop_commands(job, part):
-            helper_process.run(part.sid, command, ENGINE_TIMEOUT_S)  # the next probe shows the result
+            run_stop_command(part.sid, command)
 
     def _list_stop_commands(self, job: Job, part: Part) -> Sequence[Sequence[str]]:
         """Return the commands that stop what another starter has started."""

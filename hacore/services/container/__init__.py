@@ -113,7 +113,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
     def describe_uses(sid: str, config: Config) -> Uses:
         """Return the name of the container or project, and the Compose file."""
         files = [os.path.normpath(str(config["compose"]))] if "compose" in config else []
-        return Uses([f"the container {sid.partition(':')[2]}", *files])
+        return Uses([f"the container {sid.partition(':')[2]}", *files], holds=[sid])
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""

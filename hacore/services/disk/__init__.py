@@ -68,7 +68,8 @@ class DiskDriver(Inspectable, Killable):
         """Return the disk, as the OCF agents for it name that."""
         device, directory = _parse(sid, config)
         exclusive = [name_disk(device)]
-        return Uses(exclusive, [sid, *exclusive, f"mount:{directory}"])
+        hold = f"mount:{directory}"
+        return Uses(exclusive, [sid, *exclusive, hold], [hold])
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         return Containment(True, "the kernel shows whether its disk is released")

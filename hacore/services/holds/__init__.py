@@ -36,6 +36,11 @@ def check_starters(names: Collection[str]) -> Starters:
     return Starters.join(kind.check_starters(of_kind) for kind, of_kind in _group_by_kind(names).items())
 
 
+def get_kind(name: str) -> HoldKind:
+    """Return the kind of a declared hold."""
+    return KINDS[name.partition(":")[0]]
+
+
 def _group_by_kind(names: Collection[str]) -> dict[HoldKind, list[str]]:
     """Return the names by their kind. A side effect that cannot be declared, such as a user's workload, has none."""
     groups = defaultdict[HoldKind, list[str]](list)

@@ -6,12 +6,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
-from hacore.core.operations.driver import Starters
+from hacore.core.operations.driver import ServiceError, Starters
 
 
 class HoldKind(ABC):
-    """Observes the holds of one kind, whose names are ``KIND:WHAT``. It never mounts, activates or writes.
+    """Observes the holds of one kind, whose names are ``KIND:WHAT``. It never mounts or activates one.
 
     Its methods may raise OSError and :class:`ServiceError`. The answer is then unknown, which never counts as absent.
     """
@@ -19,6 +20,30 @@ class HoldKind(ABC):
     @abstractmethod
     def find_active(self, names: Collection[str]) -> Mapping[str, Leftover | Unknown]:
         """Return those of the holds that are active on this node, or may be."""
+
+    def is_evident(self, name: str) -> bool:
+        """Whether a cheap look shows the hold. Each search for second copies asks that, so it should run no program."""
+        return isinstance(self.find_active([name]).get(name), Leftover)
+
+    def observe_activity(self, name: str, _seen: Collection[str], _since_s: float, /) -> Activity | Unknown:
+        """Return what is active of a hold whose service runs here. Each probe asks that, so it should be cheap, too.
+
+        The further arguments are the pieces that were active at the last probe, and when the service was started.
+        """
+        if self.is_evident(name):
+            return Activity((name,))
+        found = self.find_active([name]).get(name)
+        if isinstance(found, Unknown):
+            return found
+        return Activity((name,)) if found else Activity()
+
+    def is_shareable(self, _name: str, /) -> bool:
+        """Whether many nodes may have this hold, which is active here."""
+        return False
+
+    def stop_copy(self, name: str) -> None:
+        """End a hold whose service belongs on another node, if nothing else on this node can depend on it."""
+        raise ServiceError(f"hacore does not end {name}, because other programs on that node may use it")
 
     def check_starters(self, _names: Collection[str], /) -> Starters:
         """Search for anything but hacore that would activate these holds here."""

@@ -7,6 +7,7 @@ import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.operations.driver import MissingDeviceError
 from hacore.linux import process_search, procfs
@@ -20,6 +21,9 @@ from hacore.services.workloads import printable
 
 _BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
 """How the agent Filesystem is told the id or label of a disk."""
+_ON_FILE_SERVERS = "9p beegfs ceph cifs lustre nfs nfs4 smb3 virtiofs fuse.ceph-fuse fuse.glusterfs fuse.sshfs"
+NETWORK_FILESYSTEMS = frozenset(f"{_ON_FILE_SERVERS} gfs2 ocfs2".split())
+"""The types that many nodes may mount at once. Other file systems of FUSE may be on a disk."""
 
 
 class MountKind(HoldKind):
@@ -31,6 +35,22 @@ class MountKind(HoldKind):
             if users := process_search.describe_mount_users(name.partition(":")[2]):
                 held[name] = Leftover(f"it still holds {name}, which is in use by {users}")
         return held
+
+    def is_evident(self, name: str) -> bool:
+        return any(mount.filesystem != "autofs" for mount in _list_own_mounts_on(name))
+
+    def observe_activity(self, name: str, seen: Collection[str], since_s: float, /) -> Activity | Unknown:
+        if _list_own_mounts_on(name):  # an automounter ends an idle mount, and repeats it at the next access
+            return Activity((name,))
+        return super().observe_activity(name, seen, since_s)
+
+    def is_shareable(self, name: str, /) -> bool:
+        mounts = [mount for mount in _list_own_mounts_on(name) if mount.filesystem != "autofs"]
+        return bool(mounts) and all(mount.filesystem in NETWORK_FILESYSTEMS for mount in mounts)
+
+
+def _list_own_mounts_on(name: str) -> list[procfs.Mount]:
+    return [mount for mount in procfs.read_own_mounts() if f"mount:{printable(mount.point)}" == name]
 
 
 class MountHold(Hold):

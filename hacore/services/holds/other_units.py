@@ -6,11 +6,11 @@ from collections.abc import Collection, Mapping
 
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.services.holds.kind import HoldKind, select_present
-from hacore.services.workloads import list_workloads, name_workloads
+from hacore.services.workloads import list_units_and_guests
 
 
 class UnitKind(HoldKind):
     """Names are ``unit:NAME.service`` or ``unit:NAME.scope``. Such a hold is active while it has processes."""
 
     def find_active(self, names: Collection[str]) -> Mapping[str, Leftover | Unknown]:
-        return select_present(names, name_workloads(list_workloads()))
+        return select_present(names, list_units_and_guests())

@@ -85,7 +85,7 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
         guest = LibvirtGuest(sid, config)
-        return Uses([f"the guest {guest.name}", normpath(guest.file)])
+        return Uses([f"the guest {guest.name}", normpath(guest.file)], holds=[f"guest:{guest.name}"])
 
     # ------------------------------------------------------------------------------------------------------ observing
 

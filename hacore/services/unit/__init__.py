@@ -42,6 +42,7 @@ from hacore.core.evidence.units import (
     list_needed,
     list_unbound,
     outlives_processes,
+    record_lost_hold,
     record_stop_failure,
     record_stop_progress,
     record_stop_request,
@@ -144,7 +145,8 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
         """Return the unit's name, and for a timer also that of its job."""
-        return Uses([name for name in (unit_name(sid, config), _name_job(sid, config)) if name])
+        names = [name for name in (unit_name(sid, config), _name_job(sid, config)) if name]
+        return Uses(names, holds=[f"unit:{name}" for name in names])
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the unit and its parts."""
@@ -254,6 +256,10 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             unit_hold.hold(sid, _list_holdable(self._open(sid, config).read()))
         except (ServiceError, OSError) as problem:  # the unit runs as well without it
             self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": observe_error(sid, problem).text}))
+
+    def record_crash(self, sid: str, config: Config) -> None:
+        reader = self._open(sid, config)
+        reader.remember(reader.read(), record_lost_hold)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Stop the units with systemd, and kill their remaining processes after the timeout."""

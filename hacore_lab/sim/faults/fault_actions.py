@@ -34,6 +34,15 @@ EXTRA_SIDS = ("ct:8", "unit:9.timer")
 QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
 
 
+def _can_hold(sid: str) -> bool:
+    """Whether a fault may give the service a container. Others move live, or by hand without a command's checks."""
+    return sid.startswith(("ct:", "group:")) and sid not in EXTRA_SIDS
+
+
+def _misspell(sid: str) -> str:
+    return f"container:typo-{sid.partition(':')[2]}"
+
+
 class FaultActions(RealState):
     """Injects faults. ``actions`` has one for each kind."""
 
@@ -69,6 +78,10 @@ class FaultActions(RealState):
             "unstoppable": self._block_stops_for_good,
             "unrelated_mount": self._mount_during_start,
             "leak": self._leak_container,
+            "dead_container": self._crash_container,
+            "container_copy": self._copy_container,
+            "silent_engine": self._silence_engine,
+            "wrong_hold": self._declare_wrong_hold,
             "stalled_move": self._stall_move,
             "cancel_move": lambda: self._give_command(f"cancel-move {self._pick_sid()}"),
             "missing_image": lambda: self.remove_image(self._pick_node(), self._pick_sid()),
@@ -126,6 +139,10 @@ class FaultActions(RealState):
                 node.is_defective = False
                 node.has_watchdog = True
                 node.repair()
+        for sid, resource in self.resources.items():
+            if _misspell(sid) in resource.holds:
+                resource.holds.remove(_misspell(sid))
+                self.configure(sid, resource)
         for sid in [*services.leaking]:
             self.sim.end_leak(sid)
         for name in sorted(dict(services.missing_images)):
@@ -195,17 +212,66 @@ class FaultActions(RealState):
         """Let the starts of a service create a container that nothing ends. Every second one is declared."""
         sid = self._pick_sid()
         container = f"container:{self.sim.next_number()}"
-        # An operator removes and moves the others without the checks of a command.
-        if not sid.startswith(("ct:", "group:")) or sid in EXTRA_SIDS or sid in self.services.leaking:
+        if not _can_hold(sid) or sid in self.services.leaking:
             return ""
-        self.services.leaking[sid] = container
         self.has_lasting_faults = True
-        if self._flip_coin():
+        if self._flip_coin() and sid not in self.services.containers:
+            self.services.leaking[sid] = container
             return f"each start of {sid} leaves {container}"
-        resource = self.resources[sid]
-        resource.holds = [container]
-        self.configure(sid, resource)
+        container = self.services.leaking[sid] = self.give_container(sid)
         return f"each start of {sid} leaves {container}, which it has declared"
+
+    def give_container(self, sid: str) -> str:
+        """Return the declared container of a service. A service that has none gets one, as if it had always had it."""
+        if sid not in self.services.containers:
+            container = self.services.containers[sid] = f"container:{self.sim.next_number()}"
+            for name in self.find_nodes(sid):
+                if list_parts(sid)[-1] in self.services.running_parts(name, sid):
+                    self.nodes[name].side_effects.present[container] = sid
+            self._declare(sid, container)
+        return self.services.containers[sid]
+
+    def _declare(self, sid: str, hold: str) -> None:
+        resource = self.resources[sid]
+        resource.holds = sorted({*resource.holds, hold})
+        self.configure(sid, resource)
+
+    def _crash_container(self) -> str:
+        sid = self._pick_sid()
+        return self.crash_container(sid) if _can_hold(sid) else ""
+
+    def crash_container(self, sid: str) -> str:
+        """Let the container of a service end, while its processes keep running."""
+        container = self.give_container(sid)
+        for name in self.find_nodes(sid):
+            effects = self.nodes[name].side_effects
+            if effects.present.pop(container, None):
+                effects.crashed.add(container)
+        return f"{container} of {sid} crashes"
+
+    def _copy_container(self) -> str:
+        node = self._draw_node()
+        sid = self._pick_sid()
+        if not (_can_hold(sid) and node.powered) or sid in node.running:
+            return ""
+        container = self.give_container(sid)
+        node.side_effects.present.setdefault(container, "")
+        return f"{container} of {sid} is started on {node.name} by hand"
+
+    def _silence_engine(self) -> str:
+        node = self._draw_node()
+        duration_s = self.rng.uniform(1, 30)
+        node.side_effects.is_engine_silent = True
+        self.sim.schedule(duration_s, setattr, node.side_effects, "is_engine_silent", False)
+        return f"the engine of {node.name} does not answer for {duration_s:.2f} s"
+
+    def _declare_wrong_hold(self) -> str:
+        sid = self._pick_sid()
+        if not _can_hold(sid):
+            return ""
+        self._declare(sid, _misspell(sid))
+        self.has_lasting_faults = True
+        return f"{sid} declares {_misspell(sid)}, which does not exist"
 
     def _disable_node(self, inject: Callable[[str], str]) -> str:
         """Inject a lasting fault, unless it would hit the last healthy node."""

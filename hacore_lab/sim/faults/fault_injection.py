@@ -349,6 +349,10 @@ class FaultInjector(GuestFaults):
                 return f"{sid} is {state} and runs on {self.find_nodes(sid)}"
             if copies := [name for name, node in self.nodes.items() if sid in node.copies]:
                 return f"{sid} has a second copy on {copies}"
+            if container := self.services.containers.get(sid):
+                places = [name for name, node in self.nodes.items() if container in node.side_effects.present]
+                if places != self.find_nodes(sid):
+                    return f"{sid} runs on {self.find_nodes(sid)}, and its container on {places}"
         if outdated := self.sim.list_outdated_timings():
             return f"{outdated} use an old timing"
         states = {name: it for name, it in self.status.get("nodes", {}).items() if name in self.node_names}

@@ -370,6 +370,7 @@ class OperationChecker(TruthChecker):
             WarningCode.MOVE_FAILED: fails_to_end,
             WarningCode.LAST_FAILURE: fails_to_end and view.services[sid].state == "migrate",
             WarningCode.SIDE_EFFECT: bool(node.side_effects.present) or not node.powered,
+            WarningCode.HOLD_MISSING: not node.powered,
         }.get(code, False)
 
     def _must_spare(self, view: ClusterView, sid: str, others: Collection[Node]) -> bool:
@@ -559,6 +560,8 @@ class OperationChecker(TruthChecker):
         node = worker.node.name
         is_silent = self.find_symptoms(node, job.sid, "monitor") - {"fails"}  # that counts as a failure
         if job.state != "watch" or job.restart or job.sid in self.services.hidden or is_silent:
+            return False
+        if self.has_lost_container(node, job.sid):
             return False
         checks = worker.root.supervision.health.report(job.sid).values()
         return not self.list_missing_parts(node, job.sid) and all(check.state != "unhealthy" for check in checks)

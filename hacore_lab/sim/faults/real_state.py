@@ -57,6 +57,10 @@ class RealState(Operator):
         running = self.services.running_parts(node, sid)
         return [part for part in list_parts(sid) if part not in running]
 
+    def has_lost_container(self, node: str, sid: str) -> bool:
+        """Whether the declared container of the service has crashed there, and no stop has followed."""
+        return self.services.containers.get(sid) in self.nodes[node].side_effects.crashed
+
     def is_up(self, sid: str) -> bool:
         """Whether all parts of the service run."""
         return any(not self.list_missing_parts(node, sid) for node in self.find_nodes(sid))
@@ -89,7 +93,7 @@ class RealState(Operator):
         node = self.nodes[name]
         is_busy = services.is_locked(sid) or (name, sid) in services.upgrades or (name, sid) in services.stopped_timers
         is_obscured = sid in services.hidden | services.unresponsive | services.hanging | node.hanging
-        has_fault = bool(self.find_symptoms(name, sid, "monitor", "start", "stop"))
+        has_fault = self.find_symptoms(name, sid, "monitor", "start", "stop") or self.has_lost_container(name, sid)
         return self.is_healthy(node) and not (is_busy or is_obscured or has_fault)
 
     def count_calls(self, verb: str, sid: str, part: str = "") -> int:

@@ -179,6 +179,8 @@ class TruthChecker(RealState):
             yield Untruth(sid, f"{sid} is shown as running on {name}, which has booted since", patience=0)
         elif missing := self.list_missing_parts(name, sid):
             yield Untruth(sid, f"{sid} is shown as running on {name}, but {missing} does not run there")
+        elif self.has_lost_container(name, sid) and not self.nodes[name].side_effects.is_engine_silent:
+            yield Untruth(sid, f"{sid} is shown as running on {name}, but its container has crashed")
         for member in service.members:
             if member.state in ({"stopped", "waiting"} if member.id in running else {"running"}):
                 yield Untruth(sid, f"{member.id} of {sid} is shown as {member.state}, but these members run: {running}")

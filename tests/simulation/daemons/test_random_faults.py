@@ -146,6 +146,11 @@ MIXES: dict[str, tuple[int, Mapping[str, str], tuple[str, ...]]] = {
         SERVICES,
         ("leak", "unrelated_mount", "crash", "relocate", "maintenance", "shutdown", "request", "cut", "kill"),
     ),
+    "holds": (
+        4,
+        SERVICES,
+        ("dead_container", "container_copy", "silent_engine", "wrong_hold", "relocate", "power", "shutdown", "kill"),
+    ),
 }
 """For each feature: the number of seeds, the services, and its kinds of faults among others."""
 

@@ -164,6 +164,7 @@ def move_before_the_warning() -> None:
 def declare_after_the_stop() -> None:
     cluster = LeakingCluster()
     cluster.stop(APP)
+    cluster.nodes["n1"].side_effects.is_engine_silent = True  # otherwise the search for copies would end the container
     cluster.configure(APP, Resource("n1", "stopped", holds=[CONTAINER]))
     cluster.give(f"relocate {APP} n2", 10)
     cluster.request(APP, "started")

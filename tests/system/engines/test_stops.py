@@ -88,7 +88,13 @@ def test_container_of_a_script_keeps_its_service_running_on_the_node(cluster: En
         machine.write_project("app")
         machine.write("/srv/app/run", "cd /srv/app; docker compose $1")
         machine.write_unit("app", ONESHOT, "ExecStart=sh /srv/app/run 'up -d'", "ExecStop=sh /srv/app/run down")
-    start(cluster, "unit:app")
+    for machine in cluster.both:
+        machine.run_ok("sed -i \"s/restart: 'no'/restart: on-failure/\" /srv/app/docker-compose.yml")
+    with expect_error(ErrorKind.FAILED, quote("restart policy") + " on-failure", "set unit:app --holds container:app"):
+        cluster.a.operator.add("unit:app", node="a")
+    for machine in cluster.both:
+        machine.run_ok("sed -i \"s/restart: on-failure/restart: 'no'/\" /srv/app/docker-compose.yml")
+    cluster.a.run_ok("docker update --restart=no app-web-1")
     cluster.wait_for_warning(cluster.b, WarningCode.SIDE_EFFECT, "unit:app", "hacore node dismiss container:app")
     with expect_error(ErrorKind.REFUSED, quote("may belong to it")):
         cluster.b.operator.move("unit:app", "b")

@@ -138,6 +138,24 @@ def test_side_effect_of_a_script_keeps_its_service_on_the_node(machine: UnitMach
     assert not list_warnings(service)
 
 
+@pytest.mark.parametrize("name", SIDE_EFFECTS)
+def test_end_of_a_declared_side_effect_is_a_failure(machine: UnitMachine, name: str) -> None:
+    """The stop command fails, because nothing is left for it to end."""
+    cause, end = SIDE_EFFECTS[name]
+    machine.write_file("/run/script", cause)
+    machine.write_unit(
+        "it.service", "Type=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh /run/script\nExecStop=/bin/false"
+    )
+    service = machine.open("unit:it", {"holds": [name]})
+    assert service("watch_holds") == "missing"
+    service.start()
+    assert service("watch_holds") == "active"
+    machine.run_shell(end)
+    assert service("watch_holds") == f"it has lost {name}"
+    service.stop(20)
+    assert not service.probe()
+
+
 def test_local_mounts_and_workloads_of_users_are_no_warning(machine: UnitMachine) -> None:
     """The start has not ended for hacore until the next probe."""
     service = start_command(machine)

@@ -2,7 +2,7 @@
 
 const TONES = {
   good: ["online", "running", "reachable"],
-  warning: ["unknown", "starting", "stopping", "moving", "waiting", "draining", "drained"],
+  warning: ["unknown", "unmonitored", "starting", "stopping", "moving", "waiting", "draining", "drained"],
   error: ["FAILED", "offline", "being fenced", "faulty", "unreachable"],
 };
 

@@ -91,7 +91,7 @@ class _UnownedFilter(NodeFilter):
         for companion in placement.rules.companions(sid):
             found = placement.unowned.get(companion)
             if found and record and record.node == found.node != node and record.state not in FENCED_STATES:
-                return f"{found.describe(companion)}; {found.advice}"
+                return f"{found.describe(companion)}; {found.advise(companion)}"
         return ""
 
     def applies_to(self, placement: Placement, sid: str) -> object:

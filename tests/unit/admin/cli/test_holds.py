@@ -4,11 +4,23 @@ import shlex
 from pathlib import Path
 
 import pytest
+from click.testing import Result
 
+from hacore.admin.api import hold_confirmation
+from hacore.admin.api.status_reader import build_status
 from hacore.admin.cli.service_commands import Dismissal
+from hacore.admin.cli.status_text import judge_for_plugin
+from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.admin.explain.vocabulary import ServiceState
+from hacore.admin.explain.why import explain
+from hacore.core.documents.checks import UNMONITORED
 from hacore.core.documents.node_reports import AUTOSTART_REPORT
-from hacore.core.documents.schema import STATUS
+from hacore.core.documents.schema import STATUS, resources_of
+from hacore.core.protocol.reasons import Cause, Reason
+from hacore.core.protocol.requests import WHOLE, Health, HoldsReport, HoldState, do_nothing
+from hacore.node.history.cluster_history import ClusterHistory
 from hacore.services.engines import ListedContainer
+from tests.support.condition_examples import with_health
 from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_report, resource
 from tests.unit.admin.cli.transcript import compare_with_golden
@@ -123,6 +135,29 @@ def test_two_services_cannot_hold_the_same_thing(cluster: FakeCluster, hold: str
     assert f"{WEB} holds {hold}" in cluster.run_refused(f"set {DB} --holds", hold)
 
 
+TYPES = {
+    "container:web": "container:web --set image=nginx",
+    "container:shop": "ocf:app --set agent=heartbeat:docker-compose --set parameters.dirpath=/srv/shop",
+    "address:192.0.2.7": "ocf:vip --set agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7",
+    "address:192.0.2.8": "ip:web --set ip=192.0.2.8/24",
+    "mount:/srv": "ocf:disk --set agent=heartbeat:Filesystem --set parameters.device=UUID=1 "
+    "--set parameters.directory=/srv --set parameters.fstype=ext4",
+    "guest:db": "libvirt:db --set file=/srv/db.xml",
+    "unit:db.service": "unit:db",
+}
+
+
+@pytest.mark.parametrize("hold", TYPES)
+def test_service_cannot_declare_what_the_type_of_another_manages(cluster: FakeCluster, hold: str) -> None:
+    cluster.mark_updated()
+    with cluster.replace_sleep(do_nothing):
+        cluster.run_ok(f"add {WEB} --command ./run --holds {hold}")
+        assert f"{WEB} holds {hold}" in cluster.run_refused(f"add {TYPES[hold]}")
+        cluster.run_ok(f"set {WEB} --holds nothing")
+        cluster.run_ok(f"add {TYPES[hold]}")
+        assert f"manages {hold} already" in cluster.run_refused(f"set {WEB} --holds {hold}")
+
+
 def test_holder_that_is_added_meanwhile_is_found(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     def add_rival(*_: object) -> None:
         cluster.put(RESOURCES, {DB: resource("node2", holds=[MOUNT])})
@@ -224,3 +259,85 @@ def test_container_that_starts_at_boot_is_no_warning_without_a_command_or_a_unit
     publish_autostart(cluster, "node1", "container:wiki")
     assert "container:wiki" not in cluster.run("status").output
     assert "no warning names" in cluster.run_refused("node dismiss container:wiki")
+
+
+# ------------------------------------------------------------------------------ what the running service really has
+
+SHOP = "container:shop"
+POLICY = Reason(Cause.OTHER, "", "the container shop-web-1 has the restart policy always", advice="remove that setting")
+
+
+def report_shop(state: HoldState, *, is_adopted: bool = True) -> dict[str, HoldsReport]:
+    return {WEB: HoldsReport({SHOP: state}, is_adopted)}
+
+
+def change_holds(cluster: FakeCluster, command: str) -> Result:
+    """Declare SHOP with `set` or `apply`, and wait for the result."""
+    if command == "apply":
+        file = cluster.write_file(f'[services."{WEB}"]\ncommand = "exec sleep 1000"\nholds = ["{SHOP}"]\n')
+        return cluster.run("apply --timeout 100", file)
+    if WEB in (cluster.resources or {}):
+        return cluster.run(f"set {WEB} --holds {SHOP} --comment new --timeout 100")
+    return cluster.run(f"add {WEB} --node node1 --command ./run --holds {SHOP} --timeout 100")
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+@pytest.mark.parametrize("command", ["add or set", "apply"])
+@pytest.mark.parametrize("state", [HoldState.MISSING, HoldState.ACTIVE, HoldState.UNKNOWN])
+def test_hold_that_the_running_service_lacks_is_refused(
+    cluster: FakeCluster, state: HoldState, command: str, is_new: bool
+) -> None:
+    cluster.mark_updated()
+    cluster.put(RESOURCES, {} if is_new else {WEB: resource("node1")})
+    before = resources_of(cluster.snapshot())
+    with cluster.run_master(holds=report_shop(state)):
+        result = change_holds(cluster, command)
+    if state is HoldState.MISSING:
+        assert result.exit_code == 1
+        assert f"without {SHOP}" in " ".join(result.output.split())
+        assert resources_of(cluster.snapshot()) == before
+    else:
+        assert result.exit_code == 0, result.output
+        assert cluster.resources[WEB]["holds"] == [SHOP]
+        assert "proposed_holds" not in cluster.resources[WEB]
+
+
+def test_add_fails_if_the_start_does_not_create_the_hold(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hold_confirmation, "LATE_HOLD_S", 0.0)
+    with cluster.run_master(holds=report_shop(HoldState.MISSING, is_adopted=False)):
+        result = change_holds(cluster, "add")
+    assert result.exit_code == 1
+    assert f"was never seen to have {SHOP}" in " ".join(result.output.split())
+    assert WEB in cluster.resources
+
+
+def test_add_fails_with_the_complete_declaration_of_what_its_start_has_created(cluster: FakeCluster) -> None:
+    holds = {WEB: HoldsReport({"mount:/srv": HoldState.ACTIVE, "container:typo": HoldState.MISSING}, starter=POLICY)}
+    with cluster.run_master(side_effects={WEB: [SHOP]}, holds=holds):
+        result = cluster.run(f"add {WEB} --command ./run --holds mount:/srv --holds container:typo --timeout 100")
+    text = " ".join(result.output.split())
+    assert result.exit_code == 1
+    assert POLICY.text in text
+    assert f"{POLICY.advice}; then run `hacore set {WEB} --holds mount:/srv --holds {SHOP}`" in text
+
+
+def test_stored_service_whose_hold_was_never_seen_cannot_move_until_that_is_corrected(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {WEB: resource("node1", holds=[SHOP])})
+    with cluster.run_master():
+        cluster.run_round(holds=report_shop(HoldState.MISSING))
+        assert cluster.list_warnings("hold_missing").keys() == {WEB}
+        assert f"`hacore set {WEB} --holds NAME`" in cluster.run_refused(f"move {WEB} node2")
+        cluster.run_ok(f"set {WEB} --holds nothing")
+        cluster.run_ok(f"move {WEB} node2")
+
+
+def test_service_without_evidence_of_life_is_not_called_running(cluster: FakeCluster) -> None:
+    health = {str(number): {WHOLE: Health(UNMONITORED)} for number in range(20)}
+    with cluster.run_master(health=health):
+        assert "nothing shows whether it works" in cluster.run_flat(f"add {WEB} --command ./run --timeout 100")
+    view = with_health(UNMONITORED).build_view()
+    status = build_status(view)
+    assert (status.service_states[WEB], status.summary.running) == (ServiceState.UNMONITORED, 0)
+    assert judge_for_plugin(status, WEB)[0] == "WARNING"
+    assert "running" not in explain(view, ClusterHistory(), WEB).text
+    assert ("hacore_service_running", [WEB], 0) in list_state_samples(view)

@@ -9,6 +9,7 @@ from typing import Any
 from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.documents.checks import CheckResult
 from hacore.core.evidence.health import HealthTracker, Monitor
+from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Observations, PendingWrites, Report, Unknown
 from hacore.core.evidence.side_effects import Footprint
 from hacore.core.operations.driver import Claiming, Config, Lockable, Migratable, Part, ServiceError, Starters
@@ -63,8 +64,13 @@ class SideEffects:
 
     def __init__(self) -> None:
         self.held: dict[str, Leftover | Unknown] = {}
-        self.read = lambda _: Footprint()
-        self.write = lambda *_: None
+        self.activities: dict[str, Activity | Unknown] = {}
+        self.footprints: dict[str, Footprint] = {}
+        self.read = lambda part: self.footprints.get(part.sid, Footprint())
+        self.write = lambda part, footprint: self.footprints.update({part.sid: footprint})
+        self.read_all = self.footprints.values
+        self.list_shareable = lambda _: ()
+        self.observe_activity = lambda name, *_: self.activities.get(name, Activity())
         self.find_held = lambda names: {name: self.held[name] for name in names if name in self.held}
 
 
@@ -226,6 +232,9 @@ class ScriptedNode:
     def list_parts(self, sid: str, config: Config) -> list[Part]:
         return [Part(f"ocf:{name}", config.get(name, {})) for name in config.get("members", ())] or [Part(sid, config)]
 
+    def list_exclusive_uses(self, sid: str, _: Config) -> list[str]:
+        return [sid]
+
     def get_driver(self, _: str) -> ScriptedNode:
         return self
 
@@ -284,6 +293,9 @@ class ScriptedNode:
 
     def claim(self, sid: str, config: Config, _: Collection[str]) -> None:
         self._call("claim", sid, config)
+
+    def record_crash(self, sid: str, config: Config) -> None:
+        self._call("excuse", sid, config)
 
     def find_lock(self, *_: object) -> Busy | None:
         return self.lock

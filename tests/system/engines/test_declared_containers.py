@@ -1,0 +1,96 @@
+"""A declared container is monitored on its service's node, and stopped on the others."""
+
+import pytest
+
+from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.vocabulary import ServiceState
+from tests.support.cluster_operator import expect_error
+from tests.support.service_handle import ServiceHandle
+from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineCluster, EngineMachine
+
+pytestmark = LAB_MARKS
+
+CALLS = "/run/engine-calls"
+
+
+def write_shop(machine: EngineMachine, **commands: str) -> None:
+    """Write the unit and the project ``shop``, with the servers web and db, a one-shot container, and these."""
+    machine.write_project("shop")
+    commands = {"web": "work shop-web", "db": "work shop-db", "init": "sleep 0", **commands}
+    lines = [f"  {name}: {{image: '{IMAGE}', command: {line}, network_mode: none}}" for name, line in commands.items()]
+    machine.write("/srv/shop/docker-compose.yml", "\n".join(["services:", *lines]))
+
+
+def start_shop(machine: EngineMachine, **commands: str) -> ServiceHandle:
+    write_shop(machine, **commands)
+    service = machine.open("unit:shop", {"holds": ["container:shop"]}).start()
+    machine.run_ok("systemctl start shop; docker wait shop-init-1")
+    return service
+
+
+def test_one_server_of_a_project_is_monitored_without_calls_of_the_engine(machine: EngineMachine) -> None:
+    service = start_shop(machine)
+    assert service("watch_holds") == "active"
+    machine.run_ok("cd /srv/shop; docker compose run --name once web test 1 = 2 || docker rm shop-init-1")
+    assert service("watch_holds") == "active"
+    machine.run_ok("pkill -STOP -x dockerd")  # a call would last until its timeout, and have no answer
+    try:
+        assert service("watch_holds") == "active"
+    finally:
+        machine.run_ok("pkill -CONT -x dockerd")
+    machine.run_ok("docker kill shop-db-1; docker wait shop-db-1; docker rm once")
+    assert service("watch_holds") == "it has lost docker/shop-db-1 of container:shop"
+    machine.run_ok("systemctl stop docker.socket docker")
+    assert service("watch_holds") == "unknown"
+    machine.run_ok("systemctl start docker")
+    service.stop(60)
+
+
+def test_server_that_crashes_before_the_first_probe_is_a_failure(machine: EngineMachine) -> None:
+    service = start_shop(machine, db="test 1 = 2")
+    machine.run_ok("docker wait shop-db-1")
+    assert service("watch_holds") == "it has lost docker/shop-db-1 of container:shop"
+    service.stop(60)
+
+
+@pytest.mark.parametrize("options", ["docker run", "podman run", "podman run --cgroups=split"])
+def test_end_of_a_single_container_is_a_failure(machine: EngineMachine, options: str) -> None:
+    engine = options.split(maxsplit=1)[0]
+    start = f"ExecStart={options} -d --rm --network none --name box {IMAGE} work box"
+    machine.write_unit("box", ONESHOT, "Delegate=yes", start, f"ExecStop={engine} stop box")
+    service = machine.open("unit:box", {"holds": ["container:box"]}).start()
+    machine.run_ok("systemctl start box")
+    assert service("watch_holds") == "active"
+    machine.run_ok(f"{engine} kill box; while {engine} inspect box; do sleep 0.2; done")
+    assert service("watch_holds") == "it has lost container:box"
+    service.stop(60)
+
+
+def test_one_container_of_the_agent_docker_compose_is_monitored(machine: EngineMachine) -> None:
+    write_shop(machine, init="work shop-init")
+    config = {"agent": "heartbeat:docker-compose", "parameters": {"dirpath": "/srv/shop"}}
+    service = machine.open("ocf:shop", config).start()
+    assert service("watch_holds") == ""
+    machine.run_ok("docker kill shop-db-1; docker wait shop-db-1")
+    assert service("watch_holds") == "it has lost docker/shop-db-1 of container:shop"
+    service.stop(60)
+
+
+def test_project_of_a_unit_runs_on_one_node_with_all_its_servers(cluster: EngineCluster) -> None:
+    for machine in cluster.both:
+        write_shop(machine)
+    cluster.a.run_ok("systemctl start shop")
+    operator = cluster.b.operator
+    with expect_error(ErrorKind.REFUSED, "container:wiki"):
+        operator.add("unit:shop", node="a", holds=["container:wiki"])
+    assert "unit:shop" not in operator.export().get("services", {})
+    operator.add("unit:shop", node="a", holds=["container:shop"])
+    cluster.wait_for_state("unit:shop", ServiceState.RUNNING)
+    with expect_error(ErrorKind.REFUSED, "container:wiki"):
+        operator.set("unit:shop", holds=["container:wiki"])
+
+    cluster.b.run_ok("cd /srv/shop; docker compose up -d")
+    cluster.a.run_ok("docker kill shop-db-1; docker wait shop-db-1")
+    cluster.wait_for_stop_of_copy("unit:shop")
+    cluster.wait_for("the restart", lambda: cluster.list_copies("shop-db") == cluster.list_copies("shop-web") == ["a"])
+    cluster.wait_for_state("unit:shop", ServiceState.RUNNING)

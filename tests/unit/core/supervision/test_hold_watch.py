@@ -1,0 +1,126 @@
+"""A worker examines the holds of its running service. Real ones are in tests/system/engines/test_hold_watch.py."""
+
+import pytest
+
+from hacore.core.evidence.hold_rules import Activity
+from hacore.core.evidence.observations import Unknown, Unmonitored
+from hacore.core.evidence.side_effects import Footprint
+from hacore.core.protocol.requests import HoldState, Outcome
+from tests.unit.core.supervision.scripted_node import PLAIN, RUNS, ScriptedNode
+
+SHOP = "container:shop"
+BOTH = Activity(("db", "web"))
+SILENT = Unknown("docker does not answer")
+
+
+def launch(activity: Activity | Unknown, *members: str) -> ScriptedNode:
+    node = ScriptedNode(*members)
+    node.side_effects.activities[SHOP] = activity
+    return node.launch(holds=(SHOP,))
+
+
+def check(node: ScriptedNode, activity: Activity | Unknown, state: str = "watch", target: str = "") -> Outcome:
+    node.side_effects.activities[SHOP] = activity
+    return node.run(state, holds=(SHOP,), target=target)
+
+
+@pytest.mark.parametrize(
+    ("activity", "failure"),
+    [
+        (Activity(), f"it has lost {SHOP}"),
+        (Activity(("db",)), f"it has lost web of {SHOP}"),
+        (Activity(("db", "web"), crashed=("worker",)), f"it has lost worker of {SHOP}"),
+        (Activity(completed=("db", "web")), f"it has lost {SHOP}"),
+    ],
+)
+def test_end_of_a_hold_is_a_failure_also_for_the_next_lrm(activity: Activity, failure: str) -> None:
+    node = launch(BOTH)
+    node.restart_lrm()
+    assert check(node, activity).code == "down"
+    assert (node.problems, node.changes) == ([f"{PLAIN}: {failure}"], "stop db")
+    assert node.calls.index("excuse db") < node.calls.index("stop db")
+
+
+@pytest.mark.parametrize(
+    "activities",
+    [
+        [Activity(("web",), completed=("db",)), Activity(("web",))],
+        [Activity(completed=("db", "web"), is_pending=True), Activity(("app",))],
+        [SILENT, BOTH],
+    ],
+    ids=["one-shot", "server after one-shot", "silent engine"],
+)
+def test_service_is_left_alone(activities: list[Activity | Unknown]) -> None:
+    node = launch(BOTH)
+    for activity in activities:
+        outcome = check(node, activity)
+        assert (outcome.code, node.changes, outcome.holds.missing) == ("success", "", [])
+
+
+def test_end_during_an_outage_of_the_engine_counts_afterwards() -> None:
+    node = launch(BOTH)
+    assert [check(node, activity).code for activity in (SILENT, Activity(("db",)))] == ["success", "down"]
+
+
+def test_hold_that_was_never_seen_restarts_nothing_and_refuses_a_move() -> None:
+    node = launch(Activity())
+    outcome = check(node, Activity())
+    assert (outcome.code, outcome.holds.missing, outcome.holds.is_adopted) == ("success", [SHOP], False)
+    assert (check(node, Activity(), "relocate", "n2").code, node.changes) == ("ignored", "")
+    assert (check(node, BOTH, "relocate", "n2").code, node.changes) == ("success", "stop db")
+
+
+def test_each_start_may_create_its_hold_late() -> None:
+    node = launch(BOTH)
+    assert check(node, Activity()).code == "down"
+    assert check(node, Activity(), "started").code == "success"
+    assert check(node, Activity()).code == "success"
+
+
+def test_adoption_forgets_an_earlier_run() -> None:
+    node = launch(BOTH)
+    assert check(node, Activity(), "new").holds.is_adopted
+    assert (check(node, Activity()).code, node.changes) == ("success", "")
+
+
+def test_proposed_hold_has_no_effect() -> None:
+    node = ScriptedNode().launch()
+    node.side_effects.activities[SHOP] = BOTH
+    assert node.run("watch", proposed_holds=(SHOP,)).holds.states == {SHOP: HoldState.ACTIVE}
+    node.side_effects.activities.clear()
+    assert node.answer("watch", proposed_holds=(SHOP,)) == "success"
+    assert node.answer("relocate", target="n2", proposed_holds=(SHOP,)) == "success"
+
+
+def test_job_of_a_timer_has_its_holds_only_while_it_runs() -> None:
+    node = launch(BOTH, "disk", "backup.timer")
+    outcome = check(node, Activity())
+    assert (outcome.code, node.changes, outcome.holds.states) == ("success", "", {SHOP: HoldState.INTERMITTENT})
+
+
+@pytest.mark.parametrize(
+    ("activity", "states"), [(BOTH, {}), *((other, {"": "unmonitored"}) for other in (SILENT, Activity()))]
+)
+def test_only_an_active_hold_is_evidence_of_life(activity: Activity | Unknown, states: dict[str, str]) -> None:
+    node = launch(activity)
+    node.shown["db"] = [*RUNS, Unmonitored()]
+    assert (check(node, activity).code, node.states) == ("success", states)
+
+
+def test_container_of_an_agent_restarts_only_its_member_and_the_later_ones() -> None:
+    node = ScriptedNode("disk", "app", "proxy").launch()
+    node.side_effects.footprints["ocf:app"] = Footprint(managed=(SHOP,))
+    node.side_effects.activities[SHOP] = BOTH
+    assert node.work("watch") == ("success", "")
+    node.side_effects.activities[SHOP] = Activity(("db",))
+    assert node.work("watch") == ("success", "stop proxy, stop app, start app, start proxy")
+    assert "excuse app" not in node.calls
+
+
+def test_stop_command_of_another_member_is_not_excused() -> None:
+    node = launch(BOTH, "first", "app", "last")
+    for member in ("ocf:first", "ocf:app"):
+        node.side_effects.footprints[member] = Footprint(appeared=(SHOP,))
+    check(node, Activity())
+    assert [call for call in node.calls if call.startswith("excuse")] == ["excuse app"]
+    assert node.changes == "stop last, stop app, stop first"
