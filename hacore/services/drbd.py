@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import shutil
 from collections import defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias
@@ -100,6 +100,9 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
             sections = f"`on {self.node}`, `on PEER`; the host names must be the names of the nodes"
             raise StartRefusedError(f"define {_name(sid)} in /etc/drbd.d, with two sections: {sections}", sid)
         _require_safe(sid, files)
+
+    def list_prerequisite_files(self, sid: str, config: Config) -> Sequence[str]:
+        return "/sys/module/drbd", "/etc/drbd.d"
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Raise like :func:`check_files`."""

@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 from collections.abc import Mapping
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_interface
 from pathlib import Path
 
 from msgspec import Struct
 
+from hacore.core.operations.driver import NotProvisionedError
+from hacore.linux import netlink
 from hacore.services.execution.helper_process import run
 from hacore.services.holds.mount import MountHold
 
@@ -24,6 +27,8 @@ TRUE_WORDS = {"yes", "true", "1", "ja", "on"}
 """The words that agents take for true (ocf_is_true)."""
 
 Parameters = Mapping[str, str]
+
+_SEE_LINKS = "see `ip -brief link` there"
 
 
 class AddressCheck(Struct, frozen=True):
@@ -43,6 +48,23 @@ class AddressCheck(Struct, frozen=True):
         # IPaddr2 looks at only one interface, and reported an address as stopped that was up on a renamed one:
         # findings/ipaddr2-reports-stopped-while-the-address-is-up.sh.
         return " and ".join(f"{address} is configured on {link}" for link, address in self._find(sid, parameters))
+
+    def require_interface(self, sid: str, parameters: Parameters, required_link: str) -> None:
+        """Raise :class:`NotProvisionedError` if the agent would find no interface, or ``required_link`` is down."""
+        if parameters.get("network_namespace"):  # an earlier part may create it
+            return
+        named = parameters.get("nic", "").partition(":")[0]  # a label may follow
+        for name in filter(None, (named, required_link)):
+            try:
+                link = netlink.read_links()[socket.if_nametoindex(name)]
+            except OSError:
+                raise NotProvisionedError(f"the interface {name} is missing", sid, advice=_SEE_LINKS) from None
+            if name == required_link and not link.has_carrier:
+                raise NotProvisionedError(f"{name} has no link", sid, advice=_SEE_LINKS)
+        address = self.name_hold(parameters).partition(":")[2]
+        if address and not named and not _has_route(sid, address):
+            advice = "give the node an address in that subnet, or set parameters.nic"
+            raise NotProvisionedError(f"no interface is in the subnet of {address}", sid, advice=advice)
 
     def release(self, sid: str, parameters: Parameters) -> None:
         """Remove the address from all interfaces."""
@@ -99,6 +121,15 @@ def has_link(sid: str, parameters: Parameters, interface: str) -> bool:
     return any(
         interface in {link["ifname"], *link.get("altnames", ())} and "LOWER_UP" in link["flags"] for link in links
     )
+
+
+def _has_route(sid: str, address: str) -> bool:
+    """Whether the agent finds an interface for the address, by a route other than the default one."""
+    wanted = ip_address(address)
+    if any(wanted in ip_interface((own.ip, own.prefix_length)).network for own in netlink.list_all_addresses()):
+        return True
+    routes = json.loads(_run_ip(sid, {}, "-json", f"-{wanted.version}", "route", "list", "match", address))
+    return any(route["dst"] != "default" for route in routes)
 
 
 def _run_ip(sid: str, parameters: Parameters, *arguments: str) -> str:

@@ -252,9 +252,12 @@ class OcfDriver(Inspectable, Killable, Packaged):
         return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
-        """Check that the agent is installed. ``validate-all`` is not run, because it may need the service's disk."""
+        """Check the agent, and an address's interface. ``validate-all`` is not run, because it may need a disk."""
         if not (agent := locate_agent(sid, config)).exists():
             raise NotProvisionedError(f"{agent} does not exist", sid, advice="install the agent")
+        resource = _Resource(self, sid, config)
+        if isinstance(check := CHECKS.get(resource.agent), AddressCheck):
+            check.require_interface(sid, resource.list_plain_parameters(), config.get("require_link", ""))
 
     def read_details(self, sid: str, config: Config) -> Details:
         return ServiceProcesses(self.home, sid).details

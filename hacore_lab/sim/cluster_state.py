@@ -23,6 +23,7 @@ from typing import Any, TypeAlias
 
 from msgspec import Struct, field
 
+from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.schema import RESOURCES, Capacity, DynamicStats, StaticStats, Usage, member_key
 from hacore.core.protocol.requests import ABSENT, JSON, Busy, Committed, Conflict, Document, Snapshot
 from hacore_lab.sim.part_faults import PartFaults
@@ -108,6 +109,8 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """Services whose next live move makes no progress."""
     missing_images: set[Place] = set()
     """Nodes, each with a service that can neither start nor arrive there."""
+    lacks: dict[Place, Lack | str] = {}
+    """By node and service: what the node's check of the prerequisites has found."""
     unresponsive: set[str] = set()
     """Services whose manager currently hangs, so that probes get no answer."""
     on_shared_storage: set[str] = set()

@@ -124,6 +124,8 @@ class SimProcess(Struct, eq=False):
     """Outcomes of a CRM's power-offs that it has not yet collected."""
     check_results: dict[str, tuple[str, str]] = {}
     """Results of an LRM's node checks that it has not yet collected."""
+    prerequisites: object = None
+    """The report of prerequisites that an LRM has published last."""
     lease_messages: dict[str, tuple[SimProcess, int]] = {}
     """By node: sender and number of its last request or agreement, if the daemon has not yet collected it."""
     requesters: dict[str, SimProcess] = {}

@@ -29,7 +29,8 @@ from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
-from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, checked_entry
+from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, dump
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import TimingChange, timing_key
 from hacore.core.protocol.durations import Timing
@@ -427,6 +428,8 @@ class Simulator(RequestHandler):
         process.sleep = sleep
         if process.supervision.services:
             process.supervision.follow(process.machine.duties, [worker.machine.job for worker in process.node.workers])
+        if process.kind == "lrm" and process.machine.quorate:
+            self._report_prerequisites(process)
         delay_s = (sleep.until_s - self.read_clock(process.node)) / process.node.clock_rate
         self.schedule(max(0.0, delay_s), self._wake_if, process, sleep)
         if process.kind == "crm" and process.lease_messages:
@@ -437,6 +440,22 @@ class Simulator(RequestHandler):
             if document.revision > sleep.since and key.startswith(sleep.wake_on):
                 self.wake(process)
                 return
+
+    def _report_prerequisites(self, lrm: SimProcess) -> None:
+        """Publish the checks of the node, as a thread of a real LRM does after each round."""
+        node = lrm.node
+        duties = lrm.machine.duties
+        if not (duties.resources and self.can_reach_store(node)) or node.store_refuses or node.store_is_full:
+            return
+        report: dict[str, Lack | str] = {}
+        for sid, resource in duties.resources.items():
+            report[checked_entry(sid)] = str(resource.version)
+            if lack := self.services.lacks.get((node.name, sid)):
+                report[sid] = lack
+        key = PREREQUISITES_REPORT.key(node.name)
+        if report != lrm.prerequisites or key in duties.status.obsolete_entries:
+            lrm.prerequisites = report
+            self.commit(lrm, Transact({}, {key: dump(report)}))
 
     def wake(self, process: SimProcess) -> None:
         """End a process's sleep after a random delay of up to 0.05 s."""

@@ -81,6 +81,20 @@ groups:
         annotations:
           summary: "{{ $labels.service }} cannot be monitored, so its failure would not be noticed"
           description: "Run: hacore why {{ $labels.service }}"
+      - alert: HacoreStandbyNotReady
+        expr: max by (job, service, node) (hacore_standby_state{state="not ready"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} cannot fail over to {{ $labels.node }}"
+          description: "Run: hacore status {{ $labels.service }}"
+      - alert: HacoreStandbyUnknown
+        expr: max by (job, service, node) (hacore_standby_state{state="unknown"}) == 1
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "It is unknown whether {{ $labels.node }} could start {{ $labels.service }}"
+          description: "Run: hacore doctor"
       - alert: HacoreServiceFrozen
         expr: max by (job, subject) (hacore_warning{code="service_frozen"}) == 1
         for: 15m

@@ -10,6 +10,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.checks import UNMONITORED
+from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS, JobWait, dump
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
@@ -17,11 +18,13 @@ from hacore.core.manager.node_lifecycle import timing_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import WHOLE, Document, Snapshot
-from tests.unit.admin.cli.fake_cluster import NODES, make_report, resource
+from tests.unit.admin.cli.fake_cluster import NODES, make_check_report, make_report, resource
 
 WEB, NOW_S, GIB = "proc:web", 1_000_000.0, 2**30
 RUNNING = {"state": "started", "node": "node1", "request_id": "1", "running": True}
 UNANSWERED = {"running": False, "request_id": "2"}
+_DISK_REASON = Reason(Cause.OTHER, WEB, "the disk UUID=0b1c is missing", advice="connect it there")
+NO_DISK = dump(Lack(str(_DISK_REASON), detail=_DISK_REASON))
 
 
 class Example(Struct, frozen=True):
@@ -45,7 +48,7 @@ class Example(Struct, frozen=True):
     def build_documents(self) -> dict[str, Any]:
         record = {**RUNNING, **self.record}
         nodes = {**dict.fromkeys(NODES, "online"), **self.nodes}
-        return {
+        documents: dict[str, Any] = {
             MEMBERS: NODES,
             MANAGER_LOCK_KEY: Lock("node3", 1, 0, 9.0).to_document(),
             RESOURCES: {WEB: {**resource("node1"), **self.config}},
@@ -53,6 +56,10 @@ class Example(Struct, frozen=True):
             **make_report("node1", "1", **self.lrm),
             **self.documents,
         }
+        for node in NODES:
+            key = f"prerequisites/{node}"
+            documents[key] = make_check_report(documents[RESOURCES]) | self.documents.get(key, {})
+        return documents
 
     def build_view(self) -> ClusterView:
         documents = {key: Document(value, 1) for key, value in self.build_documents().items()}
@@ -231,6 +238,8 @@ EXAMPLES = {
             "config": {"members": ["ocf:a"], "a": {"agent": "heartbeat:sfex", "parameters": {"device": "/dev/sdb"}}}
         }
     ),
-    WarningCode.START_MAY_FAIL: Example({"prerequisites/node2": {WEB: "no image"}}),
+    WarningCode.START_MAY_FAIL: Example({f"prerequisites/{node}": {WEB: "timed out"} for node in NODES}),
+    WarningCode.NO_STANDBY: Example({f"prerequisites/{node}": {WEB: NO_DISK} for node in NODES[1:]}),
+    WarningCode.STANDBY_NOT_READY: Example(status={"failed_starts": {WEB: {"node2": None}}}),
 }
 LAST_TO_RUN = {agent_lock_key("node1"): {"owner": "node1", "token": 1, "peers": ["node1"]}}

@@ -29,7 +29,6 @@ from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.admin.machine.fence_devices import identify_target
 from hacore.core.documents.checks import validate_checks
-from hacore.core.documents.node_reports import describe_doubtful_start
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.rules import (
     Rule,
@@ -291,7 +290,7 @@ def check_new_service(
 ) -> tuple[Condition, ...]:
     """Return the warnings of this machine's node. Raises RefusedError if it would refuse the service."""
     from hacore.core.operations.driver import NoSuchServiceError, StartRefusedError
-    from hacore.node.reports.collectors import find_missing
+    from hacore.node.reports.prerequisites import find_lack
 
     risk = ""
     try:
@@ -303,8 +302,8 @@ def check_new_service(
         raise RefusedError(str(problem)) from None
     except ServiceError:
         pass  # the service may not be installed here, and each start checks again
-    lack = find_missing(home, node, {sid: resource.config}).get(sid)
-    doubt = describe_doubtful_start(node, lack) if lack else ""
+    lack = find_lack(home, node, sid, resource.config)
+    doubt = f"the start on {node} may fail: {lack}" if lack else ""
     texts = {WarningCode.LOCAL_DATA: risk, WarningCode.START_MAY_FAIL: doubt}
     return tuple(Condition(code, sid, text) for code, text in texts.items() if text)
 

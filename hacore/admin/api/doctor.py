@@ -27,7 +27,7 @@ from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.node.config.machine import CONFIG_NAME, ConfigError, find_exposure, has_authority, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.reports.collectors import find_missing
+from hacore.node.reports.prerequisites import check_all
 from hacore.node.runtime.joining import identify_machine
 from hacore.node.stores import Store, StoreError
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE
@@ -120,8 +120,7 @@ def _refresh_own_reports(directory: Path, node: str, view: ClusterView) -> Clust
 
     Its report of fence devices is left out, because the doctor queries them: so a repair counts at once.
     """
-    configs = {sid: resource.config for sid, resource in view.resources.items()}
-    missing = find_missing(state_path(directory, node), node, configs)
+    missing = check_all(state_path(directory, node), node, view.resources)
     reports = {PREREQUISITES_REPORT.key(node): dump(missing), DEVICES_REPORT.key(node): {}}
     return replace(view, unchecked=with_documents(view.unchecked, reports))
 

@@ -10,6 +10,7 @@ from hacore.core.documents.node_reports import Lack
 from hacore.core.errors import RefusedError
 from hacore.core.manager.placement.filters import CERTAIN_LACK, START_ORDER
 from hacore.core.manager.queries import list_managed
+from hacore.core.manager.standbys import Prospect
 from hacore.core.operations.driver import NoSuchServiceError, ServiceError
 from hacore.node.config.machine import load_config, state_path
 from hacore.services.local_host import open_service
@@ -38,21 +39,22 @@ def _check_restarts(directory: Path, draft: Draft) -> Iterator[str]:
             yield f"{refusal} the start on {record.node} would fail: {obstacle}"
         if sid in draft.redefined:  # the node's report is about the old configuration
             continue
-        failure = placement.checks.expected_failures.get(sid, {}).get(record.node)
-        if failure and failure.is_certain and sid not in placement.busy:  # the restart waits for a package upgrade
-            yield f"{refusal} the start on {record.node} would fail: {failure.reason}; {CERTAIN_LACK.advice}"
+        own = draft.before.state.placement.standbys.judge(sid, record.node)
+        # During a package upgrade, the restart waits instead.
+        if own.prospect is Prospect.CERTAIN_LACK and sid not in placement.busy:
+            yield f"{refusal} {own.describe(record.node)}; {CERTAIN_LACK.advice}"
 
 
 def _find_own_obstacle(directory: Path, draft: Draft, sid: str, node: str) -> str:
     """Return why this machine could not start the service, with the remedy; "" unless it is the service's node."""
-    from hacore.node.reports.collectors import find_missing
+    from hacore.node.reports.prerequisites import find_lack
 
     config = load_config(directory)
     if not (config.node == node or config.store.is_local):
         return ""
     home, resource = state_path(directory, node), draft.services[sid]
     if sid in draft.redefined:
-        lack = find_missing(home, node, {sid: resource.config}).get(sid)
+        lack = find_lack(home, node, sid, resource.config)
         if isinstance(lack, Lack) and not lack.has_earlier_parts:
             return f"{lack}; fix that first"
     try:  # no report shows that a unit was enabled or masked since its start

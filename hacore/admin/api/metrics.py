@@ -52,6 +52,9 @@ METRICS = {
     "hacore_service_monitored": Metric(
         "Whether the monitor and the health checks of a service in state started can be run.", "service"
     ),
+    "hacore_standby_state": Metric(
+        "Whether another online node could start a service: ready, not ready or unknown.", "service node state"
+    ),
     "hacore_unexpected_exits_total": Metric("Unexpected exits of a service on all nodes.", "service"),
     "hacore_member_running": Metric("Whether a member of a group in state started runs.", "service member"),
     "hacore_member_exits_total": Metric("Failures of a group's member while others ran.", "service member"),

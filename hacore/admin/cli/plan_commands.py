@@ -43,8 +43,8 @@ Examples:
   hacore plan node-down node1
   hacore plan failures cluster.toml --nodes 2
 
-The preview assumes that every start and stop succeeds; `hacore drill` tries that. To preview a command, such as
-`hacore move`, `hacore node drain` or `hacore apply`, give it --dry-run.
+The preview assumes that every stop succeeds, and every start on a node that is ready; `hacore drill` tries that. To
+preview a command, such as `hacore move`, `hacore node drain` or `hacore apply`, give it --dry-run.
 
 Exit codes: 0 all services survive; 1 one does not; 2 usage error.
 """
@@ -235,9 +235,10 @@ def format_plan(result: Plan, restarts: Iterable[str] = (), *, is_preview: bool 
     if not result.converged:
         effects.append(f"Services {would} keep moving, because no placement is stable")
     effects += (f"{sid} {reason}" for sid, reason in {**result.waiting, **result.stranded}.items())
+    effects += (f"{sid} has no ready standby" for sid in result.without_standby if sid not in result.stranded)
     warnings = [
         *result.warnings,
-        *(f"{sid}: {text}" for sid, text in result.doubtful_starts.items()),
+        *(f"{sid}: {text}" for sid, text in result.doubtful_starts.items() if sid not in result.stranded),
         *(f"{sid} {text}" for sid, text in result.not_apart.items()),
         *(f"rule {id_} is not followed: {it}" for id_, reasons in sorted(result.infeasible.items()) for it in reasons),
     ]

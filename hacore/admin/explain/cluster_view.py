@@ -72,6 +72,7 @@ from hacore.core.manager.queries import (
 )
 from hacore.core.manager.remedies import explain_quorum_cost
 from hacore.core.manager.round_state import RoundState
+from hacore.core.manager.standbys import Standby
 from hacore.core.manager.start_order import describe_waits
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
@@ -694,6 +695,18 @@ class ClusterView(Struct, frozen=True, dict=True):
     def shared_nodes(self) -> dict[str, str]:
         """By service: the others on its node from which it is kept apart if possible."""
         return find_shared_nodes(self.state)
+
+    @cached_property
+    def standbys(self) -> dict[str, dict[str, Standby]]:
+        """By service that should run: the verdict about each other online node that the rules allow."""
+        placement = self.state.placement
+        online = sorted(placement.online)
+        standbys = {}
+        for sid, record in self.manager.services.items():
+            if placement.is_wanted(sid):
+                others = (node for node in online if node != record.node and self.rules.allows(sid, node))
+                standbys[sid] = {node: placement.standbys.judge(sid, node) for node in others}
+        return standbys
 
     @cached_property
     def restart_blockers(self) -> dict[str, str]:

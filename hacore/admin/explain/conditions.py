@@ -28,12 +28,12 @@ from hacore.admin.explain.codes import (
 from hacore.admin.explain.etcd_conditions import IF_OWN_ETCD, check_expiry, check_votes, find_etcd_conditions
 from hacore.admin.explain.node_conditions import check_leases, check_node
 from hacore.admin.explain.service_conditions import (
-    check_prerequisites,
     check_replica,
     check_second_copy,
     check_service,
     check_side_effects,
 )
+from hacore.admin.explain.standby_conditions import check_standbys
 from hacore.admin.explain.timer_status import check_timers
 from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
 from hacore.core.documents.schema import node_names_of
@@ -60,7 +60,7 @@ def find_conditions(view: ClusterView) -> Conditions:
         yield from check_service(view, sid, service)
     yield from check_timers(view)
     yield from check_side_effects(view)
-    yield from check_prerequisites(view, node_names_of(view.snapshot))
+    yield from check_standbys(view)
     yield from check_leases(view)
     yield from _check_authority(view)
     yield from _check_lost_machines(view)

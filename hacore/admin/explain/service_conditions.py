@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable
 from itertools import filterfalse
 from math import inf
 
@@ -26,9 +25,7 @@ from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNK
 from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.documents.node_reports import (
     HANGS_REPORT,
-    PREREQUISITES_REPORT,
     describe_defects,
-    describe_doubtful_start,
     read_stable_names,
     sizes_of,
 )
@@ -574,18 +571,6 @@ def _check_unknown_holds(view: ClusterView, sid: str, service: ServiceStatus) ->
             f"it is unknown whether {sid} still has {join_names(unknown)}, so a failure would not be noticed",
             f"check that on {service.node}; for a container, start its engine",
         )
-
-
-def check_prerequisites(view: ClusterView, nodes: Iterable[str]) -> Conditions:
-    """Yield what these nodes lack for the start of a service that they may run."""
-    for node in nodes:
-        for sid, lack in PREREQUISITES_REPORT.read(view.snapshot, node).items():
-            if sid in view.resources and view.rules.allows(sid, node):
-                yield WarningCode.START_MAY_FAIL(
-                    sid,
-                    describe_doubtful_start(node, lack),
-                    f"fix that on {node}, unless the service's group provides it; or avoid {node} with a rule",
-                )
 
 
 def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:

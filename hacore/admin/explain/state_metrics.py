@@ -8,6 +8,7 @@ from typing import TypeAlias
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.vocabulary import ServiceState, find_node_state, find_service_state
+from hacore.core.manager.standbys import Readiness
 
 Samples: TypeAlias = Iterator[tuple[str, list[str], float]]
 """Each sample has the name of a metric, the values of its labels, and a value."""
@@ -36,5 +37,10 @@ def list_state_samples(view: ClusterView) -> Samples:
             yield "hacore_service_monitored", [sid], is_monitored
             for member in service.members:
                 yield "hacore_member_running", [sid, member.id], member.state == "running"
+        for standby_node, standby in view.standbys.get(sid, {}).items():
+            # A node that is stuck no longer renews its report.
+            is_outdated = standby.readiness is Readiness.READY and not view.can_work(standby_node)
+            readiness = Readiness.UNKNOWN if is_outdated else standby.readiness
+            yield "hacore_standby_state", [sid, standby_node, readiness], 1
         if service.health:
             yield "hacore_service_health", [sid, service.health], 1

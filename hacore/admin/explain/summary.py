@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.request_conditions import explain_no_power_off
-from hacore.admin.explain.service_conditions import check_prerequisites
 from hacore.admin.explain.vocabulary import ServiceState, is_outdated
 from hacore.core.documents.schema import ServiceRecord
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.placement.filters import describe_rejections
 from hacore.core.manager.placement.selection import choose_node
+from hacore.core.manager.standbys import Readiness
 from hacore.node.history.cluster_history import SERVICES, ClusterHistory
 
 
@@ -33,6 +33,13 @@ class Summary(Struct, frozen=True):
     headline: str = ""
     verdict: str = ""
     """``can_lose_node`` as a sentence; "" if the headline is the whole answer."""
+
+
+class _Loss(Struct, frozen=True):
+    """What would follow from the loss of one node. Both texts are "" if all its services would be recovered."""
+
+    obstacle: str = ""
+    doubt: str = ""
 
 
 def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
@@ -67,15 +74,22 @@ def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None,
     if view.etcd and view.etcd.has_space_alarm:
         return False, f"The cluster cannot lose {more} node: its store is full."
     doubt = _explain_unsettled(view, wanted)
-    losses = {
-        node: _explain_lost_store(view, node) or ("" if doubt else _explain_stranded(view, node)) for node in online
-    }
+    losses = {}
+    doubts = [doubt]
+    if view.votes is None:
+        doubts.append("the store's votes cannot be counted from here")
+    for node in online:
+        loss = _Loss(_explain_lost_store(view, node))
+        if not (loss.obstacle or doubt):
+            loss = _judge_recoveries(view, node)
+        losses[node] = loss.obstacle
+        doubts.append(loss.doubt)
     if needed := [node for node, reason in losses.items() if reason]:
         reason = losses[needed[0]]
         subject = f"{more} node" if needed == online and needed[1:] else " or ".join(needed)
         example = "" if len({*losses.values()} - {""}) == 1 else f"without {needed[0]}, "
         return False, f"The cluster cannot lose {subject}: {example}{reason}."
-    if doubt := doubt or next(_list_doubts(view, wanted), ""):
+    if doubt := next(filter(None, doubts), ""):
         return None, f"It is unknown whether the cluster can lose {more} node: {doubt}."
     return True, "The cluster can lose another node." if view.absent_nodes else "The cluster can lose one node."
 
@@ -91,14 +105,6 @@ def _explain_unsettled(view: ClusterView, wanted: list[str]) -> str:
     return ""
 
 
-def _list_doubts(view: ClusterView, wanted: list[str]) -> Iterator[str]:
-    if view.votes is None:
-        yield "the store's votes cannot be counted from here"
-    for warning in check_prerequisites(view, filter(view.is_online, view.nodes)):
-        if warning.subject in wanted:
-            yield f"for {warning.subject}, {warning.problem}"
-
-
 def _explain_lost_store(view: ClusterView, node: str) -> str:
     """Return why nothing would be recovered after the loss of the node; "" if that is not known to be so."""
     if not any(other != node and view.can_work(other) for other in view.nodes):
@@ -112,8 +118,12 @@ def _explain_lost_store(view: ClusterView, node: str) -> str:
     return "" if has_quorum else "the store would lose its majority"
 
 
-def _explain_stranded(view: ClusterView, node: str) -> str:
-    """Return why a service of the node would not be recovered; "" if all would.
+def _has_ready_standby(view: ClusterView, sid: str) -> bool:
+    return any(standby.readiness is Readiness.READY for standby in view.standbys.get(sid, {}).values())
+
+
+def _judge_recoveries(view: ClusterView, node: str) -> _Loss:
+    """Return whether the services of the node would be recovered.
 
     This places the services as the master would, but without its rounds, because a full plan takes too long.
     """
@@ -127,29 +137,35 @@ def _explain_stranded(view: ClusterView, node: str) -> str:
         if (service.node, service.requested) == (node, "started") and sid not in homeless
     ]
     if frozen := [sid for sid in lost if services[sid].state == "freeze"]:
-        return f"{frozen[0]} would not be recovered while hacore restarts there"
+        return _Loss(f"{frozen[0]} would not be recovered while hacore restarts there")
     budget = view.state.budget
     others = [name for name in manager.online_nodes() if name != node and name not in manager.maintenance]
     if others and all(map(view.can_work, others)) and not budget.memory:  # a service without limits fits anywhere
         limited = view.rules.affected_services, view.rules.prerequisites, manager.replicas
-        lost = [sid for sid in lost if any(sid in sids for sids in limited)]
+        lost = [sid for sid in lost if any(sid in sids for sids in limited) or not _has_ready_standby(view, sid)]
     if not lost:
-        return ""
+        return _Loss()
     records = {
         sid: replace(record, state="recovery") if record.node == node else record
         for sid, record in manager.services.items()
     }
     status = replace(manager, nodes={**manager.nodes, node: "unknown"}, services=records)
     placement = DecisionCache().placement(view.snapshot, view.rules, status, frozenset())
+    doubt = ""
     for sid in sorted(lost, key=lambda sid: (budget.rank(sid), sid)):
         if not (target := choose_node("best", sid, records[sid], placement)):
             reason = describe_rejections(placement.find_rejections(sid, placement.online))
-            return f"no other node could take {sid}; {reason}"
+            return _Loss(f"no other node could take {sid}; {reason}")
         if not view.can_work(target):
-            return f"{sid} would go to {target}, which cannot start it"
+            return _Loss(f"{sid} would go to {target}, which cannot start it")
+        standby = placement.standbys.judge(sid, target)
+        if standby.readiness is Readiness.NOT_READY:
+            return _Loss(f"{sid} would go to {target}, which is not ready for it")
+        if standby.readiness is Readiness.UNKNOWN and not doubt:
+            doubt = f"for {sid}, {standby.describe(target)}"
         placement.set_record(sid, ServiceRecord("started", target, "", running=True))
     running = (sid for sid in lost if manager.services[sid].running)  # the others wait with this node, too
-    return next(filter(None, map(placement.explain_blocked_start, running)), "")
+    return _Loss(next(filter(None, map(placement.explain_blocked_start, running)), ""), doubt)
 
 
 _FAILURE_EVENTS = ("start_failed", "service_exited", "stop_failed")

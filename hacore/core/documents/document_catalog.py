@@ -131,6 +131,7 @@ _STATUS_PARTS = (
     "crash_loops",
     "spared",
     "obsolete_entries",
+    "failed_starts",
 )
 _LRM_PARTS = (
     "results/*",
@@ -276,7 +277,7 @@ DOCUMENT_TYPES = (
     _describe_report(node_reports.DISK_REPORT, "Why the disk with the node's state may refuse writes."),
     _describe_report(node_reports.MOUNTS_REPORT, "The mounted file servers that do not answer."),
     _describe_report(node_reports.DEVICES_REPORT, "The other nodes' fence devices that fail there."),
-    _describe_report(node_reports.PREREQUISITES_REPORT, "What the node lacks for the start of services."),
+    _describe_report(node_reports.PREREQUISITES_REPORT, "The services that it has checked, and what it lacks."),
     _describe_report(node_reports.SOFTDOG_REPORT, "Whether the node has fallen back to softdog."),
     _describe_report(node_reports.AUTHORITY_REPORT, "Whether the node has the certificate authority."),
     _describe_report(

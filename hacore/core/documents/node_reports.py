@@ -178,10 +178,26 @@ class Lack(Struct, frozen=True):
     is_per_node: bool = False
     """Whether operators put it on each node, like an image. A file, in contrast, may be on a disk that moves."""
     has_earlier_parts: bool = False
-    """Whether other parts of its group start first, and so could provide it."""
+    """Whether a part of its group starts first that could provide it."""
+    detail: Reason | None = None
+    """The parts of ``reason``. Release 0.3.0 reads and writes only that text."""
 
     def __str__(self) -> str:
         return self.reason
+
+    @property
+    def is_provided(self) -> bool:
+        """Whether it is no real lack, because it is expected to appear with an earlier part."""
+        return self.has_earlier_parts and not self.is_per_node
+
+    def explain(self) -> Reason:
+        """Return the reason, also for a report that has only its text."""
+        return self.detail or Reason(Cause.OTHER, "", self.reason)
+
+
+def checked_entry(sid: str) -> str:
+    """Return the entry of a report of prerequisites that has the version of the configuration that was checked."""
+    return f"{sid}/checked"
 
 
 class Autostart(Struct, frozen=True):
@@ -226,7 +242,10 @@ DISK_NAMES_REPORT = NodeReport("disknames/", dict[str, dict[str, list[str]]], Li
 AUTOSTART_REPORT = NodeReport[list[Autostart] | None]("autostart/", list[Autostart])
 """What the engines start at boot, while the node has services that could own it: see hacore.core.documents.unowned."""
 PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str])
-"""By service: what the node lacks for a start, or why the check has had no result."""
+"""By service: what the node lacks for a start, or why the check has had no result.
+
+Only the entry that :func:`checked_entry` names shows that there was a check. Release 0.3.0 ignores that entry.
+"""
 LOAD_REPORT = NodeReport[LoadReport | None]("stats/nodes/", LoadReport)
 """The sizes and the usage of the node and its services. Figures that an operator wrote take precedence."""
 REPLICAS_REPORT = NodeReport("replica/node/", dict[str, ReplicaReport | str])
@@ -447,8 +466,3 @@ def summarize_health(parts: Mapping[str, Health]) -> Health | None:
             if health.state == state:
                 return Health(state, f"{part}: {health.reason}" if part and health.reason else health.reason)
     return None
-
-
-def describe_doubtful_start(node: str, lack: Lack | str) -> str:
-    """Return a warning of a missing prerequisite. It is not certain, because the service's group may provide that."""
-    return f"the start on {node} may fail: {lack}"

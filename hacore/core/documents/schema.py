@@ -473,6 +473,8 @@ class Status(Struct, omit_defaults=True):
     """By node with a defect or an overdue hang: why it is not fenced."""
     obsolete_entries: dict[str, ObsoleteEntries] = {}
     """By the key of the report."""
+    failed_starts: dict[str, dict[str, Reason | None]] = {}
+    """By service and node: why its last start there has failed. See hacore.core.manager.standbys."""
 
     def list_crashing(self) -> frozenset[str]:
         """The services that are in a crash loop."""

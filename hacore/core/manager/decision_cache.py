@@ -13,7 +13,14 @@ from typing import Any, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.node_reports import LOAD_REPORT, PRESENCE_REPORT, sizes_of, usages_of
+from hacore.core.documents.node_reports import (
+    LOAD_REPORT,
+    PREREQUISITES_REPORT,
+    PRESENCE_REPORT,
+    Lack,
+    sizes_of,
+    usages_of,
+)
 from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
 from hacore.core.documents.schema import (
     DYNAMIC_STATS,
@@ -32,6 +39,9 @@ from hacore.core.documents.schema import (
     Status,
     T,
     convert,
+    get_service_id,
+    is_from_this_boot,
+    list_obsolete_services,
     node_names_of,
     parse,
     settings_of,
@@ -42,6 +52,7 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.capacity import Budget, make_budget
 from hacore.core.manager.placement.filters import Placement
+from hacore.core.manager.standbys import Standbys
 from hacore.core.protocol.requests import JSON, Busy, ServiceFacts, Snapshot
 
 
@@ -147,6 +158,9 @@ class DecisionCache(DocumentCache):
         online = frozenset(status.online_nodes())
         budget, sizes, usage = self.figures(snapshot, rules)
         leaving = (node for node in online if self.lrm(snapshot, node).is_stop_overdue)
+        resources = self.recall("service settings", snapshot[RESOURCES].revision, lambda: self._drop_nodes(snapshot))
+        reports = {node: self._read_prerequisites(snapshot, node) for node in node_names_of(snapshot)}
+        booted = (node for node in reports if not is_from_this_boot(snapshot, PREREQUISITES_REPORT.key(node), node))
         placement = Placement(
             rules,
             online,
@@ -154,7 +168,7 @@ class DecisionCache(DocumentCache):
             sizes,
             usage,
             status.node_failures() - overcome_failures,
-            self.recall("service settings", snapshot[RESOURCES].revision, lambda: self._drop_nodes(snapshot)),
+            resources,
             replace(budget, held_back=frozenset(status.held_back)),
             read_checks(snapshot, rules),
             online.intersection(status.maintenance).union(leaving),
@@ -162,8 +176,19 @@ class DecisionCache(DocumentCache):
             self.find_unowned(snapshot, status),
             status.failures,
             status.list_crashing(),
+            Standbys(rules, resources, reports, frozenset(booted), status.failed_starts),
         )
         return self.intern("placement", placement).update(status.services)
+
+    def _read_prerequisites(self, snapshot: Snapshot, node: str) -> dict[str, Lack | str]:
+        key = PREREQUISITES_REPORT.key(node)
+        basis = snapshot[key].revision, list_obsolete_services(snapshot, key)
+        return self.recall(key, basis, lambda: PREREQUISITES_REPORT.read(snapshot, node))
+
+    def list_reported(self, snapshot: Snapshot, key: str) -> set[str]:
+        """Return the services that have an entry in this report."""
+        report = snapshot[key]
+        return self.recall(f"services in {key}", report.revision, lambda: {*map(get_service_id, report.value or ())})
 
     def _drop_nodes(self, snapshot: Snapshot) -> dict[str, Resource]:
         """Return the resources without their nodes, so that a move does not replace the placement."""

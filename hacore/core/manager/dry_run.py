@@ -10,13 +10,13 @@ refusals: see :mod:`hacore.core.manager.admission`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, nullcontext
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, describe_doubtful_start
+from hacore.core.documents.node_reports import PRESENCE_REPORT
 from hacore.core.documents.progress import describe_stall, is_stalled
 from hacore.core.documents.rules import compile_rules, find_newly_ignored, keep_nodes, list_named_nodes, rules_of
 from hacore.core.documents.schema import (
@@ -58,6 +58,7 @@ from hacore.core.manager.queries import (
 )
 from hacore.core.manager.round import decide
 from hacore.core.manager.round_state import Event, NodeObservations, RoundState
+from hacore.core.manager.standbys import Prospect, Readiness, Standby
 from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key
 from hacore.core.protocol.requests import JSON, Document, Snapshot
 
@@ -92,13 +93,15 @@ class Plan(Struct, frozen=True):
     shortages: Mapping[str, str] = {}
     """By service: how much memory it would lack at the end."""
     doubtful_starts: Mapping[str, str] = {}
-    """By service: what its new node has reported to lack."""
+    """By service: why its new node is not known to be ready."""
     reasons: Mapping[str, str] = {}
     """By unplaced service: why each remaining node cannot take it."""
     waiting: Mapping[str, str] = {}
     """By service that would be down because it requires another one: which one."""
     not_apart: Mapping[str, str] = {}
     """By service: the others with which it would share a node, although they are kept apart if possible."""
+    without_standby: tuple[str, ...] = ()
+    """The services that would fail over to a node that is not ready."""
 
     @property
     def refused_commands(self) -> list[Mapping[str, JSON]]:
@@ -106,8 +109,8 @@ class Plan(Struct, frozen=True):
 
     @property
     def is_possible(self) -> bool:
-        """Whether no command would be refused, and no service would be unplaced or stranded."""
-        return not (self.refused_commands or self.unplaced or self.stranded)
+        """Whether no command would be refused, and no service would be unplaced, stranded or without a standby."""
+        return not (self.refused_commands or self.unplaced or self.stranded or self.without_standby)
 
 
 def with_documents(snapshot: Snapshot, values: Mapping[str, JSON]) -> Snapshot:
@@ -150,10 +153,14 @@ def plan(
     stranded = {sid: reason for sid, reason in _find_stranded(after, blocked).items() if sid not in stranded_before}
     waiting = _find_unmet_requirements(after)
     waiting_before = _find_unmet_requirements(before)
+    # The evidence from before counts, because each simulated start succeeds.
+    standbys = {sid: before.placement.standbys.judge(sid, node) for sid, node in starts}
+    recovered = {event.fields["sid"] for event in events if event.kind == "service_recovered"}
+    unready = (sid for sid, standby in standbys.items() if standby.readiness is Readiness.NOT_READY)
     return Plan(
         events,
         unplaced,
-        stranded | _find_futile_recoveries(after, events) | _find_unattended_starts(snapshot, starts),
+        stranded | _find_futile_recoveries(standbys, after, recovered) | _find_unattended_starts(snapshot, starts),
         {sid: record.node for sid, record in records},
         after.rules.infeasible,
         converged,
@@ -161,17 +168,21 @@ def plan(
         waiting=dict(sorted(waiting.items() - waiting_before.items())),
         not_apart=dict(sorted(find_shared_nodes(after).items() - find_shared_nodes(before).items())),
         reasons={sid: describe_rejections(blocked.get(sid, ())) for sid in unplaced},
-        doubtful_starts=_find_doubtful_starts(changed, starts),
+        doubtful_starts=_find_doubtful_starts(standbys, after, recovered),
+        without_standby=tuple(sid for sid in unready if sid in recovered),
     )
 
 
-def _find_doubtful_starts(snapshot: Snapshot, starts: Collection[tuple[str, str]]) -> dict[str, str]:
-    """Return the services that would start on a node which lacks something for them, and what it lacks."""
-    doubtful = {}
-    for sid, node in starts:
-        if lack := PREREQUISITES_REPORT.read(snapshot, node).get(sid):
-            doubtful[sid] = describe_doubtful_start(node, lack)
-    return doubtful
+def _find_doubtful_starts(standbys: Mapping[str, Standby], after: RoundState, recovered: Set[str]) -> dict[str, str]:
+    """Return the services that would start on a node that is not known to be ready, and why it is not.
+
+    A missing report counts only in a failover, because no node has checked a service that is just being added.
+    """
+    return {
+        sid: standby.describe(after.records[sid].node)
+        for sid, standby in standbys.items()
+        if standby.has_finding or (sid in recovered and standby.readiness is Readiness.UNKNOWN)
+    }
 
 
 def _find_unmet_requirements(view: RoundState) -> dict[str, str]:
@@ -186,18 +197,15 @@ def _find_unmet_requirements(view: RoundState) -> dict[str, str]:
     }
 
 
-def _find_futile_recoveries(after: RoundState, events: Collection[Event]) -> dict[str, str]:
+def _find_futile_recoveries(standbys: Mapping[str, Standby], after: RoundState, recovered: Set[str]) -> dict[str, str]:
     """Return the recovered services that their new LRM would not start, and why."""
-    placement = after.placement
     futile = {}
-    recovered = {event.fields["sid"] for event in events if event.kind == "service_recovered"}
-    for sid, node in sorted(_list_started(after)):
-        if sid not in recovered:
-            continue
-        failure = placement.checks.expected_failures.get(sid, {}).get(node)
-        reason = failure.reason if failure and failure.is_certain else placement.explain_blocked_start(sid)
+    for sid in sorted(recovered & standbys.keys()):
+        reason = after.placement.explain_blocked_start(sid)
+        if standbys[sid].prospect is Prospect.CERTAIN_LACK:
+            reason = str(standbys[sid].reason)
         if reason:
-            futile[sid] = f"cannot start on {node}: {reason}"
+            futile[sid] = f"cannot start on {after.records[sid].node}: {reason}"
     return futile
 
 

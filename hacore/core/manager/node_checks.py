@@ -22,8 +22,6 @@ from msgspec import Struct
 
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
-    PREREQUISITES_REPORT,
-    Lack,
     advise_acceptance,
     describe_defects,
     describe_outdated_replica,
@@ -35,7 +33,6 @@ from hacore.core.documents.schema import (
     NodeFailure,
     Status,
     dump,
-    is_from_this_boot,
     node_names_of,
     status_summary_of,
 )
@@ -49,28 +46,6 @@ def failure_of_check(name: str) -> str:
     return f"check {name}"
 
 
-class ExpectedFailure(Struct, frozen=True):
-    """Why a start on a node would fail, according to that node."""
-
-    reason: str
-    is_certain: bool
-    """False if the report is from an earlier boot, or if a part or a companion could provide what is missing."""
-
-
-def _read_expected_failures(snapshot: Snapshot, rules: CompiledRules) -> dict[str, dict[str, ExpectedFailure]]:
-    """Return the lacks by service and node, except those that a part or a companion usually provides."""
-    failures: dict[str, dict[str, ExpectedFailure]] = {}
-    for node in node_names_of(snapshot):
-        is_current = is_from_this_boot(snapshot, PREREQUISITES_REPORT.key(node), node)
-        for sid, lack in PREREQUISITES_REPORT.read(snapshot, node).items():
-            if not isinstance(lack, Lack):
-                continue
-            has_provider = lack.has_earlier_parts or len(rules.companions(sid)) > 1
-            if lack.is_per_node or not has_provider:
-                failures.setdefault(sid, {})[node] = ExpectedFailure(lack.reason, is_current and not has_provider)
-    return failures
-
-
 class CheckReports(Struct, frozen=True):
     """The reports of all nodes on the checks in force."""
 
@@ -81,8 +56,6 @@ class CheckReports(Struct, frozen=True):
     """By service, and by its replicated data or that of a companion: the nodes with a current replica."""
     defects: Mapping[str, str] = {}
     """By node: why it cannot run any service."""
-    expected_failures: Mapping[str, Mapping[str, ExpectedFailure]] = {}
-    """By service and node."""
 
     def of_service(self, sid: str, node: str) -> dict[str, CheckReport]:
         """The node's reports on the checks that the service needs."""
@@ -138,7 +111,7 @@ def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> Check
     defects = {node: text for node in node_names_of(snapshot) if (text := describe_defects(snapshot, node))}
     reports = {node: CHECKS_REPORT.read(snapshot, node) for node in node_names_of(snapshot)}
     by_check = {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
-    return CheckReports(rules, by_check, replicas, defects, _read_expected_failures(snapshot, rules))
+    return CheckReports(rules, by_check, replicas, defects)
 
 
 def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:

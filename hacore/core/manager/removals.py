@@ -28,6 +28,7 @@ def mark_obsolete_entries(round_state: RoundState) -> None:
 
 def _find_obsolete(round_state: RoundState) -> Iterator[tuple[str, set[str]]]:
     """Yield the key of each report about services, and the services whose entries have become obsolete."""
+    known = round_state.resources.keys() | round_state.records.keys()
     for node in sorted(round_state.lrms):
         lrm = round_state.lrms[node]
         sids = {get_service_id(key) for key in (*lrm.exits, *lrm.problems)}
@@ -36,7 +37,7 @@ def _find_obsolete(round_state: RoundState) -> Iterator[tuple[str, set[str]]]:
             continue
         yield lrm_key(node), _select_removed(round_state, sids)
         for key in (COPIES_REPORT.key(node), PREREQUISITES_REPORT.key(node)):
-            yield key, _select_removed(round_state, round_state.snapshot[key].value or ())
+            yield key, round_state.cache.list_reported(round_state.snapshot, key) - known
 
 
 def _select_removed(round_state: RoundState, sids: Iterable[str]) -> set[str]:
@@ -49,3 +50,4 @@ def forget_failures(round_state: RoundState, sids: Iterable[str]) -> None:
     if removed := _select_removed(round_state, sids):
         failures = {node: drop_entries(counts, removed) for node, counts in round_state.status.failures.items()}
         round_state.status.failures = {node: counts for node, counts in failures.items() if counts}
+        round_state.status.failed_starts = drop_entries(round_state.status.failed_starts, removed)

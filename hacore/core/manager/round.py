@@ -146,6 +146,7 @@ def run_round(round_state: RoundState) -> Decision:
     commands.forget_awaited_nodes(round_state)
     disarm_steps.step(round_state)
     round_state.note_moves()
+    round_state.note_failed_starts()
     if round_state.status.disarm is None and not observations.repeated:
         _rebalance(round_state)
     _step_services(round_state)

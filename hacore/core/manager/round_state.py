@@ -46,12 +46,16 @@ from hacore.core.manager import remedies
 from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
 from hacore.core.manager.placement.capacity import Budget
 from hacore.core.manager.placement.filters import Placement
+from hacore.core.manager.standbys import Prospect
 from hacore.core.protocol.locks import FENCING_OWNER
+from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot, Votes
 from hacore.core.protocol.table import CompiledTable, Match
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 
 MAX_REFUSALS = 10
+MAX_START_REASONS = 100
+"""How many failed starts are kept with their reason. Those of a thousand services would not fit into the status."""
 NO_LRM = LrmStatus()
 
 OWN_COMMAND_ID = 0
@@ -372,6 +376,31 @@ class RoundState(Struct, dict=True):
         counts = self.status.failures.get(node, {})
         self.status.failures = {**self.status.failures, node: {**counts, sid: counts.get(sid, 0) + 1}}
 
+    def note_failed_starts(self) -> None:
+        """Record the starts that have failed. Even one attempt counts, because a drill waits for no second one."""
+        for node, lrm in sorted(self.lrms.items()):
+            for sid, problem in lrm.problems.items():
+                record = self.records.get(sid)
+                if not (record and record.node == node) or node in self.status.failed_starts.get(sid, ()):
+                    continue
+                has_given_up = record.state == "started" and self.get_answer(record) == "failed"
+                has_failed = has_given_up or (problem.tries > 0 and not record.running)
+                # A reported lack explains the failure, and unlike this record it ends with the repair.
+                if has_failed and self.placement.standbys.judge(sid, node).prospect < Prospect.LIKELY_LACK:
+                    self._add_failed_start(sid, node, problem.explain())
+
+    def _add_failed_start(self, sid: str, node: str, reason: Reason) -> None:
+        failed = self.status.failed_starts
+        has_room = sum(map(len, failed.values())) < MAX_START_REASONS
+        kept = reason if has_room else None
+        self.status.failed_starts = failed | {sid: failed.get(sid, {}) | {node: kept}}
+
+    def forget_failed_start(self, sid: str, node: str) -> None:
+        failed = self.status.failed_starts
+        if node in failed.get(sid, ()):
+            others = {other: reason for other, reason in failed[sid].items() if other != node}
+            self.status.failed_starts = {name: nodes for name, nodes in (failed | {sid: others}).items() if nodes}
+
     def count_failing_checks(self) -> None:
         """Count a failing check as a failure of its node; again only if services were already allowed to return."""
         delayed = self.status.node_failures() - self.observations.overcome_failures
@@ -388,6 +417,11 @@ class RoundState(Struct, dict=True):
         }
         self.status.failures = {node: counts for node, counts in failures.items() if counts}
         self.status.overcome_failures = sorted(self.status.node_failures() & self.observations.overcome_failures)
+        for sid, nodes in self.status.failed_starts.items():
+            is_removed = sid not in self.resources and sid not in self.records
+            for node in nodes:
+                if is_removed or node not in self.node_names:
+                    self.forget_failed_start(sid, node)
 
     def configure(self, sid: str, **changes: str) -> None:
         """Change the service's configuration."""

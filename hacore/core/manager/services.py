@@ -288,6 +288,7 @@ def _clear_failures(case: ServiceStep) -> None:
 
 
 def _record_running(case: ServiceStep) -> None:
+    case.round_state.forget_failed_start(case.sid, case.old.node)
     case.new.running = True
     case.new.has_moved = False
     case.new.released_by = []

@@ -125,6 +125,10 @@ class MissingDeviceError(NotProvisionedError):
     """The node does not see a block device. That is no lack if an earlier part may create it, as DRBD or LVM do."""
 
 
+class CheckFailedError(ServiceError):
+    """The check of the prerequisites has no result, so it shows neither a lack nor that the node is ready."""
+
+
 @contextmanager
 def as_service_error(sid: str) -> Iterator[None]:
     """Turn an OSError into a :class:`ServiceError` about ``sid``."""
@@ -437,7 +441,14 @@ class Inspectable(ServiceDriver):
     """Whether :attr:`Details.output` has the output of the service itself, so that its end may explain a failure."""
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
-        """Raise :class:`ServiceError` if this node lacks something for a start, such as an image."""
+        """Raise :class:`ServiceError` if this node lacks something for a start, such as an image.
+
+        Every node calls this about every 10 s, unless :meth:`list_prerequisite_files` names any files.
+        """
+
+    def list_prerequisite_files(self, sid: str, config: Config) -> Sequence[str]:
+        """Return the paths that change when a prerequisite goes. A check that has passed is then rarely repeated."""
+        return ()
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return what prevents a recovery without a loss of data; else "". Only operators' commands call this.

@@ -1,4 +1,4 @@
-"""Collect a node's reports in the background, and publish them. Those of disk, load and prerequisites are here.
+"""Collect a node's reports in the background, and publish them. Those of disk, load and devices are here.
 
 A new report needs a :class:`NodeReport`, a :class:`Collector`, and entries in the catalogue and the LRM's host. Each
 report has its own thread and its own connection to the store, so neither the LRM nor another report waits for it.
@@ -11,7 +11,7 @@ import os
 import re
 import shutil
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
 from math import inf
 from pathlib import Path
@@ -28,10 +28,8 @@ from hacore.core.documents.node_reports import (
     DISK_REPORT,
     LOAD_REPORT,
     MOUNTS_REPORT,
-    PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
     Autostart,
-    Lack,
     LoadReport,
     NodeReport,
     is_active,
@@ -39,16 +37,13 @@ from hacore.core.documents.node_reports import (
 from hacore.core.documents.schema import Capacity, Usage, dump
 from hacore.core.documents.unowned import runs_own_commands
 from hacore.core.operations.driver import (
-    Config,
     Details,
     DisruptiveMoveError,
     Inspectable,
-    NotProvisionedError,
     ServiceError,
 )
-from hacore.core.operations.service import Service, is_upgrading
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Committed, Job, Problem
+from hacore.core.protocol.requests import Committed, Problem
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
 from hacore.linux.error_log import ErrorLog
@@ -62,8 +57,7 @@ from hacore.node.reports.softdog_fallback import has_fallen_back
 from hacore.node.reports.usage import Reading, read_cgroup, read_machine, read_size
 from hacore.node.stores import Store, StoreError
 from hacore.services import engines, known_secrets
-from hacore.services.execution.helper_process import HelperTimeoutError
-from hacore.services.local_host import LocalHost, StartedConfigs, open_service
+from hacore.services.local_host import StartedConfigs, open_service
 from hacore.services.pending_writes import find_hanging_mounts
 from hacore.services.stable_names import list_names_in_use
 
@@ -295,95 +289,6 @@ class LoadCollector(Collector[LoadReport]):
 
 def _add(readings: Collection[Reading]) -> Reading:
     return Reading(sum((it.cpu_s for it in readings), 0.0), sum(it.memory_bytes for it in readings))
-
-
-Lacks: TypeAlias = dict[str, Lack | str]
-"""By service: why this node cannot start it, or why that cannot be checked."""
-MIN_PAUSE_S, MAX_PAUSE_S = 15.0, 300.0
-PAUSE_FACTOR = 200
-"""A pause is this many times as long as the check before it, because an engine takes long to answer."""
-UPGRADE_PAUSE_S = 5.0
-"""The pause between two searches for a package upgrade. They are cheap unless one is in progress."""
-
-
-def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> Lacks:
-    """Return why this node cannot start services, by service."""
-    missing: Lacks = {}
-    host = LocalHost(home, node)
-    for sid, config in configs.items():
-        try:
-            if lack := _find_lack(Service(host, sid, config)):
-                missing[sid] = lack
-        except Exception as problem:  # one driver must not prevent the checks of others
-            missing[sid] = make_problem(problem).reason
-    return missing
-
-
-def _find_lack(service: Service) -> Lack | None:
-    """Return the lack that the other parts are least likely to provide. Raises if a check has no result."""
-    lacks = []
-    for driver, part in service.select(Inspectable):
-        try:
-            driver.check_prerequisites(part.sid, part.config)
-        except HelperTimeoutError:
-            raise
-        except ServiceError as problem:
-            is_per_node = isinstance(problem, NotProvisionedError)
-            lacks.append(Lack(make_problem(problem).reason, is_per_node, has_earlier_parts=part != service.parts[0]))
-    return min(lacks, key=lambda lack: (lack.has_earlier_parts, not lack.is_per_node), default=None)
-
-
-def _find_upgrades(host: LocalHost, configs: Mapping[str, Config]) -> dict[str, Lack]:
-    """Return a lack for each service whose start would wait for the package manager."""
-    activity = host.observe_packages(next(iter(configs))) if configs else None
-    if not (activity and activity.unfinished):
-        return {}
-    waiting = (sid for sid, config in configs.items() if is_upgrading(host, Job("", sid, "started", config)))
-    return {sid: Lack(f"{sid}: its package is being upgraded there", is_per_node=True) for sid in waiting}
-
-
-class PrerequisiteCollector(Collector[Lacks]):
-    """Checks the prerequisites of all services: regularly, and when a configuration changes.
-
-    In between, it checks only the services that lack something, because moves wait for that. Package upgrades are
-    short, so each collection searches for them.
-    """
-
-    report = PREREQUISITES_REPORT
-    interval_s = UPGRADE_PAUSE_S
-
-    def __init__(self, home: Path) -> None:
-        self._home = home
-        self._configs: dict[str, Config] = {}
-        self._missing: Lacks = {}
-        self._all_due_s = self._missing_due_s = 0.0
-
-    def is_needed(self, duties: NodeDuties, _published: Lacks | None) -> bool:
-        return bool(duties.resources)
-
-    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
-        return duties is not collected and _list_configs(collected) != _list_configs(duties)
-
-    def collect(self, duties: NodeDuties) -> Lacks:
-        began_s, configs = now_s(), _list_configs(duties)
-        if began_s >= self._all_due_s or configs != self._configs:
-            self._configs, self._missing = configs, find_missing(self._home, duties.node, configs)
-            self._all_due_s, self._missing_due_s = _find_next_check_s(began_s), now_s() + MIN_PAUSE_S
-        elif began_s >= self._missing_due_s:
-            self._missing = find_missing(self._home, duties.node, {sid: configs[sid] for sid in self._missing})
-            self._missing_due_s = _find_next_check_s(began_s)
-        upgrades = _find_upgrades(LocalHost(self._home, duties.node), configs)
-        self.interval_s = now_s() - began_s + UPGRADE_PAUSE_S
-        return self._missing | upgrades
-
-
-def _find_next_check_s(began_s: float) -> float:
-    """Return when to repeat a check that has just ended."""
-    return now_s() + min(max(MIN_PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)), MAX_PAUSE_S)
-
-
-def _list_configs(duties: NodeDuties) -> dict[str, Config]:
-    return {sid: resource.config for sid, resource in duties.resources.items()}
 
 
 class DeviceCollector(Collector[dict[str, list[str]]]):

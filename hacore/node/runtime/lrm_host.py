@@ -45,11 +45,11 @@ from hacore.node.reports.collectors import (
     DiskCollector,
     DiskNameCollector,
     LoadCollector,
-    PrerequisiteCollector,
     ReportPublisher,
     list_plain_collectors,
 )
 from hacore.node.reports.monitoring import CheckRunner
+from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.replica_keeper import ReplicaKeeper

@@ -18,7 +18,7 @@ import os
 import re
 import shutil
 import threading
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -36,6 +36,7 @@ from hacore.core.operations.driver import (
     Inspectable,
     Killable,
     Lockable,
+    NotProvisionedError,
     Packaged,
     ServiceError,
     Starters,
@@ -61,12 +62,21 @@ from hacore.services.container.container_engine import (
 from hacore.services.container.container_health import describe_health_check
 from hacore.services.container.container_layout import Layout, describe_local_data, require_images, require_mounts
 from hacore.services.execution import await_turn, pause, wait_until
+from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.service_processes import read_record, write_service_file
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
 PODMAN_SOCKET = Path("/run/podman/podman.sock")
 MIN_UPTIME_S, KILL_WAIT_S, POLL_INTERVAL_S = 0.3, 10.0, 0.005
 
+_ENGINE_FILES = (
+    "/run/docker.pid",
+    "/var/lib/docker/image/overlay2/repositories.json",
+    "/var/lib/containerd/io.containerd.metadata.v1.bolt/meta.db",
+    "/var/lib/containers/storage/overlay-images/images.json",
+    str(PODMAN_SOCKET),
+)
+"""These change when an engine starts or ends, or removes an image."""
 _SLICE_LOCK = threading.Lock()
 """Simultaneous starts write the file of the same parent slice."""
 _RESERVED_OPTION = re.compile(
@@ -141,6 +151,11 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check the engine, the Compose file, the images and the mounts."""
         _prepare(Engine(sid, config))
+
+    def list_prerequisite_files(self, sid: str, config: Config) -> Sequence[str]:
+        """Return the Compose file, and the files of the engines at their default places."""
+        compose_file = config.get("compose")
+        return [*_ENGINE_FILES, str(compose_file)] if compose_file else _ENGINE_FILES
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Name the first data that a restart or a move would leave behind."""
@@ -352,8 +367,7 @@ class _Service:
         return containers
 
 
-def _prepare(engine: Engine) -> dict[str, Any]:
-    """Check that this node can start the service, and return its Compose project; {} for an image."""
+def _require_engine(engine: Engine) -> None:
     sid, program = engine.sid, engine.program
     if os.geteuid() != 0 or not (CGROUP_DIR / "cgroup.controllers").exists():
         raise ServiceError(f"containers need hacore to run as root, and only cgroups v2 in {CGROUP_DIR}", sid)
@@ -362,6 +376,16 @@ def _prepare(engine: Engine) -> dict[str, Any]:
         raise ServiceError("set native.cgroupdriver=systemd in the exec-opts of /etc/docker/daemon.json", sid)
     if program == "podman" and engine.compose_file and not PODMAN_SOCKET.exists():
         raise ServiceError("Compose needs Podman's socket", sid, advice="run `systemctl enable --now podman.socket`")
+
+
+def _prepare(engine: Engine) -> dict[str, Any]:
+    """Check that this node can start the service, and return its Compose project; {} for an image."""
+    try:
+        _require_engine(engine)
+    except HelperTimeoutError:
+        raise
+    except ServiceError as problem:  # no disk of the service brings the engine along
+        raise NotProvisionedError(problem.reason) from None
     project = engine.read_project()
     layouts = _list_layouts(engine, project)
     if not engine.config.get("pull"):

@@ -15,7 +15,7 @@ that they have seen running in the file ``SID.guest``.
 from __future__ import annotations
 
 import signal
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 from posixpath import normpath
@@ -152,6 +152,9 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         guest_advice.check_installation(LibvirtGuest(sid, config))
+
+    def list_prerequisite_files(self, sid: str, config: Config) -> Sequence[str]:
+        return LibvirtGuest(sid, config).file, str(LIBVIRT_DIR / "secrets"), "/usr/bin/virsh"
 
     def check_recovery(self, sid: str, config: Config) -> str:
         return next(guest_advice.list_risks(LibvirtGuest(sid, config)), "")

@@ -49,6 +49,7 @@ from hacore.core.evidence.units import (
     update_memory,
 )
 from hacore.core.operations.driver import (
+    CheckFailedError,
     Claiming,
     Config,
     Containment,
@@ -210,11 +211,15 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             parts, links = _read_startable(reader)
         except NoSuchServiceError as problem:
             raise NotProvisionedError(problem.reason) from None
-        except (ServiceError, OSError):  # a failure of systemctl shows no lack
-            return
+        except ServiceError as problem:  # a failure of systemctl shows no lack
+            raise CheckFailedError(problem.reason) from None
         # A unit that is merely active does not count, because hacore may just be starting it as another service.
         if refusal := _find_remaining_starters(parts, links, stopped=links).explain(sid, [self.node]):
             raise NotProvisionedError(refusal)
+
+    def list_prerequisite_files(self, sid: str, config: Config) -> Sequence[str]:
+        """Return the directories of units, and the one in which each reload of systemd replaces the generated ones."""
+        return "/run/systemd", "/run/systemd/system", "/etc/systemd/system", "/usr/lib/systemd/system"
 
     def read_details(self, sid: str, config: Config) -> Details:
         """Return the names of the unit and its parts, and the first cgroup: for a wrapper, its instance's."""

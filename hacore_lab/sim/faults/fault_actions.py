@@ -7,7 +7,7 @@ from functools import partial
 from random import Random
 from typing import Any, TypeAlias
 
-from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
+from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
 from hacore.core.protocol.requests import Facility
@@ -145,8 +145,7 @@ class FaultActions(RealState):
                 self.configure(sid, resource)
         for sid in [*services.leaking]:
             self.sim.end_leak(sid)
-        for name in sorted(dict(services.missing_images)):
-            self.sim.write(PREREQUISITES_REPORT.key(name), {})
+        services.lacks.clear()
         for faults in (self._disabled_nodes, services.never_healthy, services.stalling, services.missing_images):
             faults.clear()
         services.faults = PartFaults()
@@ -331,9 +330,9 @@ class FaultActions(RealState):
         missing = self.services.missing_images
 
         def report() -> None:
-            sids = sorted(it for node, it in missing if node == name)
-            lacks = {it: Lack("no image", is_per_node=True, has_earlier_parts=it.startswith("group:")) for it in sids}
-            self.sim.write(PREREQUISITES_REPORT.key(name), dump(lacks))
+            if (name, sid) in missing:
+                lack = Lack("no image", is_per_node=True, has_earlier_parts=sid.startswith("group:"))
+                self.services.lacks[name, sid] = lack
 
         missing.add((name, sid))
         self.sim.schedule(self._draw_duration_s(), report)

@@ -38,7 +38,8 @@ class MovingCluster(SimulatedCluster):
 
     def report(self, sid: str, lack: Lack | str, *nodes: str) -> None:
         for node in nodes:
-            self.sim.write(PREREQUISITES_REPORT.key(node), dump({sid: lack}))
+            self.services.lacks[node, sid] = lack
+        self.wait_until(5, lambda: all(sid in PREREQUISITES_REPORT.read(self.snapshot, node) for node in nodes))
 
     def begin_upgrade(self, sid: str, node: str) -> None:
         self.services.upgrades.add((node, sid))
@@ -224,7 +225,7 @@ def test_optional_move_waits_for_the_image(cause: Callable[[MovingCluster], None
     cluster.report(APP, NO_IMAGE, "n2", "n3")
     cause(cluster)
     cluster.assert_running(15, APP)
-    cluster.sim.write(PREREQUISITES_REPORT.key("n2"), {})
+    del cluster.services.lacks["n2", APP]
     cluster.wait_for_start(APP, "n2", SOON_S)
 
 

@@ -40,6 +40,8 @@ FAULTS = [
     ("ServiceDown", 'hacore_service_state{service="proc:web",node="node1",state="failed"}', "1"),
     ("MemoryShort", 'hacore_warning{code="no_room",subject="proc:web"}', "1"),
     ("ServiceUnhealthy", 'hacore_service_health{service="proc:web",health="unhealthy"}', "1"),
+    ("StandbyNotReady", 'hacore_standby_state{service="proc:web",node="node2",state="not ready"}', "1"),
+    ("StandbyUnknown", 'hacore_standby_state{service="proc:web",node="node2",state="unknown"}', "1"),
     ("ServiceUnmonitored", 'hacore_service_monitored{service="proc:web"}', "0"),
     ("ServiceFrozen", 'hacore_warning{code="service_frozen",subject="proc:web"}', "1"),
     ("ServiceCrashing", 'hacore_unexpected_exits_total{service="proc:web"}', "0+1"),

@@ -7,7 +7,6 @@ from hacore.admin.api.status_reader import ClusterStatus
 from hacore.admin.explain.cluster_view import PartStatus
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.checks import STARTING
-from hacore.core.documents.node_reports import describe_doubtful_start
 from tests.support.cluster_operator import has_condition
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.support.processes import read_output
@@ -56,14 +55,13 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
     pull = f"{engine} pull {IMAGE}"
 
     def reports_missing_image(machine: EngineMachine) -> bool:
-        names = describe_doubtful_start("b", "container:app"), pull
-        return has_condition(machine.operator.doctor(), WarningCode.START_MAY_FAIL, "group:all", *names)
+        return has_condition(machine.operator.doctor(), WarningCode.NO_STANDBY, "group:all", "container:app", pull)
 
     assert list_doubtful_starts(a) == []
     cluster.b.run_ok(f"{engine} rmi {IMAGE}")
     assert reports_missing_image(cluster.b)
     cluster.wait_for("the report of b", lambda: reports_missing_image(a))
-    assert not any(describe_doubtful_start("a", "") in problem for problem in list_doubtful_starts(a))
+    assert list_doubtful_starts(a) == []
     assert pull in a.operator.plan_drain("a").stranded["group:all"]
 
     ready.unlink()

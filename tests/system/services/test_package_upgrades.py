@@ -46,13 +46,13 @@ import os
 from pathlib import Path
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
-from hacore.node.reports.collectors import PrerequisiteCollector
+from hacore.node.reports.prerequisites import PrerequisiteCollector
 resources = dict.fromkeys(["unit:it", "unit:own"], Resource("node2"))
 duties = NodeDuties("node1", Status(), resources, LrmStatus(), Settings())
 collector = PrerequisiteCollector(Path("/run/hacore"))
 for script in open(0):
     os.system(script)
-    print([sid for sid, lack in collector.collect(duties).items() if lack.is_per_node])
+    print([sid for sid, lack in collector.collect(duties).items() if getattr(lack, "is_per_node", False)])
 """
 """Prints a standby node's report after each line of its input."""
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from contextlib import ExitStack, suppress
 
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import NodeState
 from hacore.core.documents.schema import join_names
+from hacore.core.protocol.reasons import Cause
 from hacore.linux.clock import now_s
 from tests.support.cluster_operator import CommandError
 from tests.system.sites.events import Event
@@ -58,6 +61,9 @@ def gather_services(site: Site) -> None:
         if site.operator.status().services[sid].node != ACTIVE:
             site.operator.move(sid, ACTIVE)
     site.cluster.wait_for("a healthy site", lambda: _is_healthy(site))
+    for sid in _list_failed_starts(site.operator.status()):  # as the warning advises
+        assert all(report.passed for report in site.operator.drill(sid))
+        site.cluster.wait_for("a healthy site", lambda: _is_healthy(site))
     # Otherwise a second copy would go unnoticed.
     assert {part.name: site.find_holders(part) for part in site.parts} == {part.name: [ACTIVE] for part in site.parts}
 
@@ -112,12 +118,22 @@ def _are_nodes_online(site: Site) -> bool:
     return set(status.node_states.values()) == {NodeState.ONLINE}
 
 
+def _list_failed_starts(status: ClusterStatus) -> list[str]:
+    """Return the services with a standby on which an event has made their last start fail."""
+    return [
+        warning.subject
+        for warning in status.warnings
+        if warning.code in {WarningCode.NO_STANDBY, WarningCode.STANDBY_NOT_READY}
+        if warning.failure and warning.failure.code is Cause.START_FAILED
+    ]
+
+
 def _is_healthy(site: Site) -> bool:
-    """Whether the clients are served, and `status` shows that all services run, and could fail over."""
+    """Whether the clients are served, and `status` shows that all services run, and could fail over after a drill."""
     if not all(client.write_next() for client in site.clients):
         return False
     status = site.operator.try_status()
-    if not status or not status.summary.can_lose_node:
+    if not status or not (status.summary.can_lose_node or _list_failed_starts(status)):
         return False
     if any(check.state != "passing" for node in status.nodes.values() for check in node.checks.values()):
         return False

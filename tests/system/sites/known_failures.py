@@ -26,10 +26,6 @@ KNOWN_FAILURES = {
     "postgresql-enable_restart": REFUSES_ENABLED_UNIT,
     "pair-reboot": WAITS_FOR_REBOOT,
     "pair-cut_cable": KnownFailure("hacore does not switch on a machine that it has switched off", {PERSON}),
-    "pair-bad_standby": KnownFailure(
-        "nothing checks that a standby sees the disk; and when alpha is back, the database leaves it without a start",
-        {Failure.FALSE_STATUS, PERSON},
-    ),
     "pair-lost_disk": CANNOT_UNMOUNT,
     "pair-hung_start": WAITS_FOR_START,
     "pair-enable_restart": REFUSES_ENABLED_UNIT,
@@ -44,11 +40,7 @@ KNOWN_FAILURES = {
         always={Failure.INTERRUPTED},
         sometimes={PERSON},
     ),
-    "nfs-bad_standby": KnownFailure(
-        "nothing checks that a standby sees the volume group; the way back to alpha can take longer than the watch",
-        always={Failure.FALSE_STATUS},
-        sometimes={PERSON},
-    ),
+    "nfs-bad_standby": KnownFailure("the way back to alpha can take longer than the watch", sometimes={PERSON}),
     "nfs-lost_disk": KnownFailure(
         "the monitors of the volume group and the mount do no I/O, and the server still accepts connections",
         {PERSON, Failure.NOT_NOTIFIED, Failure.FALSE_STATUS},

@@ -16,7 +16,7 @@ from typing import Literal, Self, TypeAlias
 
 from msgspec import Struct
 
-from hacore.core.documents.node_reports import describe_doubtful_start, describe_outdated_replica
+from hacore.core.documents.node_reports import describe_outdated_replica
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import (
     UNREADABLE,
@@ -30,6 +30,7 @@ from hacore.core.documents.schema import (
 from hacore.core.documents.unowned import FENCED_STATES, Unowned
 from hacore.core.manager.node_checks import NO_CHECKS, CheckReports, failure_of_check
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget, Load, Room
+from hacore.core.manager.standbys import NO_STANDBYS, READY, Prospect, Standby, Standbys
 from hacore.core.protocol.requests import Busy
 
 
@@ -172,22 +173,12 @@ class _LackFilter(NodeFilter):
 
     advice = "fix that there, and repeat the command once that node has checked again, usually after 15 s"
 
-    def __init__(self, *, needs_certainty: bool) -> None:
-        self._needs_certainty = needs_certainty
+    def __init__(self, least: Prospect) -> None:
+        self._least = least
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
-        for companion in placement.rules.companions(sid):
-            failure = placement.checks.expected_failures.get(companion, {}).get(node)
-            if not failure or node in placement.nodes_of(companion) or not placement.is_wanted(companion):
-                continue
-            if failure.is_certain:
-                return f"the start on {node} would fail: {failure.reason}"
-            if not self._needs_certainty:
-                return describe_doubtful_start(node, failure.reason)
-        return ""
-
-    def applies_to(self, placement: Placement, sid: str) -> object:
-        return placement.checks.expected_failures
+        standby = placement.judge_standby(sid, node)
+        return standby.describe(node) if standby.prospect >= self._least else ""
 
 
 class _StartOrderFilter(NodeFilter):
@@ -234,8 +225,8 @@ FILTERS = (
 """All filters. The first one that rejects a node gives the reason."""
 
 START_ORDER = _StartOrderFilter()
-CERTAIN_LACK = _LackFilter(needs_certainty=True)
-LIKELY_LACK = _LackFilter(needs_certainty=False)
+CERTAIN_LACK = _LackFilter(Prospect.CERTAIN_LACK)
+LIKELY_LACK = _LackFilter(Prospect.OLD_LACK)
 UPGRADE = _UpgradeFilter()
 MOVE_FILTERS = (LIKELY_LACK, UPGRADE, START_ORDER)
 """The further reasons against a move that the master would make by itself. Start order does not concern a live one."""
@@ -316,6 +307,7 @@ class Placement(Struct, dict=True):
     """See ``Status.failures``. They include those after which services may return."""
     crashing: frozenset[str] = frozenset()
     """The services in a crash loop. A start that succeeds does not show that such a service works."""
+    standbys: Standbys = NO_STANDBYS
 
     def __post_init__(self) -> None:
         self.load = Load(self.settings.scheduler, self.online, self.sizes, self.usage)
@@ -483,6 +475,24 @@ class Placement(Struct, dict=True):
     def keep_least_failed(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         """Keep those of the nodes on which the service has failed least often."""
         return _keep_lowest(nodes, lambda node: self.failures.get(node, {}).get(sid, 0))
+
+    def judge_standby(self, sid: str, node: str) -> Standby:
+        """Return the worst verdict about the node, for those of the service and its companions that would move."""
+        worst = READY
+        for companion in self.rules.companions(sid):
+            if self.is_wanted(companion) and node not in self.nodes_of(companion):
+                standby = self.standbys.judge(companion, node)
+                if standby.prospect > worst.prospect:
+                    worst = standby
+        return worst
+
+    def keep_readiest(self, sid: str, nodes: frozenset[str], good_enough: Prospect) -> frozenset[str]:
+        """Keep those of the nodes on which a start has the best prospect, or one that is good enough."""
+        return _keep_lowest(nodes, lambda node: max(self.judge_standby(sid, node).prospect, good_enough))
+
+    def find_failed_nodes(self, sid: str, record: ServiceRecord) -> set[str]:
+        """Return the nodes on which the service itself has failed recently, or in its present cycle of starts."""
+        return {failure.node for failure in self.recent_failures if failure.sid == sid}.union(record.failed_nodes)
 
     def rival_nodes(self, sid: str) -> set[str]:
         """The nodes occupied by services that this one must be kept apart from."""

@@ -22,7 +22,8 @@ Without ``failback``, a service that may stay moves only to join its companions.
 order would keep it from starting again.
 
 A node that reports to lack something for the start gets no healthy service. For any other service it is the last
-choice, because the report may be outdated.
+choice, because the report may be outdated. A node on which the last start has failed comes just before those, but a
+failback tries it again. Among equals, a node that is known to be ready wins: see :mod:`hacore.core.manager.standbys`.
 
 A service stays on a node that fails a check until there is evidence that the others are better: see
 :mod:`hacore.core.manager.node_checks`.
@@ -43,8 +44,9 @@ from msgspec import Struct
 
 from hacore.core.documents.schema import NodeFailure, ServiceRecord
 from hacore.core.manager.placement.capacity import Loads, topsis_scores
-from hacore.core.manager.placement.filters import APART, CERTAIN_LACK, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
+from hacore.core.manager.placement.filters import APART, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
 from hacore.core.manager.remedies import select_faults
+from hacore.core.manager.standbys import Prospect
 
 
 def choose_node(
@@ -70,7 +72,9 @@ def choose_node(
         # The failback delay may end before the service has had its try on this node.
         avoided = placement.avoided_nodes(sid).union(record.failed_nodes)
         if placement.can_stay(sid, current):
-            candidates = candidates - placement.find_unproven_nodes(sid) | {current}
+            # A database once left the only node with its disk again, to join a job that was waiting for it.
+            failed = placement.find_failed_nodes(sid, record)
+            candidates = candidates - placement.find_unproven_nodes(sid) - failed | {current}
             if not companions.keys() - {current}:
                 avoided -= {current}
             if not failback:
@@ -87,6 +91,8 @@ def choose_node(
         return node
     if strategy == "stay" and current in candidates:
         return current
+    if record.state not in {"new", "request_start"}:  # otherwise the first node to report would get all new services
+        candidates = placement.keep_readiest(sid, candidates, Prospect.CHECKED)
     return placement.choose_best(strategy, sid, current, candidates)
 
 
@@ -132,10 +138,12 @@ def _keep_equipped(
 ) -> frozenset[str]:
     """Keep the nodes on which a start is least likely to fail. Only a healthy service may be left without any."""
     if strategy == "stay" and not placement.checks.find_failed(sid, current):
-        return _keep_without_outage(sid, nodes, placement)
+        nodes = _keep_without_outage(sid, nodes, placement)
+        if placement.can_stay(sid, current):
+            return nodes
     if strategy != "next" and not nodes.isdisjoint(placement.companion_counts(sid)):
         return nodes  # a doubt must not separate companions
-    return LIKELY_LACK.keep(placement, sid, nodes) or CERTAIN_LACK.keep(placement, sid, nodes) or nodes
+    return placement.keep_readiest(sid, nodes, Prospect.UNDECIDED)
 
 
 def _keep_without_outage(sid: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
@@ -248,7 +256,8 @@ def _list_moves(placement: Placement, pinned: Set[str], cpu: Loads, mem: Loads) 
         # The node's load cannot decrease by more than was measured on it.
         decrease = min(cpu_share, cpu.loads[index]), min(mem_share, mem.loads[index])
         for target in preferred - placement.avoided_nodes(sid) - suspects - {source}:
-            yield Move(sid, index, indices[target], decrease, shares[indices[target]])
+            if placement.judge_standby(sid, target).prospect < Prospect.START_FAILED:
+                yield Move(sid, index, indices[target], decrease, shares[indices[target]])
 
 
 def _choose_by_topsis(moves: Sequence[Move], cpu: Loads, mem: Loads) -> Move:

@@ -184,6 +184,7 @@ def test_warning_of_a_target_without_prerequisites(api: Cluster, cluster: FakeCl
     cluster.put(PREREQUISITES_REPORT.key("node2"), {WEB: "no image"})
     assert api.plan().move(WEB, "node2").doubtful_starts == {WEB: "the start on node2 may fail: no image"}
     assert api.plan().move(WEB, "node3").doubtful_starts == {}
+    cluster.put(PREREQUISITES_REPORT.key("node3"), {WEB: "no image"})
     assert WEB in cluster.read_json("plan node-down node1")["doubtful_starts"]
     assert codes(api.move(WEB, "node2")) == ["start_may_fail"]
     cluster.put(COMMANDS, {})
@@ -198,6 +199,7 @@ def test_only_a_certain_lack_refuses_a_move(api: Cluster, cluster: FakeCluster) 
     assert api.plan().node_down("node1").nodes[WEB] == "node3"
     cluster.put(PREREQUISITES_REPORT.key("node3"), {WEB: lack})
     assert "no image" in api.plan().node_down("node1").stranded[WEB]
+    cluster.run_expecting(1, "plan node-down node1")
     cluster.put("machine/node2", {})  # it has booted since
     assert codes(api.move(WEB, "node2")) == ["start_may_fail"]
 

@@ -22,7 +22,7 @@ from click.testing import CliRunner, Result
 
 from hacore.admin.cli import main
 from hacore.admin.cli.plan_commands import ConfigurationChange
-from hacore.core.documents.node_reports import PRESENCE_REPORT
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, checked_entry
 from hacore.core.documents.progress import LastRound, progress_key
 from hacore.core.documents.schema import (
     MEMBERS,
@@ -64,6 +64,14 @@ def make_report(node: str, *request_ids: str, **fields: Any) -> dict[str, JSON]:
     """Return the documents of an LRM that holds its lock, and has answered these requests with success."""
     status = {"mode": "active", "results": dict.fromkeys(request_ids, "success"), **fields}
     return {lrm_key(node): status, agent_lock_key(node): Lock(node, 1).to_document()}
+
+
+def make_check_report(resources: JSON) -> dict[str, JSON]:
+    """Return the report of a node that has checked these stored services, and lacks nothing."""
+    if not isinstance(resources, dict):
+        return {}
+    valid = {sid: entry for sid, entry in resources.items() if isinstance(entry, dict)}
+    return {checked_entry(sid): str(entry.get("version", 0)) for sid, entry in valid.items()}
 
 
 def run_hacore(directory: Path, line: str, *words: str, **options: Any) -> Result:
@@ -256,6 +264,10 @@ class FakeCluster:
             }
             if new and seen[PRESENCE_REPORT.key(node)].value != new:
                 writes[PRESENCE_REPORT.key(node)] = new
+            published = seen[PREREQUISITES_REPORT.key(node)].value or {}
+            checked = published | make_check_report(seen[RESOURCES].value)
+            if checked != published:
+                writes[PREREQUISITES_REPORT.key(node)] = checked
         if writes:
             self.store.transact(decision.basis, writes)
 

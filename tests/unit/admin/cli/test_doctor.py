@@ -122,7 +122,7 @@ def test_certificate_expiry(host: HealthyHost, age_days: int, is_valid: bool) ->
 
 def add_disk(host: HealthyHost, device: str) -> None:
     config = {"agent": "heartbeat:Filesystem", "parameters": {"device": device, "directory": "/srv"}}
-    host.answer(doctor, "find_missing", {})
+    host.answer(doctor, "check_all", {})
     disk = {"node": "node2", "state": "ignored", "config": config}
     host.cluster.put(RESOURCES, {"unit:web": {"node": "node2"}, "ocf:disk": disk})
 

@@ -8,11 +8,12 @@ import pytest
 
 from hacore.admin.machine.first_documents import create
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, checked_entry
 from hacore.core.documents.schema import LrmStatus, ObsoleteEntries, Resource, Settings, Status
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
-from hacore.node.reports.collectors import Collector, PrerequisiteCollector, ReportPublisher
+from hacore.node.reports.collectors import Collector, ReportPublisher
+from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.stores import Store, StoreError
 from tests.support.waiting import wait_for_threads
 
@@ -116,9 +117,10 @@ def test_collection_that_hangs_delays_no_round_and_is_not_repeated(tmp_path: Pat
     assert len(calls) == 1
 
 
-def test_prerequisites_are_checked_at_once_after_a_change(tmp_path: Path) -> None:
+def test_prerequisites_are_checked_at_once_after_a_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.node.reports.collectors.MAX_DELAY_S", 0.0)  # a busy machine is slow to start a thread
     node = Node(tmp_path, PrerequisiteCollector(tmp_path))
     node.update()
     assert read_documents(tmp_path, KEY)[KEY].value is None
     for sid in ("missing:a", "missing:b"):
-        assert list(node.update(make_duties({sid: Resource("node1")}))) == [sid]
+        assert node.update(make_duties({sid: Resource("node1")})).keys() == {sid, checked_entry(sid)}
