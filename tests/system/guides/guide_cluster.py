@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.core.documents.schema import lrm_of, resources_of, status_of
+from hacore.core.documents.progress import read_schema_level
+from hacore.core.documents.schema import SCHEMA_LEVEL, lrm_of, resources_of, status_of
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux import procfs
 from tests.support.cluster_operator import Operator
@@ -61,6 +62,15 @@ class GuideCluster(NamespaceCluster):
         run_command("truncate", "--size", DISK_SIZE, image)
         self._cleanup.callback(image.unlink)
         self.disks = {node: Path(self._cleanup.enter_context(attach_loop(image))) for node in self.nodes}
+
+    def create_cluster(self) -> None:
+        """Also wait for the first reports of all daemons, without which commands refuse the newer types."""
+        super().create_cluster()
+        self.wait_for("the reports of all nodes", self._have_all_reported)
+
+    def _have_all_reported(self) -> bool:
+        seen = self.read()
+        return all(read_schema_level(seen, node) == SCHEMA_LEVEL for node in self.nodes)
 
     def _boot_command(self, node: str) -> list[str]:
         values = {"files": self.path / node, "disk": self.disks[node], "address": self.address}
