@@ -3,8 +3,9 @@
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
-from tests.support.cluster_operator import expect_error
+from tests.support.cluster_operator import expect_error, quote
 from tests.support.service_handle import ServiceHandle
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineCluster, EngineMachine
 
@@ -94,3 +95,17 @@ def test_project_of_a_unit_runs_on_one_node_with_all_its_servers(cluster: Engine
     cluster.wait_for_stop_of_copy("unit:shop")
     cluster.wait_for("the restart", lambda: cluster.list_copies("shop-db") == cluster.list_copies("shop-web") == ["a"])
     cluster.wait_for_state("unit:shop", ServiceState.RUNNING)
+
+
+def test_other_node_switches_a_declared_guest_off_and_only_reports_a_mount(cluster: EngineCluster) -> None:
+    mount = "mount --mkdir -t tmpfs none /srv/data"
+    for machine in cluster.both:
+        machine.define_guest("vm")
+        starts = "ExecStart=virsh start vm", f"ExecStart={mount}"
+        machine.write_unit("vm", ONESHOT, *starts, "ExecStop=umount /srv/data", "ExecStop=virsh destroy vm")
+    cluster.a.operator.add("unit:vm", node="a", holds=["guest:vm", "mount:/srv/data"])
+    cluster.b.run_ok(f"{mount}; virsh start vm")
+    cluster.a.run_ok("virsh destroy vm")
+    cluster.wait_for_warning(cluster.a, WarningCode.SECOND_COPY_RUNNING, "unit:vm", quote("hacore does not end"))
+    cluster.wait_for("the restart", lambda: cluster.list_copies("vm") == ["a"])
+    assert cluster.b.has("findmnt /srv/data")
