@@ -536,19 +536,20 @@ def check_side_effects(view: ClusterView) -> Conditions:
     """Yield the undeclared side effects and the missing holds that keep services on their nodes."""
     for sid, found in unowned_of(view.snapshot).items():
         node = found.node
-        problem = f"{sid} leaves {node} only if that node is reset or switched off"
+        code = WarningCode.HOLD_MISSING
+        cause = found.describe(sid)
+        remedy = Remedy(found.advise(sid))
         if found.names:
-            condition = _describe_side_effects(view, sid, found, problem)
-        else:
-            condition = WarningCode.HOLD_MISSING(sid, problem, found.advise(sid), cause=found.describe(sid))
+            code = WarningCode.SIDE_EFFECT
+            cause, remedy = _explain_side_effects(view, sid, found)
         if not view.is_online(node):
             confirmation = advise_command(f"if {node} is powered off, run", f"node fence {node} --already-off")
-            condition = replace(condition, remedy=join_remedies(condition.remedy, confirmation))
-        yield condition
+            remedy = join_remedies(remedy, confirmation)
+        yield code(sid, f"{sid} leaves {node} only if that node is reset or switched off", remedy, cause=cause)
 
 
-def _describe_side_effects(view: ClusterView, sid: str, found: Unowned, problem: str) -> Condition:
-    """Return the warning with the complete declaration, which leaves out what was never seen."""
+def _explain_side_effects(view: ClusterView, sid: str, found: Unowned) -> tuple[str, Remedy]:
+    """Return the cause, and a remedy with the complete declaration. That leaves out what was never seen."""
     kept = [name for name in view.resources[sid].holds if name not in {NOTHING, *found.missing}]
     options = " ".join(f"--holds {shlex.quote(name)}" for name in [*kept, *found.names])
     declaration = f"run `hacore set {sid} {options}`"
@@ -558,8 +559,7 @@ def _describe_side_effects(view: ClusterView, sid: str, found: Unowned, problem:
     if starter := view.lrms[found.node].holds.get(sid, NO_HOLDS).starter:
         cause += f"; {starter.text}, so it could run twice after a failover"
         declaration = join_texts("; then ", starter.advice, declaration)
-    remedy = Remedy(f"{found.advise(sid)}; if it belongs to {sid}, {declaration}", (found.command,))
-    return WarningCode.SIDE_EFFECT(sid, problem, remedy, cause=cause)
+    return cause, Remedy(f"{found.advise(sid)}; if it belongs to {sid}, {declaration}", (found.command,))
 
 
 def _check_unknown_holds(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:

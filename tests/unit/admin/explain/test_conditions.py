@@ -62,6 +62,8 @@ SUBJECTS = {Subject.CLUSTER: "", Subject.DOCUMENT: RULES, Subject.RULE: "rule", 
 
 
 FURTHER_EXAMPLES = [
+    (WarningCode.SIDE_EFFECT, replace(EXAMPLES[WarningCode.SIDE_EFFECT], nodes=NODE1_LOST)),
+    (WarningCode.HOLD_MISSING, replace(EXAMPLES[WarningCode.HOLD_MISSING], nodes=NODE1_LOST)),
     (WarningCode.NODE_DEFECTIVE, Example({"heartbeat/node1": {"at_s": NOW_S}})),
     (WarningCode.SECOND_COPY_RUNNING, with_copy("stuck")),
     (WarningCode.REPLICA_OUTDATED, with_replica(link="resyncing", is_current=False)),
