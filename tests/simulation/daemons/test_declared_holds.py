@@ -7,9 +7,14 @@ import pytest
 from hacore.core.documents.node_reports import COPIES_REPORT
 from hacore.core.documents.schema import Resource
 from hacore.core.documents.unowned import unowned_of
+from hacore.core.operations.hold_watch import HoldFindings, HoldWatch
+from hacore.core.operations.searches import CopySearch
 from hacore.core.protocol.requests import HoldsReport
+from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.faults.real_state import RealState
+from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
+from tests.simulation.tracing import untraced
 
 APP, GROUP, CONTAINER = "ct:app", "group:shop", "container:app"
 PATIENCE_S = 60
@@ -112,3 +117,25 @@ def test_running_services_that_hold_the_same_are_left_alone() -> None:
         PATIENCE_S, lambda: cluster.list_places() != ["n1", "n2"] or not cluster.is_running(APP, "ct:other")
     )
     assert RealState(cluster.sim).read_view().services["ct:other"].conflict
+
+
+@pytest.mark.thorough
+@untraced
+@pytest.mark.parametrize(
+    ("kind", "owner", "guard", "replacement"),
+    [
+        ("dead_container", HoldWatch, "examine", lambda *_: HoldFindings()),
+        ("container_copy", CopySearch, "_list_held", lambda *_: []),
+    ],
+    ids=["monitor", "search"],
+)
+def test_random_faults_need_each_guard(
+    monkeypatch: pytest.MonkeyPatch, kind: str, owner: type, guard: str, replacement: object
+) -> None:
+    def run_seeds() -> None:
+        for seed in range(8):  # in some, a reset ends the fault
+            FaultRun(seed, fault_kinds=[kind]).run()
+
+    monkeypatch.setattr(owner, guard, replacement)
+    with pytest.raises((ViolationError, ConvergenceError), match="container"):
+        run_seeds()

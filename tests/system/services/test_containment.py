@@ -156,6 +156,23 @@ def test_end_of_a_declared_side_effect_is_a_failure(machine: UnitMachine, name: 
     assert not service.probe()
 
 
+@needs("/dev/fuse")
+@pytest.mark.parametrize(("filesystem", "is_shareable"), [("fuse.glusterfs", True), ("fuse.other", False)])
+def test_only_a_network_file_system_may_stay_mounted_after_a_stop(
+    machine: UnitMachine, filesystem: str, is_shareable: bool
+) -> None:
+    service = start_command(machine, holds=["mount:/run/share"])
+    options = "fd=3,rootmode=40000,user_id=0,group_id=0"
+    machine.run_shell("mkdir -p /run/share /run/devices; mount -t tmpfs none /run/devices")
+    machine.run_shell("mknod /run/devices/fuse c 10 229")
+    machine.run_shell(f"mount -ict {filesystem} -o {options} nas:/data /run/share 3<> /run/devices/fuse")
+    assert service("watch_holds") == "active"
+    if not is_shareable:
+        assert_stop_fails(service, "it still holds mount:/run/share")
+        machine.run_shell("umount /run/share")
+    service.stop(20)
+
+
 def test_local_mounts_and_workloads_of_users_are_no_warning(machine: UnitMachine) -> None:
     """The start has not ended for hacore until the next probe."""
     service = start_command(machine)
