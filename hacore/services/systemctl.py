@@ -46,6 +46,12 @@ def show(sid: str, units: Collection[str], names: Collection[str]) -> list[UnitP
     return [_parse(section, names) for section in output.split("\n\n", len(units) - 1)]
 
 
+def list_starting(sid: str) -> set[str]:
+    """Return the units whose job is a start or a restart. Raises :class:`ServiceError`."""
+    jobs = map(str.split, call(sid, "list-jobs", "--no-legend", "--full").splitlines())
+    return {job[1] for job in jobs if job[2:3] in (["start"], ["restart"])}
+
+
 def find_automatic(sid: str, units: Collection[str]) -> set[str]:
     """Return those units that systemd starts by itself: for another unit, a timer, a socket or the bus."""
     reasons = (*STARTER_PROPERTIES, "BusName")

@@ -23,7 +23,7 @@ from hacore.linux.own_process import list_passed_sockets
 @command
 def daemon(
     directory: Directory,
-    role: Literal["node", "relay", "takeover"],
+    role: Literal["node", "relay", "takeover", "cleanup"],
     name: str | None,
     *,
     check: bool = option("node: only check whether this version accepts the configuration."),
@@ -43,6 +43,8 @@ def daemon(
                 these need neither root nor credentials
       takeover  continues the store alone when the other machine of a pair is
                 verified to be off, and rejoins after its takeover
+      cleanup   disables the managed units on this machine, and removes their
+                start conditions, before hacore is removed or downgraded
 
     SIGTERM shuts a node down according to the shutdown policy, SIGUSR1 does so for a reboot. SIGHUP restarts the LRM,
     SIGUSR2 restarts all daemons with the installed version; services keep running.
@@ -53,10 +55,19 @@ def daemon(
         _run_node(directory, name, lock, check=check)
     elif role == "relay":
         _run_relay(directory)
+    elif role == "cleanup":
+        _remove_start_conditions()
     else:
         from hacore.node.runtime.takeover_host import run_departure, run_takeover
 
         (run_departure if leave else run_takeover)(directory)
+
+
+def _remove_start_conditions() -> None:
+    from hacore.services.unit import drop_ins
+
+    if problems := drop_ins.remove_all():
+        raise click.ClickException("\n".join(map(str, problems)))
 
 
 def _run_node(directory: Path, name: str | None, lock: int | None, *, check: bool) -> None:

@@ -156,6 +156,8 @@ class Unit(Struct, frozen=True):
     """Whether a condition or a mask has prevented its start."""
     has_just_restarted: bool = False
     """Whether ``Restart=`` has started it recently."""
+    is_restarting: bool = False
+    """Whether it is being stopped for a restart that was requested, as by `systemctl restart`."""
     invocation: str = ""
     reload_pid: int = 0
     """The process of its last reload command; 0 if systemd shows none."""

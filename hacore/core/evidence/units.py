@@ -114,13 +114,23 @@ def _list_direct_parts(links: UnitLinks) -> list[str]:
 def _add_starters(names: Iterable[str], links: Mapping[str, UnitLinks]) -> list[str]:
     """Return these units, and those that can start them, also through others.
 
-    The search ends at the units of the machine, on which any job may depend.
+    The search ends at the units of the machine, on which any job may depend. These include a daemon that the boot
+    starts and the unit needs: enabling a unit with ``WantedBy=docker.service`` must not make Docker its part.
     """
 
     def can_follow(name: str) -> bool:
         return not name.endswith((".device", ".mount")) and not MACHINE_TARGET.match(name)
 
-    return follow(names, lambda name: filter(can_follow, links.get(name, UnitLinks()).started_by))
+    def list_next(name: str) -> list[str]:
+        own = links.get(name, UnitLinks())
+        shared = [other for other in own.pulls_in if _is_daemon_of_machine(other, links)]
+        return [starter for starter in own.started_by if can_follow(starter) and starter not in shared]
+
+    return follow(names, list_next)
+
+
+def _is_daemon_of_machine(name: str, links: Mapping[str, UnitLinks]) -> bool:
+    return is_service(name) and any(map(MACHINE_TARGET.match, links.get(name, UnitLinks()).started_by))
 
 
 def _add_started(names: Iterable[str], candidates: Sequence[str], links: Mapping[str, UnitLinks]) -> list[str]:
@@ -240,7 +250,14 @@ def is_down(unit: Unit) -> bool:
 
 def is_starting(unit: Unit) -> bool:
     """Whether the unit's start is in progress or queued. A unit that reloads has completed its start."""
-    return unit.state == "activating" or (unit.has_job and unit.state in STOPPED_STATES)
+    return unit.state == "activating" or unit.is_restarting or (unit.has_job and unit.state in STOPPED_STATES)
+
+
+def may_hide_restart(unit: Unit) -> bool:
+    """Whether the unit would look like this if a restart had begun, or had ended, during its reading."""
+    if unit.state == "deactivating":
+        return unit.has_job and not unit.is_restarting
+    return unit.state == "active" and not unit.has_job and has_lost_main_process(unit)
 
 
 def list_unbound(units: Sequence[Unit]) -> list[str]:
@@ -392,7 +409,7 @@ def _explain_failure(unit: Unit) -> str:
     is_settled = not unit.has_job
     failures = {
         "has ended, and systemd is about to restart it": unit.sub_state.startswith("auto-restart"),
-        "is stopping": unit.state == "deactivating",
+        "is stopping": unit.state == "deactivating" and not unit.is_restarting,
         "has ended, and systemd has restarted it": unit.has_just_restarted and unit.state not in STOPPED_STATES,
         f"has failed ({unit.result})": is_settled and unit.state == "failed",
         "is not active": is_settled and unit.state == "inactive",

@@ -2,7 +2,8 @@
 
 A dependency alone starts nothing: a disabled wrapper still wants its instance, and each helper is bound to its
 server. So dependencies are followed up to a unit that is enabled, active, or the target of the boot. The service's
-own parts, the units that hacore has started, and the jobs of its timers do not count for being active.
+own parts, the units that hacore has started, and the jobs of its timers do not count for being active. A part
+whose start condition is in force has no starters.
 """
 
 from __future__ import annotations
@@ -30,6 +31,8 @@ class StartLinks(Struct, frozen=True):
     is_boot_target: bool = False
     is_managed: bool = False
     """Whether hacore has started it, as another service or member."""
+    has_start_condition: bool = False
+    """Whether systemd skips its start without the permission of hacore."""
     install_source: str = ""
     """The file from whose section [Install] a generator, such as Quadlet, creates its links at each reload."""
 
@@ -49,10 +52,11 @@ def list_relevant(parts: Sequence[str], links: Mapping[str, StartLinks]) -> list
 def find_starters(parts: Sequence[str], links: Mapping[str, StartLinks]) -> Starters:
     """Return the real starters of these units. ``links`` has all that :func:`list_relevant` names."""
     search = _Search(parts, links)
-    found = [*filter(None, map(search.explain, parts))]
+    unguarded = [name for name in parts if not links[name].has_start_condition]
+    found = [*filter(None, map(search.explain, unguarded))]
     if not found:
         return Starters(())
-    chain = follow(parts, search.list_chain_starters)
+    chain = follow(unguarded, search.list_chain_starters)
     steps = {
         "stop": [name for name in chain if name in parts or search.is_running_by_itself(name)],
         "disable": [name for name in chain if search.list_enablers(name)],

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.schema import MEMBERS
 from hacore.core.operations.driver import Part
@@ -50,6 +51,7 @@ from hacore.node.reports.collectors import (
 )
 from hacore.node.reports.monitoring import CheckRunner
 from hacore.node.reports.prerequisites import PrerequisiteCollector
+from hacore.node.runtime.condition_keeper import ConditionKeeper
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
@@ -59,6 +61,7 @@ from hacore.node.runtime.timer_keeper import TimerKeeper
 from hacore.node.runtime.workers import Workers
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from hacore.services import old_logs
+from hacore.services.unit.start_condition import has_systemd
 
 
 def run_lrm(directory: Path, node: str, init_pid: int) -> None:
@@ -88,6 +91,10 @@ class LrmHost(DaemonHost[Lrm]):
         )
         killer = self.killer = ServiceKiller(self.workers)
         self.safety_tasks = killer.safety_tasks | self.timers.safety_tasks
+        self.conditions: ConditionKeeper | None = None
+        if has_systemd() and not self.config.is_local:  # the nodes of a local cluster share one systemd
+            self.conditions = ConditionKeeper(self.workers, self._get_current_duties)
+            self.safety_tasks |= self.conditions.safety_tasks
         service_finder = ServiceFinder(self.workers, self.wake)
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
         checks = self.checks = CheckRunner(node, self.wake)
@@ -131,6 +138,12 @@ class LrmHost(DaemonHost[Lrm]):
         self.replicas.require_current(starting)
         self.timers.require_current(starting)
 
+    def _get_current_duties(self) -> NodeDuties | None:
+        """Return the duties, unless they may be outdated, or the LRM may end its services despite them."""
+        lrm = self.daemon
+        is_ending = lrm.is_shutting_down or lrm.public_state == "lost_agent_lock"
+        return lrm.duties if lrm.quorate and not is_ending else None
+
     def _delete_old_logs(self) -> None:
         duties = self.daemon.duties
         sids = {*duties.configured, *duties.status.services}
@@ -171,6 +184,8 @@ class LrmHost(DaemonHost[Lrm]):
             self.workers.exempt_mounts = duties.settings.list_exempt_mounts()
             self.killer.record_storage(duties)
             self.timers.observe(duties)
+            if self.conditions:
+                self.conditions.observe()
             self.cleanup.start_if_due(old_logs.INTERVAL_S)
             nodes_revision = self.daemon.snapshot[MEMBERS].revision
             for publisher in self.publishers:

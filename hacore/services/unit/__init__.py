@@ -11,7 +11,9 @@ decides which units these are, whether they work, and whether they have ended. A
 which pulls in the others. A stop ends all of them.
 
 Only hacore may start these units. Otherwise they would come up when their node boots, even if the service runs on
-another node by then. :mod:`hacore.core.operations.unit_starters` decides what else would start them.
+another node by then. A :mod:`start condition <hacore.services.unit.start_condition>` ensures that: a start grants
+its permission, and a stop or a kill revokes it. Where the condition is not in force,
+:mod:`hacore.core.operations.unit_starters` decides what else would start them.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Annotated
 
 from msgspec import Meta
@@ -73,7 +76,7 @@ from hacore.services import footprint, quadlets, systemctl
 from hacore.services.execution import is_start_aborted, pause, wait_until
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.systemctl import UnitProperties
-from hacore.services.unit import timer_unit, unit_hold
+from hacore.services.unit import start_condition, timer_unit, unit_hold
 from hacore.services.unit.unit_reader import (
     ENABLED_LINKS,
     UnitReader,
@@ -116,7 +119,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
 
     usage = (
         "unit:NAME       the systemd unit NAME.service, or as unit:NAME.timer a",
-        "                timer with its job. Disable it: only hacore may start it.",
+        "                timer with its job. Disable it before you add it.",
         "  unit, start_timeout; job, if the timer's Unit= is not NAME.service",
     )
     settings = (UnitSettings,)
@@ -152,7 +155,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the unit and its parts."""
         reader = self._open(sid, config)
-        units = reader.remember(reader.read(), update_memory)
+        units = reader.remember(reader.read_with_restarts(), update_memory)
         return [Units(units, UnitSettings.get_timeout_s(config, "start_timeout_s"))]
 
     def check_containment(self, sid: str, config: Config) -> Containment:
@@ -205,7 +208,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         )
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
-        """Check that the unit is installed, and is neither masked nor enabled."""
+        """Check that the unit is installed, is not masked, and is not enabled without a start condition."""
         reader = self._open(sid, config)
         try:
             parts, links = _read_startable(reader)
@@ -237,6 +240,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         """Start the unit; returns once it has been up for MIN_UPTIME_S, or after START_WAIT_S."""
         reader = self._open(sid, config)
         units = reader.read()
+        _grant_permissions(reader, units)
         if not is_down(units[0]):
             return
         restarted = {name for name, properties in reader.properties.items() if properties["NRestarts"] not in {"", "0"}}
@@ -271,6 +275,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         reader = self._open(sid, config)
         units = reader.remember(reader.read_with_shared(), record_stop_request)
         _request_stop(reader, units)
+        _revoke_permissions(reader, units)
         unit_hold.release(sid, [unit.name for unit in units])
         kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < kill_s + KILL_WAIT_S:
@@ -294,6 +299,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         units = reader.remember(reader.read_with_shared(), record_stop_request)
         earlier = _read_processes(units)
         _request_stop(reader, units)
+        _revoke_permissions(reader, units)
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < give_up_s:
             unstopped = [unit.name for unit in units if unit.state == "active" or lacks_stop_request(unit)]
             unit_hold.stop_at_once(sid, unstopped)
@@ -305,7 +311,12 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         return [Units(reader.remember(units, record_stop_failure))]
 
     def _open(self, sid: str, config: Config) -> UnitReader:
-        return UnitReader(self.home, sid, unit_name(sid, config), _name_job(sid, config))
+        return open_reader(self.home, sid, config)
+
+
+def open_reader(home: Path, sid: str, config: Config) -> UnitReader:
+    """Return a reader of the service's units. Raises :class:`ServiceError`."""
+    return UnitReader(home, sid, unit_name(sid, config), _name_job(sid, config))
 
 
 def unit_name(sid: str, config: Config) -> str:
@@ -402,6 +413,26 @@ def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
         and unit["UnitFileState"] not in {"enabled", "masked"}
         and not any(map(MACHINE_TARGET.match, f"{unit['WantedBy']} {unit['RequiredBy']}".split()))
     ]
+
+
+def _list_owners(units: Iterable[Unit]) -> set[str]:
+    """Return the owners that the units' drop-ins name. After a change of the service, that may be its old unit."""
+    return {start_condition.read_owner(unit.name) for unit in units} - {""}
+
+
+def _grant_permissions(reader: UnitReader, units: Sequence[Unit]) -> None:
+    """Let the units start. Raises OSError."""
+    owners = _list_owners(units)
+    if start_condition.PERMISSIONS.is_dir():  # the LRM writes drop-ins, and may be about to write these
+        owners.add(reader.name)
+    for owner in owners:
+        start_condition.grant(owner)
+
+
+def _revoke_permissions(reader: UnitReader, units: Sequence[Unit]) -> None:
+    """End the permissions of units whose triggers are being stopped. Earlier, a timer could skip a run."""
+    for owner in {reader.name, *_list_owners(units)}:
+        start_condition.revoke(owner)
 
 
 def _request_stop(reader: UnitReader, units: Sequence[Unit]) -> None:

@@ -24,6 +24,7 @@ from hacore.core.evidence.units import (
     list_linked,
     list_own_parts,
     list_parts,
+    may_hide_restart,
 )
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.unit_starters import StartLinks, list_relevant
@@ -34,7 +35,7 @@ from hacore.linux.file_access import read_head
 from hacore.services import systemctl
 from hacore.services.service_processes import read_record, service_file, write_service_file
 from hacore.services.systemctl import STARTER_PROPERTIES, UnitProperties
-from hacore.services.unit import unit_hold
+from hacore.services.unit import start_condition, unit_hold
 
 T = TypeVar("T")
 
@@ -59,7 +60,7 @@ _PROPERTIES = (
     *_STOP_COMMANDS,
     *_DEPENDENCIES,
 )
-_START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "Before", "ConsistsOf", *_STARTERS)
+_START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "DropInPaths", "Before", "ConsistsOf", *_STARTERS)
 
 
 @lru_cache(4096)
@@ -96,6 +97,20 @@ class UnitReader:
         """Return the unit and its own parts."""
         units = {unit.name: unit for unit in self.read_with_shared()}
         return [units[name] for name in list_own_parts(self.named["Id"], self._links)]
+
+    def read_with_restarts(self) -> list[Unit]:
+        """Like :meth:`read`, but tell the first half of a `systemctl restart` from a stop or a crash."""
+        units = self._mark_restarts(self.read())
+        if any(map(may_hide_restart, units)):
+            units = self._mark_restarts(self.read())
+        return units
+
+    def _mark_restarts(self, units: list[Unit]) -> list[Unit]:
+        stopping = [unit.name for unit in units if unit.state == "deactivating" and unit.has_job]
+        if not stopping:
+            return units
+        restarting = systemctl.list_starting(self.sid).intersection(stopping)
+        return [replace(unit, is_restarting=unit.name in restarting) for unit in units]
 
     def read_with_shared(self) -> list[Unit]:
         """Return the unit and all its parts, including those of this reader's earlier readings."""
@@ -270,5 +285,6 @@ def _parse_start_links(properties: UnitProperties) -> StartLinks:
         is_active=properties["ActiveState"] not in STOPPED_STATES,
         is_boot_target="default.target" in aliases,
         is_managed=unit_hold.name_hold(name) in split_names(properties, "Before"),
+        has_start_condition=start_condition.is_in_force(properties),
         install_source=source if "[Install]" in read_head(Path(source)).splitlines() else "",
     )

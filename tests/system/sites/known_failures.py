@@ -9,26 +9,15 @@ WAITS_FOR_REBOOT = KnownFailure(
 )
 CANNOT_UNMOUNT = KnownFailure("the agent Filesystem does not unmount a disk whose device is gone", {PERSON})
 WAITS_FOR_START = KnownFailure("a start may take many minutes, and no other node is tried meanwhile", {PERSON})
-STARTS_ON_STANDBYS = KnownFailure(
-    "nothing keeps systemd from starting a unit on a standby; hacore stops that copy only afterwards",
-    {Failure.RAN_TWICE},
-)
-REFUSES_ENABLED_UNIT = KnownFailure(
-    f"{STARTS_ON_STANDBYS.cause}; and if a check meets the restart, hacore stops the unit, and starts no enabled one",
-    always=STARTS_ON_STANDBYS.always,
-    sometimes={PERSON},
-)
 
 KNOWN_FAILURES = {
     "postgresql-reboot": WAITS_FOR_REBOOT,
     "postgresql-lost_disk": CANNOT_UNMOUNT,
     "postgresql-hung_start": WAITS_FOR_START,
-    "postgresql-enable_restart": REFUSES_ENABLED_UNIT,
     "pair-reboot": WAITS_FOR_REBOOT,
     "pair-cut_cable": KnownFailure("hacore does not switch on a machine that it has switched off", {PERSON}),
     "pair-lost_disk": CANNOT_UNMOUNT,
     "pair-hung_start": WAITS_FOR_START,
-    "pair-enable_restart": REFUSES_ENABLED_UNIT,
     "containers-reboot": WAITS_FOR_REBOOT,
     "containers-lost_disk": KnownFailure(
         "the monitor of the agent Filesystem errs once the device is gone, so the groups are left alone", {PERSON}
@@ -46,5 +35,4 @@ KNOWN_FAILURES = {
         {PERSON, Failure.NOT_NOTIFIED, Failure.FALSE_STATUS},
     ),
     "nfs-hung_start": WAITS_FOR_START,
-    "nfs-enable_restart": STARTS_ON_STANDBYS,
 }

@@ -32,9 +32,8 @@ class PostgresqlSite(NamespaceSite):
 
     crash = Change("kill -KILL $(head -1 /var/lib/postgresql/17/main/postmaster.pid)")
     hang_start = hang_unit("postgresql@17-main")
-    # The restart fails on a standby, which lacks the data. A configuration tool then still handles the next unit.
     enable_and_restart = Change(
-        "systemctl enable postgresql shop; systemctl restart postgresql || true; systemctl restart shop",
+        "systemctl enable postgresql shop; systemctl restart postgresql; systemctl restart shop",
         "systemctl disable postgresql shop",
     )
 

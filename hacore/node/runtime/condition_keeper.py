@@ -1,0 +1,228 @@
+"""Keeps the start conditions of a node's units in line with the configuration, also on a node without its lock.
+
+See :mod:`hacore.services.unit.start_condition`. No worker waits for this: until a drop-in is in force, a start checks
+for other starters, and the search stops second copies. The permissions have their own thread, because /etc may hang.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from msgspec import Struct
+
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.start_permissions import PermissionChange, decide_permission
+from hacore.core.evidence.units import is_down
+from hacore.core.operations.driver import Part, ServiceError, possible_configs
+from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask
+from hacore.node.runtime.workers import Workers
+from hacore.services.group import is_group, list_members
+from hacore.services.unit import SystemdDriver, drop_ins, open_reader, start_condition, unit_name
+
+INTERVAL_S = 5.0
+RETRY_S = 30.0
+"""The pause after a failure to update the drop-ins."""
+REREAD_S = 300.0
+"""How often the parts of the units are read again, if nothing suggests a change."""
+_CHANGING_DIRECTORIES = (start_condition.UNIT_DIRECTORY, Path("/run/systemd/generator"))
+"""A new unit or a reload of systemd changes one of these."""
+
+
+class _ManagedUnit(Struct, frozen=True):
+    """A part of the type ``unit``, with its service and the directories that this has declared."""
+
+    sid: str
+    part: Part
+    mounts: tuple[str, ...]
+
+
+class _ManagedUnits(Struct):
+    by_owner: dict[str, list[_ManagedUnit]] = {}
+    is_complete: bool = True
+    """False if a service is invalid, so that any drop-in may belong to it."""
+
+
+class ConditionKeeper:
+    """``get_duties`` returns the newest duties; None while they may be outdated, or the node ends its services."""
+
+    def __init__(self, workers: Workers, get_duties: Callable[[], NodeDuties | None]) -> None:
+        self._workers = workers
+        self._get_duties = get_duties
+        self._permissions = BackgroundTask(self._update_permissions, "permissions of units")
+        self._drop_ins = BackgroundTask(self._update_drop_ins, "drop-ins of units")
+        self.safety_tasks = {
+            "update the permissions of units": self._permissions,
+            "update the start conditions of units": self._drop_ins,
+        }
+        self._followed: NodeDuties | None = None
+        """The duties of the last update of the permissions."""
+        self._managed = _ManagedUnits()
+        """The units of the last update of the drop-ins."""
+        self._covered: dict[str, list[str]] = {}
+        """By owner: the units that need its permission, if they are known."""
+        self._directory_times: list[int] = []
+        self._reread_at_s = 0.0
+        self._due_s = 0.0
+        self._needs_reload = False
+        self._unreadable: set[str] = set()
+        """The units whose drop-ins systemd has ignored at the last reload, so that another one would not help."""
+        with suppress(OSError):  # each grant tries again, and reports the error
+            start_condition.prepare()
+
+    def observe(self) -> None:
+        """Begin the updates that are due. Does not wait."""
+        is_followed = self._get_duties() is self._followed
+        self._permissions.start_if_due(INTERVAL_S if is_followed else 0.0)
+
+    # ------------------------------------------------------------------------------------------------- permissions
+
+    def _update_permissions(self) -> None:
+        duties = self._followed = self._get_duties()
+        if duties is None:
+            return
+        managed = self._list_managed(duties)
+        for owner, users in managed.by_owner.items():
+            self._update_permission(owner, users)
+        if managed != self._managed or now_s() >= self._due_s or _read_directory_times() != self._directory_times:
+            self._drop_ins.start()
+
+    def _update_permission(self, owner: str, users: Sequence[_ManagedUnit]) -> None:
+        is_granted = start_condition.is_granted(owner)
+        started = [user.sid for user in users if not is_granted and self._is_started(user)]
+        with start_condition.permission_lock:
+            # These duties are at least as new as the job of any worker that has changed the permission.
+            if (duties := self._get_duties()) is None:
+                return
+            change = max(decide_permission(duties, user.sid, is_started=user.sid in started) for user in users)
+            if change is PermissionChange.REVOKE:
+                start_condition.revoke(owner)
+            elif change is PermissionChange.GRANT and not is_granted:
+                start_condition.grant(owner)
+
+    def _is_started(self, user: _ManagedUnit) -> bool:
+        """Whether the unit has a start record, and no worker may be stopping it."""
+        if any(job.sid == user.sid for job in self._workers.list_jobs()):
+            return False
+        records = self._workers.started
+        return records.is_part_started(user.part) if is_group(user.sid) else records.has(user.sid)
+
+    def _list_managed(self, duties: NodeDuties) -> _ManagedUnits:
+        """Return the units of all services, as they are configured, and as they were started here."""
+        managed = _ManagedUnits()
+        for sid in sorted({*duties.resources, *duties.status.services}):
+            if not sid.startswith(("unit:", "group:")):
+                continue
+            try:
+                for user in self._list_units_of(duties, sid):
+                    managed.by_owner.setdefault(unit_name(user.part.sid, user.part.config), []).append(user)
+            except ServiceError:  # its own start reports that
+                managed.is_complete = False
+        return managed
+
+    def _list_units_of(self, duties: NodeDuties, sid: str) -> Iterator[_ManagedUnit]:
+        if (resource := duties.resources.get(sid)) is None:
+            raise ServiceError("it has no valid configuration", sid)
+        mounts = tuple(hold.removeprefix("mount:") for hold in resource.holds if hold.startswith("mount:"))
+        started = self._workers.started.read(sid) if duties.belongs_here(sid) else None
+        configs = possible_configs(resource.config, started)
+        for config in configs:
+            parts = list_members(sid, config) if is_group(sid) else [Part(sid, config)]
+            for part in parts:
+                if part.sid.startswith("unit:"):
+                    SystemdDriver.validate(part.sid, part.config)
+                    yield _ManagedUnit(sid, part, mounts)
+
+    # ---------------------------------------------------------------------------------------------------- drop-ins
+
+    def _update_drop_ins(self) -> None:
+        """Write and remove drop-ins, with one reload of systemd for all. Raises the first error, after the rest."""
+        granted = start_condition.list_granted()  # first, because a worker may start a service that newer duties have
+        if (duties := self._get_duties()) is None:
+            return
+        self._follow(self._list_managed(duties))
+        self._due_s = now_s() + RETRY_S
+        problems: list[Exception] = []
+        existing = start_condition.read_owners()
+        wanted = self._find_owners(existing, problems)
+        for unit, owner in wanted.items():
+            if existing.get(unit) != owner and not start_condition.SUSPENSION.exists():
+                with _collect_error(problems):
+                    start_condition.write(unit, owner)
+                    self._needs_reload |= unit in existing
+        if self._managed.is_complete:
+            self._remove({unit: owner for unit, owner in existing.items() if unit not in wanted}, problems)
+        remaining = start_condition.read_owners()
+        if self._needs_reload or drop_ins.list_unread(remaining) - self._unreadable:
+            drop_ins.reload_systemd()
+            self._needs_reload = False
+            self._unreadable = drop_ins.list_unread(remaining)
+        if self._managed.is_complete:  # only after the reload, because a unit that was left running needs them
+            for owner in granted.difference(self._managed.by_owner, remaining.values()):
+                start_condition.revoke(owner)
+        if problems:
+            raise problems[0]
+        is_waiting = self._covered.keys() != self._managed.by_owner.keys()
+        self._due_s = now_s() if is_waiting else self._reread_at_s
+
+    def _follow(self, managed: _ManagedUnits) -> None:
+        """Forget the parts of the units that may have changed."""
+        times = _read_directory_times()
+        if times != self._directory_times or now_s() >= self._reread_at_s:
+            self._covered = {}
+            self._directory_times = times
+            self._reread_at_s = now_s() + REREAD_S
+        for owner, users in self._managed.by_owner.items():
+            if managed.by_owner.get(owner) != users:
+                self._covered.pop(owner, None)
+        self._managed = managed
+
+    def _find_owners(self, existing: Mapping[str, str], problems: list[Exception]) -> dict[str, str]:
+        """Return the owner that each unit should have. An owner whose parts are unknown keeps its units."""
+        groups = drop_ins.group_by_owner(existing)
+        owners: dict[str, str] = {}
+        for owner, users in self._managed.by_owner.items():
+            earlier = groups.get(owner, [])
+            if owner not in self._covered:
+                with _collect_error(problems):
+                    self._read_covered(owner, users[0], earlier)
+            for unit in self._covered.get(owner, earlier):
+                if unit == owner or unit not in owners:  # a member of a group may be a part of another member
+                    owners[unit] = owner
+        return owners
+
+    def _read_covered(self, owner: str, user: _ManagedUnit, earlier: Collection[str]) -> None:
+        """Record the owner's units, unless any runs without the permission: a drop-in would prevent its restart."""
+        reader = open_reader(self._workers.home, user.part.sid, user.part.config)
+        units = reader.read()
+        if all(map(is_down, units)) or start_condition.is_granted(owner):
+            self._covered[owner] = drop_ins.list_covered(reader, [unit.name for unit in units], earlier, user.mounts)
+
+    def _remove(self, obsolete: Mapping[str, str], problems: list[Exception]) -> None:
+        """Delete these drop-ins. The units of a removed service are disabled first, unless it was left running here."""
+        for owner, units in drop_ins.group_by_owner(obsolete).items():
+            with _collect_error(problems):
+                if owner not in self._managed.by_owner and not start_condition.is_granted(owner):
+                    drop_ins.disable(owner, units)
+                for unit in units:
+                    start_condition.delete(unit)
+                    self._needs_reload = True
+
+
+@contextmanager
+def _collect_error(problems: list[Exception]) -> Iterator[None]:
+    """Add an error of the block to ``problems``, so that one unit does not keep the others from their update."""
+    try:
+        yield
+    except (ServiceError, OSError) as problem:
+        problems.append(problem)
+
+
+def _read_directory_times() -> list[int]:
+    times = []
+    for directory in _CHANGING_DIRECTORIES:
+        with suppress(FileNotFoundError):
+            times.append(directory.stat().st_mtime_ns)
+    return times

@@ -1,0 +1,129 @@
+"""Which units get a drop-in with a :mod:`start condition <hacore.services.unit.start_condition>`, and its removal.
+
+All functions raise OSError and :class:`ServiceError`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from hacore.core.evidence.units import is_service, is_trigger
+from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.unit_starters import find_starters
+from hacore.linux.file_access import sync_directory
+from hacore.services import systemctl
+from hacore.services.systemctl import UnitProperties
+from hacore.services.unit import start_condition
+from hacore.services.unit.unit_reader import UnitReader, read_start_links, split_names
+
+_SUBJECT = "the start conditions of units"
+_TRIGGER_TYPES = ("socket", "timer", "path")
+
+
+def list_covered(
+    reader: UnitReader, parts: Sequence[str], earlier: Collection[str], mounts: Collection[str]
+) -> list[str]:
+    """Return the units that need the permission of the reader's unit: its ``parts``, their triggers, and their mounts.
+
+    ``earlier`` are the units that need it now. ``mounts`` are the directories that the service has declared. Their
+    units are covered because systemd starts the dependencies of a unit even if it skips the unit itself.
+    """
+    if reader.named["LoadState"] != "loaded":  # its package may be installed next, or is being replaced
+        return sorted({*parts, *earlier})
+    shown = [reader.properties[name] for name in parts]
+    # systemd shows no link from a unit that it has not loaded, such as a disabled socket.
+    candidates = {f"{name.rpartition('.')[0]}.{kind}" for name in filter(is_service, parts) for kind in _TRIGGER_TYPES}
+    candidates.update(earlier)
+    for properties in shown:
+        candidates.update(split_names(properties, "TriggeredBy"))
+        pulled_in = split_names(properties, "Requires", "Wants", "BindsTo")
+        candidates.update(name for name in pulled_in if name.endswith(".mount"))
+    others = systemctl.show(reader.sid, sorted(candidates.difference(parts)), ("Id", "PartOf", "Triggers", "Where"))
+    covered = {properties["Id"] for properties in shown if _is_permanent_part(properties)}
+    covered.update(other["Id"] for other in others if _belongs_to(other, parts) or other["Where"] in mounts)
+    return sorted(covered)
+
+
+def _is_permanent_part(properties: UnitProperties) -> bool:
+    name = properties["Id"]
+    is_transient = properties["FragmentPath"].startswith("/run/systemd/transient/")
+    return (is_service(name) or is_trigger(name)) and not is_transient
+
+
+def _belongs_to(properties: UnitProperties, parts: Collection[str]) -> bool:
+    """Whether the unit triggers these parts, or is part of them, and of no other service unit."""
+    served = {name for name in split_names(properties, "Triggers", "PartOf") if is_service(name)}
+    return bool(served) and served.issubset(parts)
+
+
+def list_unread(units: Collection[str]) -> set[str]:
+    """Return those units that systemd has loaded without their drop-in. The others need no reload."""
+    # NeedDaemonReload= does not show that: systemd 252 misses a drop-in whose directory is new.
+    shown = systemctl.show(_SUBJECT, units, ("Id", "LoadState", "DropInPaths"))
+    return {unit["Id"] for unit in shown if unit["LoadState"] == "loaded" and not start_condition.is_loaded(unit)}
+
+
+def reload_systemd() -> None:
+    """Have systemd read all unit files again."""
+    systemctl.call(_SUBJECT, "daemon-reload")
+
+
+def group_by_owner(owners: Mapping[str, str]) -> dict[str, list[str]]:
+    """Return the units of each owner, given the owner of each unit."""
+    groups: dict[str, list[str]] = {}
+    for unit, owner in owners.items():
+        groups.setdefault(owner, []).append(unit)
+    return groups
+
+
+def disable(owner: str, units: Sequence[str]) -> None:
+    """Disable the units, so that their drop-ins can go. Raises :class:`ServiceError` if systemd would still start any.
+
+    Links between the units stay. Without the permission, the triggers are stopped, too.
+    """
+    links = read_start_links(owner, units)
+    enabled = [unit for unit in units if not {*links[unit].enabled_for}.issubset(units)]
+    for unit in enabled:
+        with suppress(ServiceError):  # the search below names what is left
+            systemctl.call(owner, "disable", "--", unit)
+    if not start_condition.is_granted(owner):
+        systemctl.queue_stops(owner, [unit for unit in units if is_trigger(unit) and links[unit].is_active])
+    if enabled:
+        # Otherwise a loss of power could bring a link back without the drop-in.
+        for directory in start_condition.UNIT_DIRECTORY.glob("*.*.*/"):
+            sync_directory(directory)
+        links = read_start_links(owner, units)
+    unguarded = {name: replace(link, has_start_condition=False) for name, link in links.items()}
+    if found := find_starters(units, unguarded).found:
+        paths = " ".join(str(start_condition.locate(unit)) for unit in units)
+        raise ServiceError(
+            f"it keeps its start condition on this node, because {'; '.join(found)}",
+            owner,
+            advice=f"end that, or to let it start here, run `rm {paths}; systemctl daemon-reload`",
+        )
+
+
+def remove_all() -> list[ServiceError]:
+    """Disable all units that have a drop-in, and delete these, before hacore is removed or downgraded.
+
+    Returns why any drop-ins were kept. The unit is disabled on its own node, too, because the service may leave that.
+    """
+    start_condition.SUSPENSION.touch()
+    groups = group_by_owner(start_condition.read_owners())
+    problems = {}
+    for owner, units in groups.items():
+        try:
+            disable(owner, units)
+        except ServiceError as problem:
+            problems[owner] = problem
+            continue
+        for unit in units:
+            start_condition.delete(unit)
+    if groups:
+        reload_systemd()
+    for owner in start_condition.list_granted().difference(problems):
+        start_condition.revoke(owner)
+    return [*problems.values()]

@@ -1,0 +1,217 @@
+"""The start condition of a unit, with a real systemd: which units it covers, and what it means to them."""
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+from hacore.services.unit.start_condition import FILE_NAME, PERMISSIONS, UNIT_DIRECTORY
+from tests.support.service_handle import fails
+from tests.support.systemd_machine import BOOT_SCRIPT, PYTHON, UNITS
+from tests.system.services.unit_machine import ONESHOT, SLEEP, UnitMachine
+
+BOOT_WITH_ETC = BOOT_SCRIPT.replace("exec env", f"mount -t tmpfs tmpfs {UNIT_DIRECTORY}\nexec env").replace(
+    "SYSTEMD_UNIT_PATH=", f"SYSTEMD_UNIT_PATH={UNIT_DIRECTORY}:"
+)
+WRITE_DROP_INS = """
+import sys
+from pathlib import Path
+from hacore.services.unit import drop_ins, open_reader, start_condition
+reader = open_reader(Path("/run/hacore"), "unit:it", {"unit": sys.argv[1]})
+covered = drop_ins.list_covered(reader, [unit.name for unit in reader.read()], (), sys.argv[2:])
+for unit in covered:
+    start_condition.write(unit, reader.name)
+if drop_ins.list_unread(covered):
+    drop_ins.reload_systemd()
+print(*covered)
+"""
+INSTALL = "[Install]\nWantedBy=multi-user.target"
+
+
+class ConditionMachine(UnitMachine):
+    """A machine whose systemd reads a directory of its own in /etc."""
+
+    def write_drop_ins(self, unit: str = "it.service", *mounts: str) -> set[str]:
+        """Write the drop-ins of a service, as an LRM does, and return their units."""
+        return {*self.run(*PYTHON, "-c", WRITE_DROP_INS, unit, *mounts).stdout.split()}
+
+    def can_start(self, unit: str = "it.service") -> bool:
+        """Restart the unit by hand, which must report success, and return whether it is active then."""
+        self.run("systemctl", "restart", unit)
+        return self.is_active(unit)
+
+    def is_active(self, unit: str) -> bool:
+        return self.run("systemctl", "is-active", unit, check=False).returncode == 0
+
+
+@pytest.fixture(scope="module")
+def machine_with_etc() -> Iterator[ConditionMachine]:
+    with closing(ConditionMachine(BOOT_WITH_ETC)) as machine:
+        machine.wait_until_up()
+        yield machine
+
+
+@pytest.fixture
+def machine(machine_with_etc: ConditionMachine) -> Iterator[ConditionMachine]:
+    yield machine_with_etc
+    machine_with_etc.remove_units()
+    machine_with_etc.run_shell(f"rm -rf {UNIT_DIRECTORY}/* {PERMISSIONS}; systemctl daemon-reload")
+
+
+def test_parts_and_triggers_are_covered_but_no_shared_unit(machine: ConditionMachine) -> None:
+    pulled_in = "it@1.service it-helper.service it-needed.service it-shared.service it-dump.timer"
+    machine.write_unit("it.service", f"{ONESHOT}\nExecStart=true", f"[Unit]\nWants={pulled_in}")
+    machine.write_unit("it@.service", SLEEP, "[Unit]\nPartOf=it.service")
+    machine.write_unit("it-helper.service", SLEEP, "[Unit]\nBindsTo=it.service")
+    machine.write_unit("it-needed.service", SLEEP)
+    machine.write_unit("it-shared.service", SLEEP, "[Unit]\nPartOf=it.service it-needed.service")
+    machine.write_unit("it-dump.service", SLEEP, "[Unit]\nWants=it.service")
+    machine.write_file(f"{UNITS}/it-dump.timer", "[Timer]\nOnActiveSec=1000")
+    machine.write_file(f"{UNITS}/it@1.socket", "[Socket]\nListenStream=/run/it.socket")
+    machine.write_file(f"{UNITS}/it.timer", "[Timer]\nOnActiveSec=1000")
+    covered = machine.write_drop_ins()
+    triggers = {"it-dump.timer", "it@1.socket", "it.timer"}
+    assert covered == {"it.service", "it@1.service", "it-helper.service", "it-dump.service", *triggers}
+    assert not any(map(machine.can_start, covered))
+    assert machine.can_start("it-needed.service")
+    machine.start_service()
+    assert all(map(machine.is_active, ("it@1.service", "it-helper.service", "it-dump.timer")))
+
+
+@pytest.mark.parametrize("instance", ["it@a.service", r"it@a\x2db.service"])
+def test_instance_is_covered_without_its_siblings(machine: ConditionMachine, instance: str) -> None:
+    machine.write_unit("it@.service", SLEEP, INSTALL)
+    assert machine.write_drop_ins(instance) == {instance}
+    machine.run("systemctl", "enable", instance)
+    assert not machine.can_start(instance)
+    assert machine.can_start("it@other.service")
+    assert machine.open("unit:it", {"unit": instance}).start().probe()
+
+
+def test_timer_and_its_job_are_covered(machine: ConditionMachine) -> None:
+    machine.write_unit("it.service", SLEEP)
+    machine.write_file(f"{UNITS}/it.timer", "[Timer]\nOnCalendar=2100-01-01\nPersistent=true")
+    assert not any(map(machine.can_start, machine.write_drop_ins("it.timer") | {"it.service"}))
+    machine.open("unit:it.timer").start()
+    assert machine.can_start("it.service")
+
+
+def test_declared_mount_is_not_pulled_in_by_a_skipped_start(machine: ConditionMachine) -> None:
+    for name in ("data", "other"):
+        mount = f"[Unit]\nDefaultDependencies=no\n[Mount]\nWhat=tmpfs\nType=tmpfs\nWhere=/tmp/{name}"
+        machine.write_file(f"{UNITS}/tmp-{name}.mount", mount)
+    machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/tmp/data/files /tmp/other")
+    assert machine.write_drop_ins("it.service", "/tmp/data") == {"it.service", "tmp-data.mount"}
+    assert not machine.can_start()
+    assert (machine.is_active("tmp-data.mount"), machine.is_active("tmp-other.mount")) == (False, True)
+    machine.start_service()
+    assert machine.is_active("tmp-data.mount")
+
+
+def test_enabling_a_unit_for_its_engine_does_not_make_that_its_part(machine: ConditionMachine) -> None:
+    machine.write_unit("it-engine.service", "ExecStart=/bin/sleep 1001", INSTALL)
+    machine.write_unit("it.service", SLEEP, "[Unit]\nRequires=it-engine.service\n[Install]\nWantedBy=it-engine.service")
+    machine.run_shell("systemctl enable it it-engine; systemctl start multi-user.target")
+    assert machine.write_drop_ins() == {"it.service"}
+    machine.stop_service()
+    assert machine.is_active("it-engine.service")
+
+
+def test_own_conditions_keep_their_meaning(machine: ConditionMachine) -> None:
+    conditions = "ConditionPathExists=|/run/first\nConditionPathExists=|/run/second\nConditionPathExists=!/run/off"
+    machine.write_unit("it.service", SLEEP, f"[Unit]\n{conditions}")
+    machine.write_drop_ins()
+    machine.run_shell("touch /run/second")
+    assert not machine.can_start()
+    machine.start_service()
+    for change in ("touch /run/off", "rm /run/off /run/second"):
+        machine.run_shell(change)
+        assert not machine.can_start()
+
+
+def test_enabled_unit_is_refused_unless_its_condition_is_in_force(machine: ConditionMachine) -> None:
+    def is_refused() -> bool:
+        return bool(machine.call("check_starters").found)
+
+    machine.write_unit("it.service", SLEEP, INSTALL)
+    machine.run_shell("systemctl enable it; systemctl start multi-user.target; systemctl stop it")
+    assert is_refused()
+    machine.write_drop_ins()
+    assert not is_refused()
+    directory = f"{UNIT_DIRECTORY}/it.service.d"
+    machine.write_file(f"{directory}/override.conf", "[Unit]\nConditionPathExists=")
+    assert not is_refused()
+    assert not machine.can_start()
+    machine.run_shell(f"mv {directory}/{FILE_NAME} /run/drop-in")  # it would be missing at a boot
+    assert is_refused()
+    machine.run_shell(f"systemctl daemon-reload; mv /run/drop-in {directory}/{FILE_NAME}")  # systemd has not read it
+    assert is_refused()
+    machine.write_file(f"{directory}/zzz.conf", "[Unit]\nConditionHost=")
+    assert is_refused()
+    assert machine.can_start()
+
+
+@pytest.mark.parametrize("end", [("stop", None), ("kill",)], ids=["stop", "kill"])
+def test_permission_lasts_from_the_start_to_the_end(machine: ConditionMachine, end: tuple[str, ...]) -> None:
+    machine.write_unit("it.service", f"{SLEEP}\nRestart=always")
+    machine.write_drop_ins()
+    machine.start_service()
+    assert machine.can_start()
+    machine.run_shell("systemctl kill it")
+    machine.wait_until("systemctl show it | grep -qx NRestarts=1 && systemctl is-active it")
+    machine.call(*end)
+    assert not machine.can_start()
+
+
+def test_stop_after_a_failed_start_ends_the_permission(machine: ConditionMachine) -> None:
+    machine.write_unit("it.service", f"ExecStartPre=test -e /run/repaired\n{SLEEP}")
+    machine.write_drop_ins()
+    with fails("exited right after its start"):
+        machine.start_service()
+    machine.stop_service()
+    machine.run_shell("touch /run/repaired")
+    assert not machine.can_start()
+
+
+def test_service_starts_with_the_drop_in_of_its_earlier_unit(machine: ConditionMachine) -> None:
+    machine.write_unit("it.service", f"{ONESHOT}\nExecStart=true", "[Unit]\nWants=it@1.service")
+    machine.write_unit("it@.service", SLEEP, "[Unit]\nPartOf=it.service")
+    machine.write_drop_ins()
+    machine.open("unit:it", {"unit": "it@1.service"}).start().stop()
+    assert not machine.can_start("it@1.service")
+
+
+@pytest.mark.parametrize("verb", ["restart", "stop"])
+def test_restart_by_hand_is_no_failure_but_a_stop_is(machine: ConditionMachine, verb: str) -> None:
+    stop = "ExecStop=/bin/sh -c 'kill $MAINPID; until rm /run/go-on; do sleep 0.05; done'"
+    machine.write_unit("it@.service", f"{SLEEP}\n{stop}", "[Unit]\nPartOf=it.service")
+    machine.start_unit(f"{ONESHOT}\nExecStart=true", "[Unit]\nWants=it@1.service")
+    machine.run("systemctl", verb, "--no-block", "it")
+    machine.wait_for_state("it@1", "deactivating")
+    try:
+        if verb == "restart":
+            assert machine.is_running()
+        else:
+            with fails("is stopping|is not active"):
+                machine.is_running()
+    finally:
+        machine.run_shell("touch /run/go-on")
+    machine.wait_for_state("it@1", "active" if verb == "restart" else "inactive")
+    machine.run_shell("touch /run/go-on; systemctl stop it@1")
+
+
+def test_cleanup_disables_units_and_keeps_the_condition_of_one_that_would_start(machine: ConditionMachine) -> None:
+    machine.write_unit("it.service", SLEEP, INSTALL)
+    machine.write_file(f"{UNITS}/it.timer", f"[Timer]\nOnActiveSec=1000\n{INSTALL}")
+    machine.write_unit("it-fixed.service", SLEEP)
+    machine.write_file(f"{UNITS}/it.target", f"[Unit]\nWants=it-fixed.service\n{INSTALL}")
+    machine.run_shell("systemctl enable it it.timer it.target; systemctl start it.timer")
+    for unit in ("it.service", "it-fixed.service"):
+        machine.write_drop_ins(unit)
+    cleanup = machine.run(*PYTHON, "-m", "hacore", "daemon", "cleanup", check=False)
+    assert cleanup.returncode == 1
+    assert "systemd starts it-fixed.service with it.target" in " ".join(cleanup.stderr.split())
+    assert machine.run("systemctl", "is-enabled", "it", "it.timer", check=False).stdout.split() == ["disabled"] * 2
+    assert not machine.is_active("it.timer")
+    assert machine.can_start()
+    assert not machine.can_start("it-fixed.service")
