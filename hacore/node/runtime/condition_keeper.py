@@ -16,10 +16,11 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.start_permissions import PermissionChange, decide_permission
 from hacore.core.evidence.units import is_down
 from hacore.core.operations.driver import Part, ServiceError, possible_configs
+from hacore.core.operations.service import Service
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.runtime.workers import Workers
-from hacore.services.group import is_group, list_members
+from hacore.services.registry import describe_service
 from hacore.services.unit import SystemdDriver, drop_ins, open_reader, start_condition, unit_name
 
 INTERVAL_S = 5.0
@@ -32,11 +33,14 @@ _CHANGING_DIRECTORIES = (start_condition.UNIT_DIRECTORY, Path("/run/systemd/gene
 
 
 class _ManagedUnit(Struct, frozen=True):
-    """A part of the type ``unit``, with its service and the directories that this has declared."""
+    """A part of the type ``unit``, and its service ``sid``."""
 
     sid: str
     part: Part
-    mounts: tuple[str, ...]
+    is_member: bool
+    """Whether the service has a start record for each part."""
+    holds: tuple[str, ...]
+    """What the service declares, and what its parts manage."""
 
 
 class _ManagedUnits(Struct):
@@ -107,7 +111,7 @@ class ConditionKeeper:
         if any(job.sid == user.sid for job in self._workers.list_jobs()):
             return False
         records = self._workers.started
-        return records.is_part_started(user.part) if is_group(user.sid) else records.has(user.sid)
+        return records.is_part_started(user.part) if user.is_member else records.has(user.sid)
 
     def _list_managed(self, duties: NodeDuties) -> _ManagedUnits:
         """Return the units of all services, as they are configured, and as they were started here."""
@@ -125,15 +129,13 @@ class ConditionKeeper:
     def _list_units_of(self, duties: NodeDuties, sid: str) -> Iterator[_ManagedUnit]:
         if (resource := duties.resources.get(sid)) is None:
             raise ServiceError("it has no valid configuration", sid)
-        mounts = tuple(hold.removeprefix("mount:") for hold in resource.holds if hold.startswith("mount:"))
         started = self._workers.started.read(sid) if duties.belongs_here(sid) else None
-        configs = possible_configs(resource.config, started)
-        for config in configs:
-            parts = list_members(sid, config) if is_group(sid) else [Part(sid, config)]
-            for part in parts:
-                if part.sid.startswith("unit:"):
-                    SystemdDriver.validate(part.sid, part.config)
-                    yield _ManagedUnit(sid, part, mounts)
+        for config in possible_configs(resource.config, started):
+            service = Service(self._workers, sid, config)
+            for driver, part in service.select(SystemdDriver):
+                driver.validate(part.sid, part.config)
+                holds = (*resource.holds, *describe_service(sid, config).holds)
+                yield _ManagedUnit(sid, part, service.is_group, holds)
 
     # ---------------------------------------------------------------------------------------------------- drop-ins
 
@@ -198,7 +200,7 @@ class ConditionKeeper:
         reader = open_reader(self._workers.home, user.part.sid, user.part.config)
         units = reader.read()
         if all(map(is_down, units)) or start_condition.is_granted(owner):
-            self._covered[owner] = drop_ins.list_covered(reader, [unit.name for unit in units], earlier, user.mounts)
+            self._covered[owner] = drop_ins.list_covered(reader, [unit.name for unit in units], earlier, user.holds)
 
     def _remove(self, obsolete: Mapping[str, str], problems: list[Exception]) -> None:
         """Delete these drop-ins. The units of a removed service are disabled first, unless it was left running here."""

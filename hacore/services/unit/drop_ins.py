@@ -17,6 +17,7 @@ from hacore.linux.file_access import sync_directory
 from hacore.services import systemctl
 from hacore.services.systemctl import UnitProperties
 from hacore.services.unit import start_condition
+from hacore.services.unit.unit_mounts import list_pulled_in_mounts
 from hacore.services.unit.unit_reader import UnitReader, read_start_links, split_names
 
 _SUBJECT = "the start conditions of units"
@@ -24,12 +25,12 @@ _TRIGGER_TYPES = ("socket", "timer", "path")
 
 
 def list_covered(
-    reader: UnitReader, parts: Sequence[str], earlier: Collection[str], mounts: Collection[str]
+    reader: UnitReader, parts: Sequence[str], earlier: Collection[str], holds: Collection[str]
 ) -> list[str]:
     """Return the units that need the permission of the reader's unit: its ``parts``, their triggers, and their mounts.
 
-    ``earlier`` are the units that need it now. ``mounts`` are the directories that the service has declared. Their
-    units are covered because systemd starts the dependencies of a unit even if it skips the unit itself.
+    ``earlier`` are the units that need it now. Of the mounts, only those among the service's ``holds`` are covered.
+    They need that because systemd starts the dependencies of a unit even if it skips the unit itself.
     """
     if reader.named["LoadState"] != "loaded":  # its package may be installed next, or is being replaced
         return sorted({*parts, *earlier})
@@ -39,11 +40,10 @@ def list_covered(
     candidates.update(earlier)
     for properties in shown:
         candidates.update(split_names(properties, "TriggeredBy"))
-        pulled_in = split_names(properties, "Requires", "Wants", "BindsTo")
-        candidates.update(name for name in pulled_in if name.endswith(".mount"))
-    others = systemctl.show(reader.sid, sorted(candidates.difference(parts)), ("Id", "PartOf", "Triggers", "Where"))
+    others = systemctl.show(reader.sid, sorted(candidates.difference(parts)), ("Id", "PartOf", "Triggers"))
     covered = {properties["Id"] for properties in shown if _is_permanent_part(properties)}
-    covered.update(other["Id"] for other in others if _belongs_to(other, parts) or other["Where"] in mounts)
+    covered.update(other["Id"] for other in others if _belongs_to(other, parts))
+    covered.update(unit for hold, unit in list_pulled_in_mounts(reader.sid, parts).items() if hold in holds)
     return sorted(covered)
 
 

@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack
+from typing import Unpack
 
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.services.unit.start_condition import PERMISSIONS, UNIT_DIRECTORY, locate
-from tests.support.cluster_operator import CommandError
+from tests.support.cluster_operator import CommandError, ServiceOptions
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
@@ -28,9 +29,9 @@ class Cluster(TwoNodeCluster[HostMachine]):
             machine.write_unit(name, record, "ExecStart=sleep 10000", "ExecStop=sleep 1", *INSTALL)
         (self.a.shared / name).touch()
 
-    def add_unit(self, name: str) -> None:
+    def add_unit(self, name: str, **options: Unpack[ServiceOptions]) -> None:
         """Add the unit on ``a``, and wait until it runs there, and has its condition on both nodes."""
-        self.add(f"unit:{name}")
+        self.add(f"unit:{name}", **options)
         self.wait_until_running(name, self.a)
         for machine in self.both:
             self.wait_for_condition(machine, name)
@@ -71,7 +72,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def test_enable_and_restart_on_all_nodes_start_no_copy(cluster: Cluster) -> None:
     a, b = cluster.both
     cluster.install("web")
-    cluster.add_unit("web")
+    cluster.add_unit("web", ip=f"{cluster.net.address(50)}/24")
     cluster.run_on_both("systemctl enable --now web; systemctl restart web")
     b.power_off()
     b.boot()

@@ -31,9 +31,9 @@ INSTALL = "[Install]\nWantedBy=multi-user.target"
 class ConditionMachine(UnitMachine):
     """A machine whose systemd reads a directory of its own in /etc."""
 
-    def write_drop_ins(self, unit: str = "it.service", *mounts: str) -> set[str]:
+    def write_drop_ins(self, unit: str = "it.service", *holds: str) -> set[str]:
         """Write the drop-ins of a service, as an LRM does, and return their units."""
-        return {*self.run(*PYTHON, "-c", WRITE_DROP_INS, unit, *mounts).stdout.split()}
+        return {*self.run(*PYTHON, "-c", WRITE_DROP_INS, unit, *holds).stdout.split()}
 
     def can_start(self, unit: str = "it.service") -> bool:
         """Restart the unit by hand, which must report success, and return whether it is active then."""
@@ -98,10 +98,10 @@ def test_timer_and_its_job_are_covered(machine: ConditionMachine) -> None:
 
 def test_declared_mount_is_not_pulled_in_by_a_skipped_start(machine: ConditionMachine) -> None:
     for name in ("data", "other"):
-        mount = f"[Unit]\nDefaultDependencies=no\n[Mount]\nWhat=tmpfs\nType=tmpfs\nWhere=/tmp/{name}"
+        mount = f"[Unit]\nDefaultDependencies=no\n[Mount]\nWhat=ramfs\nType=ramfs\nWhere=/tmp/{name}"
         machine.write_file(f"{UNITS}/tmp-{name}.mount", mount)
     machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/tmp/data/files /tmp/other")
-    assert machine.write_drop_ins("it.service", "/tmp/data") == {"it.service", "tmp-data.mount"}
+    assert machine.write_drop_ins("it.service", "mount:/tmp/data") == {"it.service", "tmp-data.mount"}
     assert not machine.can_start()
     assert (machine.is_active("tmp-data.mount"), machine.is_active("tmp-other.mount")) == (False, True)
     machine.start_service()
