@@ -2,13 +2,12 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack
-from typing import Unpack
 
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.services.unit.start_condition import PERMISSIONS, UNIT_DIRECTORY, locate
-from tests.support.cluster_operator import CommandError, ServiceOptions
+from tests.support.cluster_operator import CommandError
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
@@ -29,9 +28,9 @@ class Cluster(TwoNodeCluster[HostMachine]):
             machine.write_unit(name, record, "ExecStart=sleep 10000", "ExecStop=sleep 1", *INSTALL)
         (self.a.shared / name).touch()
 
-    def add_unit(self, name: str, **options: Unpack[ServiceOptions]) -> None:
+    def add_unit(self, name: str, ip: str | None = None) -> None:
         """Add the unit on ``a``, and wait until it runs there, and has its condition on both nodes."""
-        self.add(f"unit:{name}", **options)
+        self.a.operator.add(f"unit:{name}", node="a", ip=ip, no_wait=True)
         self.wait_until_running(name, self.a)
         for machine in self.both:
             self.wait_for_condition(machine, name)
@@ -83,7 +82,7 @@ def test_enable_and_restart_on_all_nodes_start_no_copy(cluster: Cluster) -> None
     a.run_ok("systemctl kill --signal KILL web")
     cluster.wait_for("the restart of the enabled unit", lambda: cluster.list_starts("web") == "aaa")
     cluster.wait_until_running("web", a)
-    a.operator.move("unit:web", "b")
+    cluster.retry(lambda: a.operator.move("unit:web", "b"))  # b may not be online again yet
     assert not can_start(a, "web")
     a.operator.stop("unit:web")
     assert not can_start(b, "web")
