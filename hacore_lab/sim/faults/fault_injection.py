@@ -334,6 +334,8 @@ class FaultInjector(GuestFaults):
             self.give_command(f"disable-node-maintenance {name}")
         for sid, resource in self.resources.items():
             state = self.service_state(sid)
+            if state == "new":
+                self.end_container_copies(sid)
             wanted = "started" if state != "error" else "stopped" if resource.state == "disabled" else "disabled"
             is_disabling = resource.state == "disabled" and state != "stopped" and wanted == "started"
             if resource.state != wanted and not is_disabling:

@@ -352,6 +352,7 @@ class OperationChecker(TruthChecker):
         is_slow = "times_out" in self.find_symptoms(name, sid, "start")
         is_forgotten = is_slow and self.sim.timing.failure_memory_s < AGENT_TIMEOUT_S
         is_faulty = not self.is_healthy(node) or bool(HANGS_REPORT.read(view.snapshot, name))
+        has_copy = any(sid in other.copies for other in others) or bool(self.list_container_copies(sid))
         return {
             WarningCode.DISARMED: True,
             WarningCode.SHUT_DOWN: True,
@@ -362,7 +363,7 @@ class OperationChecker(TruthChecker):
             # An LRM cannot release a service that it has failed to stop, so it cannot restart.
             WarningCode.SERVICE_FROZEN: is_faulty or name in view.restart_blockers,
             WarningCode.WAITS_FOR_NODE: is_faulty,
-            WarningCode.MAY_RUN_ELSEWHERE: is_unsearched or any(sid in it.copies for it in others),
+            WarningCode.MAY_RUN_ELSEWHERE: is_unsearched or has_copy,
             WarningCode.SERVICE_CONFLICT: is_unsearched,
             WarningCode.SERVICE_ERROR: True,  # its cause is checked when a master decides it
             WarningCode.SERVICE_PROBLEM: fails_to_end or is_forgotten,
@@ -504,7 +505,7 @@ class OperationChecker(TruthChecker):
             del services.faults.operations[key]
         services.stuck.discard(sid)
         self.sim.end_leak(sid)
-        return has_fault
+        return self.end_container_copies(sid) or has_fault
 
     def _add_elsewhere(self, sid: str) -> None:
         """Switch the service's node off, remove the service, and add it on a node that could run it."""

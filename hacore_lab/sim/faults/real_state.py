@@ -61,6 +61,18 @@ class RealState(Operator):
         """Whether the declared container of the service has crashed there, and no stop has followed."""
         return self.services.containers.get(sid) in self.nodes[node].side_effects.crashed
 
+    def list_container_copies(self, sid: str) -> list[Node]:
+        """Return the nodes on which the declared container of the service was started by hand."""
+        container = self.services.containers.get(sid, "")
+        return [node for node in self.nodes.values() if node.side_effects.present.get(container) == ""]
+
+    def end_container_copies(self, sid: str) -> bool:
+        """End these copies, as an operator must for a new service. Returns whether there were any."""
+        nodes = self.list_container_copies(sid)
+        for node in nodes:
+            del node.side_effects.present[self.services.containers[sid]]
+        return bool(nodes)
+
     def is_up(self, sid: str) -> bool:
         """Whether all parts of the service run."""
         return any(not self.list_missing_parts(node, sid) for node in self.find_nodes(sid))
