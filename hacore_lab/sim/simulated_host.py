@@ -381,7 +381,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         effects.crashed.discard(container)
         if part in self._services.running_parts(self.node, service):
             effects.present[container] = service
-        elif service not in self._services.leaking:
+        elif container != self._services.leaking.get(service):
             effects.present.pop(container, None)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:

@@ -147,8 +147,9 @@ class Simulator(RequestHandler):
     def end_leak(self, sid: str) -> None:
         """Remove the containers that a service has left, and let its starts leave none any more."""
         container = self.services.leaking.pop(sid, "")
+        is_declared = container == self.services.containers.get(sid)
         for node in self.nodes.values():
-            if not (sid in self.services.containers and sid in node.running):  # otherwise its next stop ends it
+            if not (is_declared and sid in node.running):  # otherwise its next stop ends it
                 node.side_effects.present.pop(container, None)
 
     def pause(self, process: SimProcess, duration_s: float) -> None:
