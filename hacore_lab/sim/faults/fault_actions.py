@@ -9,8 +9,8 @@ from typing import Any, TypeAlias
 
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
-from hacore.core.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
-from hacore.core.protocol.requests import Facility
+from hacore.core.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump, lrm_of
+from hacore.core.protocol.requests import NO_HOLDS, Facility
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.mirror import Mirror
@@ -217,7 +217,11 @@ class FaultActions(RealState):
         if self._flip_coin() and sid not in self.services.containers:
             self.services.leaking[sid] = container
             return f"each start of {sid} leaves {container}"
-        container = self.services.leaking[sid] = self.give_container(sid)
+        container = self.give_container(sid)
+        reports = (lrm_of(self.snapshot, node).holds.get(sid, NO_HOLDS) for node in self.find_nodes(sid))
+        if not any(container in report.states for report in reports):  # a stop under way would lack the declaration
+            return f"{sid} has declared {container}"
+        self.services.leaking[sid] = container
         return f"each start of {sid} leaves {container}, which it has declared"
 
     def give_container(self, sid: str) -> str:
