@@ -11,11 +11,13 @@
 #   tools/build-debian-root.sh sites        Debian 13 with PostgreSQL, HAProxy, Docker and Podman, for `make sites`; 1.2 GB
 #   tools/build-debian-root.sh nfs          Debian 13 with User-mode Linux, LVM and the NFS server, for `make sites`; 600 MB
 #   tools/build-debian-root.sh agents       Debian 13 with User-mode Linux and the programs of OCF agents, for `make test-vm`; 1.2 GB
+#   tools/build-debian-root.sh zfs          Debian 13 with User-mode Linux and OpenZFS, for `make test-vm`; 1 GB, and 15 minutes
 set -eu
 suite=trixie
 downloads="" # packages that apt can later install without a network
 agents=""    # the same, without their recommended packages
 newer=""     # packages from the next release of Debian
+components=""
 case ${1:-} in
 debian12 | debian13)
     agents="fence-agents-ipmilan fence-agents-redfish fence-agents-virsh"
@@ -54,7 +56,12 @@ resource-agents pacemaker-resource-agents lvm2 mdadm cryptsetup-bin nfs-kernel-s
 apache2 mariadb-server nginx postgresql redis-server
 python3 python3-click python3-cryptography python3-msgspec python3-tomli-w python3-transitions"
     newer=user-mode-linux ;;
-*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|sites|nfs|agents" >&2 && exit 2 ;;
+zfs)
+    components=main,contrib
+    packages="user-mode-linux systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs resource-agents
+lvm2 zfsutils-linux zfs-dkms linux-source gcc libc6-dev bc bison flex libelf-dev xz-utils
+python3 python3-click python3-cryptography python3-msgspec python3-tomli-w python3-transitions" ;;
+*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|sites|nfs|agents|zfs" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0
@@ -64,8 +71,10 @@ install_newer="head -n 1 /etc/apt/sources.list | sed s/$suite/forky/ > $list; ap
 mkdir -p "$(dirname "$root")"
 rm -rf --one-file-system "$root.new"
 unshare --mount mmdebstrap --variant=apt --include="$(echo $packages)" --dpkgopt=force-unsafe-io \
+    ${components:+"--components=$components"} \
     ${downloads:+--skip=cleanup/apt "--customize-hook=chroot \"\$1\" apt-get install -y --install-recommends --download-only $downloads"} \
     ${agents:+"--customize-hook=chroot \"\$1\" apt-get install -y --no-install-recommends --download-only ipmitool $agents"} \
     ${newer:+"--customize-hook=chroot \"\$1\" sh -ec '$install_newer'"} \
     --aptopt='Acquire::Check-Valid-Until "false"' $suite "$root.new" $mirror
+[ "$1" != zfs ] || chroot "$root.new" sh -c "$(cat "$(dirname "$0")/build-zfs-for-uml.sh")"
 mv "$root.new" "$root"

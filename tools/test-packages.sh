@@ -75,11 +75,7 @@ apt-get install -y --no-install-recommends $(echo "$packages" | sed 's/#.*//')
 if [ "${1:-}" = vm ]; then
     "$(dirname "$0")/build-debian-root.sh" drbd
     "$(dirname "$0")/build-debian-root.sh" agents
-    # Only a guest unpacks these, because here they would activate this machine's volumes.
-    volumes=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/volumes
-    rm -rf "$volumes" && mkdir -p "$volumes" && cd "$volumes"
-    apt-get download udev mdadm lvm2 dmsetup libdevmapper1.02.1 libdevmapper-event1.02.1 \
-        "$(apt-cache depends lvm2 | grep -o 'libaio.*')"
+    "$(dirname "$0")/build-debian-root.sh" zfs
 elif [ "${1:-}" != basic ] && ! timeout 420 "$(dirname "$0")/build-etcd.sh" 3.7; then
     echo "etcd 3.7 was not built, so the tests use an older etcd, such as Debian's; to retry, run tools/build-etcd.sh" >&2
 fi

@@ -152,7 +152,7 @@ def _parse_mounts(table: str) -> list[Mount]:
         own_id, parent_id, device, root, point, *_ = fields.split(" ")
         filesystem, source, flag_list, *_ = options.split(" ")
         flags = flag_list.split(",")
-        root, point, source = map(_unescape, (root, point, source))
+        root, point, source = map(unescape_mount_field, (root, point, source))
         is_of_user = filesystem.startswith("fuse") and "user_id=0" not in flags
         refuses_root = is_of_user and "allow_other" not in flags
         is_read_only = flags[0] == "ro" or "emergency_ro" in flags  # the latter is ext4's since Linux 6.15
@@ -210,7 +210,7 @@ def _may_be_of_root(mount: Mount) -> bool:
         return not FUSE_CONNECTIONS.is_mount()
 
 
-def _unescape(text: str) -> str:
+def unescape_mount_field(text: str) -> str:
     """Decode spaces, tabs, newlines and backslashes in a mount table: the kernel writes a space as \\040."""
     return _OCTAL.sub(lambda match: chr(int(match[1], 8)), text)
 

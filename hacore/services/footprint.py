@@ -25,8 +25,9 @@ from hacore.services import holds, systemctl
 from hacore.services.execution import pause
 from hacore.services.holds.address import list_addresses
 from hacore.services.holds.mount import list_shared_mounts
+from hacore.services.holds.zfs_pool import name_pool_of
 from hacore.services.service_processes import read_record, service_file, write_service_file
-from hacore.services.workloads import OTHER_WORKLOAD, find_start_s, list_workloads, name_workloads
+from hacore.services.workloads import OTHER_WORKLOAD, find_start_s, list_workloads, name_workloads, printable
 
 MAX_SETTLE_S = 3.0
 """For how long a start lasts while the service computes, or is connected to a daemon of root."""
@@ -66,7 +67,9 @@ class LocalSideEffects(SideEffectHost):
     def list_newer(self, baseline: Baseline) -> dict[str, bool]:
         with as_service_error(_SUBJECT):
             addresses = {name: True for name, index in list_addresses().items() if index in baseline.interfaces}
-            held = {name: it for name, it in (list_shared_mounts() | addresses).items() if name not in baseline.names}
+            present = list_shared_mounts() | addresses
+            known = baseline.names | self._list_mounts_of_managed_pools()
+            held = {name: is_of_root for name, is_of_root in present.items() if name not in known}
             names = name_workloads([group for group, at_s in list_workloads().items() if at_s > baseline.at_s])
         units = [name.removeprefix("unit:") for name in names if re.fullmatch(r"unit:.*\.service", name)]
         names -= {f"unit:{unit}" for unit in systemctl.find_automatic(_SUBJECT, units)}
@@ -95,6 +98,18 @@ class LocalSideEffects(SideEffectHost):
     def check_starters(self, names: Collection[str]) -> Starters:
         with as_service_error(_SUBJECT):
             return holds.check_starters(names)
+
+    def check_boot_starters(self, names: Collection[str], /) -> Starters:
+        with as_service_error(_SUBJECT):
+            return holds.check_boot_starters(names)
+
+    def _list_mounts_of_managed_pools(self) -> set[str]:
+        """Return the mounts that belong to the pool of a service. No start can name them before the import."""
+        pools = {printable(mount.point): name_pool_of(mount) for mount in procfs.read_own_mounts()}
+        if not any(pools.values()):
+            return set()
+        managed = {name for footprint in self.read_all() for name in footprint.managed}
+        return {f"mount:{point}" for point, pool in pools.items() if pool and pool in managed}
 
 
 @share_calls

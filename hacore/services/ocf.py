@@ -19,11 +19,8 @@ counts as stopped once nothing is left. That includes the container or guest tha
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
-from hashlib import sha256
-from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated, Literal, TypeAlias
 
@@ -56,95 +53,17 @@ from hacore.core.operations.driver import (
 )
 from hacore.linux import process_search
 from hacore.linux.process_search import command_line
-from hacore.services import engines, footprint, holds
+from hacore.services import engines, footprint, holds, known_agents
 from hacore.services.agent_log import log_action
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, describe_timeout, run
-from hacore.services.held_resources import (
-    CHECKS,
-    PINGING_AGENTS,
-    AddressCheck,
-    MountCheck,
-    explain_failed_unmount,
-    has_link,
-)
+from hacore.services.holds.agent_address import AgentAddress, has_link
+from hacore.services.holds.kind import Hold
+from hacore.services.holds.mount import MountHold
+from hacore.services.known_agents import KnownAgent, find_agent, list_agent_uses, list_containers
 from hacore.services.service_processes import ServiceProcesses
 from hacore.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
-from hacore.services.stable_names import name_disk, name_path, spell_for_agent
-
-
-def _name_address(text: str) -> str:
-    try:
-        return str(ip_address(re.split("[/%]", text)[0]))
-    except ValueError:
-        return text.lower()
-
-
-def _name_volume_group(text: str) -> str:
-    return f"the volume group {name_path(text).removeprefix('/dev/')}"
-
-
-_PARAMETERS_OF_ANY_AGENT: Mapping[str, Callable[[str], str]] = {
-    "vgname": _name_volume_group,
-    "volgrpname": _name_volume_group,
-    "drbd_resource": "the DRBD resource {}".format,
-}
-_PARAMETERS: Mapping[str, Mapping[str, Callable[[str], str]]] = {
-    "Filesystem": {"device": name_disk},
-    "IPaddr": {"ip": _name_address},
-    "IPaddr2": {"ip": _name_address},
-    "IPv6addr": {"ipv6addr": _name_address},
-    "Raid1": {"raiddev": "the array {}".format},
-    "VirtualDomain": {"config": name_path},
-    "Xen": {"xmfile": name_path},
-    "ZFS": {"pool": "the pool {}".format},
-    "crypt": {"encrypted_dev": name_disk},
-    "docker": {"name": "the container {}".format},
-    "docker-compose": {"dirpath": name_path},
-    "iSCSILogicalUnit": {"path": name_disk},
-    "iSCSITarget": {"iqn": str.lower},
-    "lxc": {"container": "the LXC container {}".format},
-    "mariadb": {"datadir": name_path},
-    "mdraid": {"md_dev": "the array {}".format},
-    "mysql": {"datadir": name_path},
-    "nfsserver": {"nfs_shared_infodir": name_path},
-    "nvmet-namespace": {"backing_path": name_disk},
-    "nvmet-subsystem": {"nqn": str},
-    "oracle": {"sid": "the Oracle instance {}".format},
-    "pgsql": {"pgdata": name_path},
-    "podman": {"name": "the container {}".format},
-}
-"""By agent, of any provider, because operators copy agents to change them: how to spell each exclusive parameter."""
-_DEFAULTS = {"datadir": "/var/lib/mysql", "pgdata": "/var/lib/pgsql/data"}
-
-
-def list_agent_uses(agent: str, instance: str, parameters: Mapping[str, str]) -> list[str]:
-    """Return what an instance of the agent PROVIDER:AGENT uses exclusively.
-
-    If no parameter is known to name that, all of them together do. Without parameters, the instance's name does.
-    """
-    name = agent.partition(":")[2]
-    given = {key: value.strip() for key, value in parameters.items() if value.strip()}
-    if name == "Filesystem" and _can_mount_twice(given):
-        return []
-    values = {"name": instance, **_DEFAULTS, **given}
-    exclusive = {**_PARAMETERS_OF_ANY_AGENT, **_PARAMETERS.get(name, {})}
-    uses = [spell(values[key]) for key, spell in exclusive.items() if key in values]
-    if uses and "lvname" in given:  # distinguishes the parts of a group that activate one volume each
-        uses.append(f"{given['lvname']} in {uses[0]}")
-    if uses or not given:
-        return uses
-    digest = sha256(repr(sorted(given.items())).encode()).hexdigest()[:16]  # they may contain passwords
-    return [f"{agent} with the same parameters ({digest})"]
-
-
-def _can_mount_twice(parameters: Mapping[str, str]) -> bool:
-    """Whether Filesystem mounts neither a disk nor an image, but a file server, a directory or memory."""
-    device = parameters.get("device", "")
-    is_bind = not {"bind", "rbind"}.isdisjoint(parameters.get("options", "").split(","))
-    is_share = device.startswith("//") and not name_path(device).startswith("/dev/")
-    return is_bind or is_share or not name_disk(device).startswith("/")
-
+from hacore.services.stable_names import spell_for_agent
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"
 """Where the agents are, unless OCF_ROOT is set in the environment."""
@@ -174,14 +93,6 @@ ERROR_MEANINGS = {
     6: "bad configuration",
 }
 """The meaning of exit codes that do not report the service's state."""
-
-PROCESS_AGENTS = {
-    f"heartbeat:{name}" for name in ("Delay", "Dummy", "anything", "apache", "mysql", "nginx", "pgsql", "redis")
-}
-"""The agents that are known to start nothing but processes. Any other may leave something in the kernel or
-elsewhere."""
-ENGINE_AGENTS = {f"heartbeat:{name}" for name in ("docker", "docker-compose", "podman", "VirtualDomain")}
-"""The agents whose monitor hangs with their engine, while the service may run well."""
 
 _ParameterName: TypeAlias = Annotated[str, Meta(pattern=r"\A\w[\w-]*\Z", description="of letters, digits, _ and -")]
 _ParameterValue: TypeAlias = Annotated[str | bool | int | float | SecretFile, Meta(description="a string or a number")]
@@ -237,27 +148,44 @@ class OcfDriver(Inspectable, Killable, Packaged):
         if f"ocf:{instance}" != sid:  # a service with that id or that instance would share the agent's state files
             exclusive.append(f"ocf:{instance}")
         # Two services may mount one share on the same directory, and the agent cannot tell which of them has.
-        if check := CHECKS.get(agent):
-            hold = check.name_hold(parameters)
+        if make_hold := find_agent(agent).hold:
+            hold = make_hold(parameters).name
             return Uses(exclusive, [sid, *exclusive, hold], [hold])
-        return Uses(exclusive, holds=_list_containers(agent.partition(":")[2], instance, parameters))
+        return Uses(exclusive, holds=list_containers(agent, instance, parameters))
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
         agent = agent_id(sid, config)
-        if agent in CHECKS:
+        starts = find_agent(agent).starts
+        if starts == "its hold":
             return Containment(True, f"the kernel shows whether the resource of {agent} is released")
-        if agent not in PROCESS_AGENTS:
+        if starts == "anything":
             return Containment(False, f"hacore has no kernel check for what {agent} starts")
         return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
-        """Check the agent, and an address's interface. ``validate-all`` is not run, because it may need a disk."""
-        if not (agent := locate_agent(sid, config)).exists():
-            raise NotProvisionedError(f"{agent} does not exist", sid, advice="install the agent")
+        """Check that the agent is installed, and that this node sees its storage or its interface.
+
+        ``validate-all`` is not run, because it may need the service's disk, or change the node.
+        """
         resource = _Resource(self, sid, config)
-        if isinstance(check := CHECKS.get(resource.agent), AddressCheck):
-            check.require_interface(sid, resource.list_plain_parameters(), config.get("require_link", ""))
+        if not resource.program.exists():
+            raise NotProvisionedError(f"{resource.program} does not exist", sid, advice="install the agent")
+        hold = resource.row.hold(resource.list_plain_parameters()) if resource.row.hold else None
+        if isinstance(hold, AgentAddress):
+            hold.require_interface(sid, config.get("require_link", ""))
+        elif hold:
+            with as_service_error(sid):
+                hold.check_prerequisites(sid, self.home)
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        hold = _Resource(self, sid, config).make_hold()
+        with as_service_error(sid):
+            return hold.find_risk(sid) if hold else ""
+
+    def check_boot_starters(self, sid: str, config: Config) -> Starters:
+        resource = _Resource(self, sid, config)
+        return known_agents.check_boot_starters(sid, resource.agent, resource.list_plain_parameters())
 
     def read_details(self, sid: str, config: Config) -> Details:
         return ServiceProcesses(self.home, sid).details
@@ -276,8 +204,8 @@ class OcfDriver(Inspectable, Killable, Packaged):
         if resource.program.name == "docker-compose":
             file = parameters.get("ymlfile", "docker-compose.yml")
             searches.append(engines.check_compose_file(parameters.get("dirpath", "/"), file))
-        if check := CHECKS.get(resource.agent):
-            workloads.append(check.name_hold(parameters))
+        if make_hold := resource.row.hold:
+            workloads.append(make_hold(parameters).name)
         return Starters.join([*searches, Starters((), managed=tuple(workloads))])
 
     def observe(self, sid: str, config: Config) -> Observations:
@@ -314,7 +242,9 @@ class OcfDriver(Inspectable, Killable, Packaged):
             resource.start_marker.unlink(missing_ok=True)
         if failure:
             raise failure
-        if resource.agent not in CHECKS:
+        for report in resource.observe_fault():
+            raise ServiceError(report.text, sid, advice=report.advice)
+        if resource.row.starts != "its hold":
             footprint.settle(resource.processes.cgroup.pids, 0)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
@@ -327,14 +257,14 @@ class OcfDriver(Inspectable, Killable, Packaged):
             if (survivors := resource.processes.terminate(TERMINATE_S)).found:
                 return [survivors]
             failure = resource.try_action("stop", stop_s)  # removes what the processes needed, such as mounts
-        check = CHECKS.get(resource.agent)
+        hold = resource.make_hold()
         if failure:
             # The error of the agent Filesystem names no process.
-            cause = isinstance(check, MountCheck) and explain_failed_unmount(resource.read_parameters())
+            cause = isinstance(hold, MountHold) and hold.explain_failed_unmount()
             raise ServiceError(cause, sid) if cause else failure
         # A mount needs no such help: its agent has killed and unmounted what can be, and the rest belongs to others.
-        if isinstance(check, AddressCheck):
-            check.release(sid, resource.read_parameters())
+        if isinstance(hold, AgentAddress):
+            hold.release(sid)
         wait_until(lambda: not holds.find_held(resource.list_workloads()), LEFTOVER_S, POLL_INTERVAL_S)
         return [Report("stopped", f"{resource.name} reports that it is stopped"), *resource.observe_remains(LEFTOVER_S)]
 
@@ -366,6 +296,15 @@ class _Resource:
     def agent(self) -> str:
         return agent_id(self.sid, self.config)
 
+    @property
+    def row(self) -> KnownAgent:
+        """What hacore knows of the agent."""
+        return find_agent(self.agent)
+
+    def make_hold(self) -> Hold | None:
+        """Return the address or the storage that the agent manages, if that is known."""
+        return self.row.hold(self.read_parameters()) if self.row.hold else None
+
     def list_plain_parameters(self) -> dict[str, str]:
         """Return the parameters that are not in secret files."""
         parameters = OcfSettings.get(self.sid, self.config, "parameters")
@@ -384,10 +323,10 @@ class _Resource:
     def list_workloads(self) -> list[str]:
         """Return the container, Compose project or guest that the parameters name, of an agent of any provider."""
         name, parameters = self.program.name, self.list_plain_parameters()
-        guest = engines.read_guest_name(Path(parameters.get("config", ""))) if name == "VirtualDomain" else ""
-        if guest:
-            return [f"guest:{guest}"]
-        return _list_containers(name, _instance_name(self.sid, self.config), parameters)
+        if name != "VirtualDomain":
+            return list_containers(self.agent, _instance_name(self.sid, self.config), parameters)
+        guest = engines.read_guest_name(Path(parameters.get("config", "")))
+        return [f"guest:{guest}"] if guest else []
 
     # ------------------------------------------------------------------------------------------------------ observing
 
@@ -398,7 +337,7 @@ class _Resource:
             return [Report("missing", lack), self.processes.observe()]
         report = self.monitor(is_probe=is_probe)
         if report.state == "running":
-            observations: Observations = [report, *self.observe_pinged_address(), *self.observe_link()]
+            observations = [report, *self.observe_pinged_address(), *self.observe_link(), *self.observe_fault()]
             if judge_end(observations).answer is NO:
                 return observations
         try:
@@ -423,7 +362,7 @@ class _Resource:
         try:
             result = self.run_action("monitor", timeout_s, is_probe=is_probe)
         except HelperTimeoutError as problem:
-            if self.agent in ENGINE_AGENTS:
+            if self.row.monitor == "asks an engine":
                 raise
             return Report("silent", problem.reason.text)
         if result.code in RUNNING_CODES:
@@ -444,15 +383,20 @@ class _Resource:
         return [remaining, *self._observe_held(), *holds.find_held(self.list_workloads()).values()]
 
     def observe_pinged_address(self) -> Observations:
-        return self._observe_held() if self.agent in PINGING_AGENTS else []
+        return self._observe_held() if self.row.monitor == "pings" else []
 
     def _observe_held(self) -> Observations:
-        """Return the address or the mount, if hacore has a kernel check for the agent."""
-        if not (check := CHECKS.get(self.agent)):
+        """Return the address or the storage, if hacore has a kernel check for the agent."""
+        if not (hold := self.make_hold()):
             return []
-        parameters = self.read_parameters()
-        is_exact = self.agent in PINGING_AGENTS and bool(check.name_hold(parameters))
-        return [HeldResource(check.find_holder(self.sid, parameters), is_exact)]
+        is_exact = self.row.monitor == "pings" and bool(hold.name)
+        return [HeldResource(hold.find_holder(self.sid), is_exact)]
+
+    def observe_fault(self) -> list[Report]:
+        """Return a failure that the agent misses. ZFS reports a pool as running whose datasets are unmounted."""
+        hold = self.make_hold()
+        fault = hold.find_fault(self.sid, self.processes.home) if hold else ""
+        return [Report("failed", fault)] if fault else []
 
     def observe_link(self) -> list[Report]:
         """Return a failure if the service needs a network link that is down. IPaddr2 does not notice."""
@@ -511,16 +455,6 @@ class _Resource:
         if action != "monitor" or not _is_routine_monitor(result):
             log(f"exit code {result.code}", result)
         return result
-
-
-def _list_containers(agent_name: str, instance: str, parameters: Mapping[str, str]) -> list[str]:
-    """Return the container or the Compose project that the parameters name, as a hold."""
-    if agent_name in engines.ENGINES:
-        container = parameters.get("container") or parameters.get("name") or instance
-        return [f"container:{container}"]
-    if agent_name == "docker-compose":
-        return [f"container:{Path(parameters.get('dirpath', '')).name.lower()}"]
-    return []
 
 
 def _is_routine_monitor(result: ProcessResult) -> bool:

@@ -119,7 +119,9 @@ class ServiceCalls:
         return self._open(sid, config).check_containment()
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        return self._open(sid, config).check_starters()
+        """Return all starters for which `hacore add` would refuse the service."""
+        service = self._open(sid, config)
+        return Starters.join([service.check_starters(), service.check_boot_starters()])
 
     def __getattr__(self, method: str) -> Any:
         """Return any other method of the service's driver."""

@@ -20,9 +20,9 @@ SCOPE = {
     "options": 324,
     "settings of a service": 13,
     "settings of the cluster, with its timing": 18,
-    "codes": 117,
+    "codes": 118,
     "methods that a driver must have": 6,
-    "methods of all drivers": 23,
+    "methods of all drivers": 24,
 }
 
 

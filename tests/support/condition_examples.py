@@ -233,6 +233,9 @@ EXAMPLES = {
     WarningCode.MOVE_INTERRUPTED: Example(
         record={"failed_target": "node2", "was_stopped_for_move": True}, status={"failures": {"node2": {WEB: 1}}}
     ),
+    WarningCode.BOOT_STARTER: Example(
+        {"bootstarters/node2": {WEB: dump(Reason(Cause.OTHER, WEB, "/etc/fstab mounts it", advice="remove that"))}}
+    ),
     WarningCode.UNSTABLE_DISK_NAME: Example(
         config={
             "config": {"members": ["ocf:a"], "a": {"agent": "heartbeat:sfex", "parameters": {"device": "/dev/sdb"}}}

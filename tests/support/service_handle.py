@@ -74,6 +74,14 @@ def open_local(home: Path, sid: str, config: Config | None = None) -> ServiceHan
     return ServiceHandle(lambda method, *arguments: getattr(calls, method)(*arguments), sid, config or {})
 
 
+def parse_answer(line: str) -> Any:
+    """Return the result in a line that DRIVER has printed, or raise its error."""
+    answer, problem = json.loads(line)
+    if problem:
+        raise (StartRefusedError if answer == "StartRefusedError" else ServiceError)(problem)
+    return SimpleNamespace(**answer) if isinstance(answer, dict) else answer
+
+
 class DriverProcess:
     """A process that calls drivers on request, and keeps its files in ``home``. ``python`` is its interpreter."""
 
@@ -85,10 +93,7 @@ class DriverProcess:
         """See :class:`ServiceHandle`. A struct in the answer becomes an object with the same attributes."""
         assert self.process.stdout
         print(json.dumps(request), file=self.process.stdin, flush=True)
-        answer, problem = json.loads(self.process.stdout.readline())
-        if problem:
-            raise (StartRefusedError if answer == "StartRefusedError" else ServiceError)(problem)
-        return SimpleNamespace(**answer) if isinstance(answer, dict) else answer
+        return parse_answer(self.process.stdout.readline())
 
     def close(self) -> None:
         self.process.kill()

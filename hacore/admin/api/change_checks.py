@@ -289,13 +289,16 @@ def check_new_service(
     home: Path, node: str, sid: str, resource: Resource, nodes: Collection[str]
 ) -> tuple[Condition, ...]:
     """Return the warnings of this machine's node. Raises RefusedError if it would refuse the service."""
-    from hacore.core.operations.driver import NoSuchServiceError, StartRefusedError
+    from hacore.core.operations.driver import NoSuchServiceError, Starters, StartRefusedError
     from hacore.node.reports.prerequisites import find_lack
 
     risk = ""
     try:
         service = open_service(sid, resource.config, home, node, resource.holds)
-        if refusal := service.check_starters().explain(sid, nodes):
+        searches = [service.check_starters()]
+        with suppress(ServiceError):  # `status` reports a search without a result
+            searches.append(service.check_boot_starters())
+        if refusal := Starters.join(searches).explain(sid, nodes):
             raise RefusedError(str(refusal))
         risk = check_recovery(service)
     except (NoSuchServiceError, StartRefusedError) as problem:

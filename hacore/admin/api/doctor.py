@@ -16,8 +16,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode, join_texts
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.node_conditions import check_crash_coverage
-from hacore.admin.machine.shared_volumes import find_autoactivation
-from hacore.core.documents.node_reports import DEVICES_REPORT, PREREQUISITES_REPORT
+from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, DEVICES_REPORT, PREREQUISITES_REPORT
 from hacore.core.documents.schema import Settings, dump, node_names_of, resources_of, settings_of
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
@@ -27,6 +26,7 @@ from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.node.config.machine import CONFIG_NAME, ConfigError, find_exposure, has_authority, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.reports.boot_starters import find_boot_starters
 from hacore.node.reports.prerequisites import check_all
 from hacore.node.runtime.joining import identify_machine
 from hacore.node.stores import Store, StoreError
@@ -122,6 +122,8 @@ def _refresh_own_reports(directory: Path, node: str, view: ClusterView) -> Clust
     """
     missing = check_all(state_path(directory, node), node, view.resources)
     reports = {PREREQUISITES_REPORT.key(node): dump(missing), DEVICES_REPORT.key(node): {}}
+    starters = find_boot_starters(state_path(directory, node), node, view.resources)
+    reports[BOOT_STARTERS_REPORT.key(node)] = dump(starters)
     return replace(view, unchecked=with_documents(view.unchecked, reports))
 
 
@@ -174,12 +176,11 @@ def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Conditi
 
 def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Condition]:
     """Search for anything else that would start a service here, so that it could run twice, and for local data."""
-    resources, parts = resources_of(snapshot), {}
+    resources = resources_of(snapshot)
     for sid, resource in resources.items():
         try:
             service = open_service(sid, resource.config, state_path(directory, node), node, resource.holds)
             search, risk = service.check_starters(), change_checks.check_recovery(service)
-            parts[sid] = service.parts
         except ServiceError as problem:
             yield WarningCode.SERVICE_UNCHECKED(sid, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
@@ -195,13 +196,6 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
     for starter, advice in zip(starters.found, starters.advice, strict=True):
         fix = f"if it belongs to a service of hacore, which could run twice, {advice}"
         yield WarningCode.AUTOSTART_FOUND("", starter, fix)
-    try:
-        for sid, volume, fix in find_autoactivation(parts):
-            text = f"udev activates {volume} of {sid} on this machine, even while another node uses it"
-            yield WarningCode.AUTOSTART_FOUND(sid, text, fix)
-    except ServiceError as problem:  # a failure would keep the machine from joining
-        text = f"udev may activate shared volumes on this machine; that was not checked ({problem})"
-        yield WarningCode.AUTOSTART_FOUND("", text, 'see "RAID and LVM" in docs/howto/production.md')
 
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Condition]:

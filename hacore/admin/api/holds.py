@@ -126,9 +126,15 @@ def _show_units(part: Part, properties: Collection[str]) -> list[dict[str, str]]
 
 
 def _list_own_mounts(parts: Sequence[Part]) -> set[str]:
-    """Return the mounts that the service's disks provide."""
-    disks = (part for part in parts if str(part.config.get("agent")).endswith(":Filesystem"))
-    return {"mount:" + realpath(part.config.get("parameters", {}).get("directory", "")) for part in disks}
+    """Return the mounts that the service's disks provide. Those of a pool are known only while it is imported here."""
+    from hacore.linux.procfs import read_mounts
+    from hacore.services.holds.zfs_pool import name_pool_of
+    from hacore.services.registry import describe_service
+
+    holds = {name for part in parts for name in describe_service(part.sid, part.config).holds}
+    points = [name.removeprefix("mount:") for name in holds if name.startswith("mount:")]
+    points += [mount.point for mount in read_mounts("self") if name_pool_of(mount) in holds - {""}]
+    return {f"mount:{realpath(point)}" for point in points}
 
 
 def _list_kinds(holds: Collection[str]) -> set[str]:

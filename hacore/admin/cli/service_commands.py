@@ -115,8 +115,9 @@ _OPTIONS: tuple[Decorator, ...] = (
         multiple=True,
         metavar="KIND:NAME",
         callback=_drop_empty,
-        help="A container:NAME, guest:NAME, mount:/DIR or address:IP that its commands create, and whose end a stop "
-        'awaits; or "nothing". Repeat the option for each, because it replaces the earlier ones; "" removes all.',
+        help="A container:NAME, guest:NAME, mount:/DIR, vg:NAME, pool:NAME or address:IP that its commands create, and "
+        'whose end a stop awaits; or "nothing". Repeat the option for each, because it replaces the earlier ones; '
+        '"" removes all.',
     ),
     click.option(
         "--set",

@@ -18,6 +18,7 @@ from hacore.admin.explain.codes import Condition, Remedy, WarningCode, advise_co
 from hacore.admin.explain.document_repair import advise_repair
 from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNMONITORED, UNOBSERVED, WAITING, is_unmonitored
 from hacore.core.documents.node_reports import (
+    BOOT_STARTERS_REPORT,
     COPIES_REPORT,
     REPLICAS_REPORT,
     ReplicaReport,
@@ -354,6 +355,11 @@ class ClusterView(Struct, frozen=True, dict=True):
     def commands(self) -> list[Command]:
         """The commands that no master has processed yet."""
         return self.state.commands.queue
+
+    @cached_property
+    def boot_starters(self) -> Mapping[str, Mapping[str, Reason]]:
+        """By node and service: what activates its storage when that node boots."""
+        return {node: BOOT_STARTERS_REPORT.read(self.snapshot, node) for node in sorted(self.state.node_names)}
 
     @cached_property
     def timing(self) -> Timing:

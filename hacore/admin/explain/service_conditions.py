@@ -67,6 +67,15 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
     yield from _check_departure(view, sid, service)
     yield from _check_request(view, sid, service)
     yield from _check_disk_names(view, sid)
+    yield from _check_boot_starters(view, sid)
+
+
+def _check_boot_starters(view: ClusterView, sid: str) -> Conditions:
+    """Yield the nodes that activate the service's storage by themselves; also one that is off, because it will boot."""
+    for node, starters in view.boot_starters.items():
+        if starter := starters.get(sid):
+            problem = f"{node} may activate the disk of {sid} while another node uses it"
+            yield WarningCode.BOOT_STARTER(sid, problem, starter.advice, cause=starter.text)
 
 
 def _check_disk_names(view: ClusterView, sid: str) -> Conditions:

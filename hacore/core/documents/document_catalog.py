@@ -278,6 +278,7 @@ DOCUMENT_TYPES = (
     _describe_report(node_reports.MOUNTS_REPORT, "The mounted file servers that do not answer."),
     _describe_report(node_reports.DEVICES_REPORT, "The other nodes' fence devices that fail there."),
     _describe_report(node_reports.PREREQUISITES_REPORT, "The services that it has checked, and what it lacks."),
+    _describe_report(node_reports.BOOT_STARTERS_REPORT, "What activates the disks of services when the node boots."),
     _describe_report(node_reports.SOFTDOG_REPORT, "Whether the node has fallen back to softdog."),
     _describe_report(node_reports.AUTHORITY_REPORT, "Whether the node has the certificate authority."),
     _describe_report(

@@ -241,6 +241,8 @@ DISK_NAMES_REPORT = NodeReport("disknames/", dict[str, dict[str, list[str]]], Li
 """By request id of a running service, and by its unstable name of a disk: that disk's stable names, the best first."""
 AUTOSTART_REPORT = NodeReport[list[Autostart] | None]("autostart/", list[Autostart])
 """What the engines start at boot, while the node has services that could own it: see hacore.core.documents.unowned."""
+BOOT_STARTERS_REPORT = NodeReport("bootstarters/", dict[str, Reason])
+"""By service: what activates its storage when the node boots, or why that is unknown."""
 PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str])
 """By service: what the node lacks for a start, or why the check has had no result.
 

@@ -187,7 +187,8 @@ NOTHING = "nothing"
 """In ``holds``: the service calls an engine or ``mount``, but nothing is left of that after its stop."""
 _HOLD_PATTERN = re.compile(
     r"(?!.*,\w+:)"  # a list with commas would be one name, which no stop finds
-    rf"({NOTHING}|container:[\w.-]+|guest:[^/]+|unit:[^/]+\.(service|scope)|mount:(/[^/]+)+|address:[0-9a-f.:]+)"
+    rf"({NOTHING}|container:[\w.-]+|guest:[^/]+|unit:[^/]+\.(service|scope)|mount:(/[^/]+)+|address:[0-9a-f.:]+"
+    r"|(vg|pool|luks):\w[\w+.-]*)"
 )
 
 
@@ -287,7 +288,7 @@ class Resource(ServiceConfig, omit_defaults=True):
             if not _HOLD_PATTERN.fullmatch(name):
                 raise ValueError(
                     f"holds has '{name}'; write container:NAME, guest:NAME, mount:/DIRECTORY, address:IP, "
-                    f"unit:NAME.service or {NOTHING}"
+                    f"unit:NAME.service, vg:NAME, pool:NAME, luks:NAME or {NOTHING}"
                 )
 
     def is_safe_to_kill(self, settings: "Settings") -> bool:
@@ -723,7 +724,7 @@ TYPE_LEVELS: dict[str, int] = {"disk": 2, "ip": 2}
 """Like ``Setting.level``, for each type of service that 0.3.0 lacks."""
 TYPE_KEY_LEVELS: dict[tuple[str, str], int] = {("ocf", "instance"): 2}
 """Likewise, by type and key."""
-HOLD_LEVELS: dict[str, int] = {}
+HOLD_LEVELS: dict[str, int] = {"luks": 2, "pool": 2, "vg": 2}
 """Likewise, by kind of hold."""
 HOLD_REPORT_LEVEL = 2
 """The schema level from which an LRM reports the states of holds."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from hacore.core.documents.node_reports import COPIES_REPORT, PREREQUISITES_REPORT
+from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, COPIES_REPORT, PREREQUISITES_REPORT
 from hacore.core.documents.schema import ObsoleteEntries, drop_entries, get_service_id, lrm_key
 from hacore.core.manager.round_state import RoundState
 
@@ -36,7 +36,7 @@ def _find_obsolete(round_state: RoundState) -> Iterator[tuple[str, set[str]]]:
             yield lrm_key(node), sids
             continue
         yield lrm_key(node), _select_removed(round_state, sids)
-        for key in (COPIES_REPORT.key(node), PREREQUISITES_REPORT.key(node)):
+        for key in (BOOT_STARTERS_REPORT.key(node), COPIES_REPORT.key(node), PREREQUISITES_REPORT.key(node)):
             yield key, round_state.cache.list_reported(round_state.snapshot, key) - known
 
 

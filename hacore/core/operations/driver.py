@@ -450,6 +450,13 @@ class Inspectable(ServiceDriver):
         """Return the paths that change when a prerequisite goes. A check that has passed is then rarely repeated."""
         return ()
 
+    def check_boot_starters(self, sid: str, config: Config) -> Starters:
+        """Search for what would activate the service's storage when this node boots, such as an entry in fstab.
+
+        Commands refuse a new service for these, and `status` warns. Starts go on, because a refusal prevents no boot.
+        """
+        return Starters(())
+
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return what prevents a recovery without a loss of data; else "". Only operators' commands call this.
 

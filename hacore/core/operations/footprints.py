@@ -64,6 +64,10 @@ class SideEffectHost(ABC):
     def check_starters(self, names: Collection[str]) -> Starters:
         """Search these containers for restart policies, and these guests for autostart."""
 
+    def check_boot_starters(self, _names: Collection[str], /) -> Starters:
+        """Search for what would activate these mounts, volume groups and the like at a boot."""
+        return Starters(())
+
 
 class Footprints(Struct, frozen=True):
     """The side effects of one service. Its methods may raise :class:`ServiceError`."""
@@ -85,7 +89,9 @@ class Footprints(Struct, frozen=True):
         return [found for name, found in held.items() if name not in shareable]
 
     def is_disk(self, part: Part) -> bool:
-        """Whether the part is known to manage a mount."""
+        """Whether the part is a disk, or is known to manage a mount."""
+        if part.sid.startswith("disk:"):
+            return True
         with suppress(ServiceError):
             return any(name.startswith("mount:") for name in self.host.read(part).managed)
         return False

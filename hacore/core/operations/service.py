@@ -380,6 +380,12 @@ class Service:
         found = tuple(f"{part}: {starter}" for part, search in searches.items() for starter in search.found)
         return replace(Starters.join(searches.values()), found=found)
 
+    def check_boot_starters(self) -> Starters:
+        """Search for what would activate the storage of the parts, or what the service has declared, at a boot."""
+        with as_service_error(self.sid):
+            searches = [driver.check_boot_starters(part.sid, part.config) for driver, part in self.select(Inspectable)]
+        return Starters.join([*searches, self.host.side_effects.check_boot_starters(self.footprints.declared)])
+
     def list_coupled_uses(self) -> set[str]:
         """Return what starts or stops with the parts on this node."""
         with as_service_error(self.sid):

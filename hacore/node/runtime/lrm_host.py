@@ -39,6 +39,7 @@ from hacore.core.protocol.requests import (
 )
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.history.observer import DaemonObserver
+from hacore.node.reports.boot_starters import BootStarterCollector
 from hacore.node.reports.collectors import (
     AutostartCollector,
     Collector,
@@ -102,6 +103,7 @@ class LrmHost(DaemonHost[Lrm]):
         self.disk = DiskCollector(home)
         collectors: list[Collector[Any]] = [
             self.disk,
+            BootStarterCollector(home),
             DeviceCollector(home),
             DiskNameCollector(),
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),

@@ -1,8 +1,12 @@
-"""Services of type ``disk``: a file system on a shared disk.
+"""Services of type ``disk``: a file system, a logical volume with or without a file system, or a pool of ZFS.
 
-util-linux does the work. Of what the agent Filesystem does besides, this type keeps the following: it drops cached
-blocks before a mount, creates the directory, unmounts bind mounts and what is mounted below, and ends the users of a
-mount. It neither runs fsck nor takes mount options, and it mounts no file servers.
+util-linux, lvm2 and OpenZFS do the work. Of what the OCF agents do besides:
+
+- Filesystem. Kept: dropping cached blocks before a mount, creating the directory, unmounting bind mounts and what is
+  mounted below, and ending the users of a mount. Left out: fsck, mount options, file servers, and the test that writes.
+- LVM-activate. Kept: taking over the system id, ignoring LVM's hints, and refusing a group that lacks a disk. Left out:
+  tags, lvmlockd, and switching autoactivation off, which `hacore add` demands instead.
+- ZFS. Kept: the forced import without a cache file. Left out: the forced export, and further options of the import.
 """
 
 from __future__ import annotations
@@ -27,13 +31,18 @@ from hacore.core.operations.driver import (
 )
 from hacore.services.disk.file_system import FileSystem
 from hacore.services.disk.layer import Layer
+from hacore.services.disk.logical_volume import LogicalVolume
+from hacore.services.disk.pool import Pool
 from hacore.services.execution.helper_process import HelperTimeoutError
+from hacore.services.holds import volume_group, zfs_pool
 from hacore.services.service_processes import service_file
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.stable_names import name_disk, name_path
 
-_FORMS = "DEVICE:/DIRECTORY, such as UUID=0b1c...:/srv/shop"
+_FORMS = "DEVICE:/DIRECTORY, /dev/VG/LV or zfs:POOL, such as UUID=0b1c...:/srv/shop"
 _DEVICE = re.compile(r'(PART)?(UUID|LABEL)=[^"]+|/dev/.+')
+_POOL = re.compile(r"zfs:([A-Za-z][\w.-]*)(?::(\d+))?")
+"""A pool's name, and optionally its GUID."""
 
 
 class DiskSettings(TypeSettings, frozen=True):
@@ -48,8 +57,9 @@ class DiskDriver(Inspectable, Killable):
     """Manages the ``disk`` services of one node, each as a stack of layers."""
 
     usage = (
-        "disk:NAME       a file system on a shared disk",
-        "  --disk DEVICE:/DIRECTORY; start_timeout, monitor_timeout",
+        "disk:NAME       a shared file system, logical volume or pool of ZFS",
+        "  --disk DEVICE:/DIRECTORY, /dev/VG/LV[:/DIRECTORY] or zfs:POOL;",
+        "  start_timeout, monitor_timeout",
     )
     settings = (DiskSettings,)
     is_identified_by_config = True
@@ -67,9 +77,19 @@ class DiskDriver(Inspectable, Killable):
     def describe_uses(sid: str, config: Config) -> Uses:
         """Return the disk, as the OCF agents for it name that."""
         device, directory = _parse(sid, config)
-        exclusive = [name_disk(device)]
-        hold = f"mount:{directory}"
-        return Uses(exclusive, [sid, *exclusive, hold], [hold])
+        exclusive = []
+        holds = []
+        if pool := _POOL.fullmatch(device):
+            exclusive.append(zfs_pool.name_use(pool[1]))
+            holds.append(f"pool:{pool[1]}")
+        elif volume := volume_group.parse_volume_path(device):
+            group = volume_group.name_use(volume[0])
+            exclusive += [group, f"{volume[1]} in {group}"]
+            holds.append(f"vg:{volume[0]}")
+        if directory:
+            exclusive.append(name_disk(device))
+            holds.append(f"mount:{directory}")
+        return Uses(exclusive, [sid, *exclusive, *holds], holds)
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         return Containment(True, "the kernel shows whether its disk is released")
@@ -79,11 +99,19 @@ class DiskDriver(Inspectable, Killable):
         with as_service_error(sid):
             self._list_layers(sid, config)[0].hold.check_prerequisites(sid, self.home)
 
+    def check_recovery(self, sid: str, config: Config) -> str:
+        with as_service_error(sid):
+            return self._list_layers(sid, config)[0].hold.find_risk(sid)
+
     def read_details(self, sid: str, config: Config) -> Details:
         return Details(service_file(self.home, sid, ".log"))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        return Starters.join(layer.hold.check_starters(sid) for layer in self._list_layers(sid, config))
+        return Starters((), managed=tuple(layer.hold.name for layer in self._list_layers(sid, config)))
+
+    def check_boot_starters(self, sid: str, config: Config) -> Starters:
+        """Search fstab, mount units, udev's rules for volumes and arrays, and the cache file of ZFS."""
+        return self._list_layers(sid, config)[-1].hold.check_boot_starters(sid)  # a mount includes what is below it
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return whether the disk answers a read. If no layer is active, return what the kernel still has of them."""
@@ -120,15 +148,24 @@ class DiskDriver(Inspectable, Killable):
     def _list_layers(self, sid: str, config: Config) -> list[Layer]:
         """Return the layers in start order."""
         device, directory = _parse(sid, config)
-        return [FileSystem(sid, self.home, device, directory)]
+        if pool := _POOL.fullmatch(device):
+            return [Pool(sid, self.home, pool[1], pool[2] or "")]
+        layers: list[Layer] = []
+        if volume := volume_group.parse_volume_path(device):
+            layers.append(LogicalVolume(sid, self.home, *volume))
+        if directory:
+            layers.append(FileSystem(sid, self.home, device, directory))
+        return layers
 
 
 def _parse(sid: str, config: Config) -> tuple[str, str]:
-    """Return the device and the directory. Raises :class:`ServiceError`."""
+    """Return the device or the pool, and the directory if there is one. Raises :class:`ServiceError`."""
     device, directory = split_disk(DiskSettings.get(sid, config, "disk"))
-    if not _DEVICE.fullmatch(device) or not directory or name_path(directory) == "/":
-        raise ServiceError(f"'disk' must be {_FORMS}", sid)
-    return device, name_path(directory)
+    if not directory and (_POOL.fullmatch(device) or volume_group.parse_volume_path(device)):
+        return device, ""
+    if directory and name_path(directory) != "/" and _DEVICE.fullmatch(device):
+        return device, name_path(directory)
+    raise ServiceError(f"'disk' must be {_FORMS}", sid)
 
 
 def _observe_remains(layers: list[Layer]) -> Observations:

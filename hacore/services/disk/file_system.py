@@ -75,7 +75,7 @@ class FileSystem(Layer):
                 raise ServiceError(holder, self.sid)
 
         self._list_mounts()  # raises for a disk of the system, whose users must never be ended
-        self.repeat_by_force(release, self._find_users, timeout_s)
+        self.repeat(release, timeout_s, self._find_users)
         with suppress(OSError):
             self._record.unlink()
 
@@ -114,12 +114,7 @@ class FileSystem(Layer):
         return not mount.is_of_user and (has_source or _is_on(mount, self._number))
 
     def _list_mounts(self) -> list[Mount]:
-        """Return the mounts of the disk in this namespace. Raises :class:`ServiceError` if it is the system's."""
-        table = procfs.read_own_mounts()
-        for path in ("/", str(self.home)):
-            if (mount := procfs.find_mount(path, table)) and self._is_own(mount):
-                raise ServiceError(f"{self._name} is the disk of {path}", self.sid, advice="name a shared disk")
-        return [mount for mount in table if self._is_own(mount)]
+        return self.list_mounts(self._is_own)
 
     def _list_mounts_on_point(self) -> list[Mount]:
         """Return the mounts of disks on the directory. The last one hides the others."""
@@ -127,7 +122,7 @@ class FileSystem(Layer):
         return [mount for mount in mounts if mount.source.startswith("/dev/") and not mount.is_of_user]
 
     def _find_users(self) -> list[Process]:
-        return find_users(self._is_own, *filter(None, [self._number]))
+        return find_users(self._is_own, self._number)
 
     def _read_record(self) -> str:
         with suppress(OSError):  # the disk's name must do then

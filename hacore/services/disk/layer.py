@@ -77,8 +77,16 @@ class Layer(ABC):
                     cause = f", which is in use by {users}" if users else f": {result.reason}"
                     raise ServiceError(f"cannot unmount {mount.point}{cause}", self.sid)
 
-    def repeat_by_force(
-        self, attempt: Callable[[], None], find_users: Callable[[], list[Process]], timeout_s: float
+    def list_mounts(self, is_own: Callable[[Mount], bool]) -> list[Mount]:
+        """Return the layer's mounts in this namespace. Raises :class:`ServiceError` if the system needs one of them."""
+        table = procfs.read_own_mounts()
+        for path in ("/", str(self.home)):
+            if (mount := procfs.find_mount(path, table)) and is_own(mount):
+                raise ServiceError(f"{mount.source} is the disk of {path}", self.sid, advice="name a shared disk")
+        return [mount for mount in table if is_own(mount)]
+
+    def repeat(
+        self, attempt: Callable[[], None], timeout_s: float, list_users: Callable[[], list[Process]] | None = None
     ) -> None:
         """Repeat the attempt until it raises no :class:`ServiceError`, and end the users after each failure."""
         began_s = now_s()
@@ -89,7 +97,7 @@ class Layer(ABC):
             except ServiceError:
                 if now_s() - began_s > max(timeout_s, terminate_s + KILL_WAIT_S):
                     raise
-            if users := find_users():
+            if list_users and (users := list_users()):
                 signal = SIGTERM if now_s() - began_s < terminate_s else SIGKILL
                 names = abbreviate([process_search.describe(user.pid) for user in users])
                 self._log(f"sending {signal.name} to the users of {self.hold.name}: {names}")
@@ -104,15 +112,16 @@ class Layer(ABC):
                 print(time.strftime("%Y-%m-%d %H:%M:%S"), text, file=log)
 
 
-def find_users(is_own: Callable[[Mount], bool], *numbers: str) -> list[Process]:
+def find_users(is_own: Callable[[Mount], bool], number: str = "") -> list[Process]:
     """Return the users of these file systems in any namespace, and of what this namespace has mounted below them.
 
-    ``numbers`` are those of further file systems, which may have no mount any more.
+    ``number`` is MAJOR:MINOR of their disk, which an open file may keep in use without any mount.
     """
     everywhere = [mount for mount, _ in list_all_mounts() if is_own(mount)]
     table = procfs.read_own_mounts()
     mount_ids = {mount.id for top in everywhere for mount in (top, *_list_tree(top, table))}
-    return process_search.find_file_system_users({*numbers, *(mount.device for mount in everywhere)}, mount_ids)
+    numbers = {number, *(mount.device for mount in everywhere)} - {""}
+    return process_search.find_file_system_users(numbers, mount_ids)
 
 
 def _list_tree(top: Mount, table: Sequence[Mount]) -> list[Mount]:

@@ -9,17 +9,23 @@ from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.operations.driver import Starters
 from hacore.services.holds.address import AddressKind
 from hacore.services.holds.containers import ContainerKind
-from hacore.services.holds.kind import HoldKind
+from hacore.services.holds.kind import HoldKind, StorageKind
+from hacore.services.holds.luks_mapping import LuksMapping
 from hacore.services.holds.mount import MountKind
 from hacore.services.holds.other_units import UnitKind
 from hacore.services.holds.running_guests import GuestKind
+from hacore.services.holds.volume_group import VolumeGroup
+from hacore.services.holds.zfs_pool import ZfsPool
 
 KINDS: Mapping[str, HoldKind] = {
     "address": AddressKind(),
     "container": ContainerKind(),
     "guest": GuestKind(),
+    "luks": StorageKind(LuksMapping),
     "mount": MountKind(),
+    "pool": StorageKind(ZfsPool),
     "unit": UnitKind(),
+    "vg": StorageKind(VolumeGroup),
 }
 
 
@@ -34,6 +40,11 @@ def find_held(names: Collection[str]) -> dict[str, Leftover | Unknown]:
 def check_starters(names: Collection[str]) -> Starters:
     """Search for what else would activate the holds here. Raises OSError and :class:`ServiceError`."""
     return Starters.join(kind.check_starters(of_kind) for kind, of_kind in _group_by_kind(names).items())
+
+
+def check_boot_starters(names: Collection[str]) -> Starters:
+    """Search for what would activate the holds at a boot. Raises OSError and :class:`ServiceError`."""
+    return Starters.join(kind.check_boot_starters(of_kind) for kind, of_kind in _group_by_kind(names).items())
 
 
 def get_kind(name: str) -> HoldKind:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from hacore.core.evidence.hold_rules import Activity
@@ -49,6 +49,10 @@ class HoldKind(ABC):
         """Search for anything but hacore that would activate these holds here."""
         return Starters(())
 
+    def check_boot_starters(self, _names: Collection[str], /) -> Starters:
+        """Search for the starters that are no reason to refuse a start: see :meth:`Inspectable.check_boot_starters`."""
+        return Starters(())
+
 
 class Hold(ABC):
     """One hold of the service ``sid``, of which a disk or an agent's parameters show more than its name does.
@@ -62,15 +66,43 @@ class Hold(ABC):
         """``KIND:WHAT``, as an operator would declare it."""
 
     @abstractmethod
-    def find_holder(self, sid: str) -> str:
+    def find_holder(self, sid: str, /) -> str:
         """Return what the kernel still has of it, for operators; "" if it has nothing."""
 
-    def check_starters(self, _sid: str, /) -> Starters:
-        """Search for anything but hacore that would activate it here."""
-        return Starters((), managed=(self.name,))
+    def check_boot_starters(self, _sid: str, /) -> Starters:
+        """Search for what would activate it when this node boots, or when its disk appears."""
+        return Starters(())
 
     def check_prerequisites(self, _sid: str, _home: Path, /) -> None:  # noqa: B027 - most holds need nothing
-        """Raise :class:`NotProvisionedError` if this node could not have it. Lock files go into the directory."""
+        """Raise :class:`NotProvisionedError` if this node could not have it. The path is that of the node's files."""
+
+    def find_fault(self, _sid: str, _home: Path, /) -> str:
+        """Return what the kernel shows to be wrong with it, while its agent reports that it runs; else ""."""
+        return ""
+
+    def find_risk(self, _sid: str, /) -> str:
+        """Return how its configuration endangers its data; else "". Only operators' commands call this."""
+        return ""
+
+
+class StorageKind(HoldKind):
+    """A kind whose names are enough to make a :class:`Hold`. ``make_hold`` gets what follows the colon."""
+
+    def __init__(self, make_hold: Callable[[str], Hold]) -> None:
+        self._make_hold = make_hold
+
+    def find_active(self, names: Collection[str]) -> Mapping[str, Leftover | Unknown]:
+        holders = {hold.name: hold.find_holder(hold.name) for hold in self._make_holds(names)}
+        return {name: Leftover(f"it still holds {name}: {holder}") for name, holder in holders.items() if holder}
+
+    def check_starters(self, names: Collection[str], /) -> Starters:
+        return Starters((), managed=tuple(names))  # so that the mounts of a declared pool need no declaration
+
+    def check_boot_starters(self, names: Collection[str], /) -> Starters:
+        return Starters.join(hold.check_boot_starters(hold.name) for hold in self._make_holds(names))
+
+    def _make_holds(self, names: Collection[str]) -> list[Hold]:
+        return [self._make_hold(name.partition(":")[2]) for name in names]
 
 
 def select_present(names: Collection[str], present: Collection[str]) -> dict[str, Leftover | Unknown]:

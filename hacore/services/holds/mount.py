@@ -9,14 +9,17 @@ from pathlib import Path
 
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
-from hacore.core.operations.driver import MissingDeviceError
+from hacore.core.operations.driver import MissingDeviceError, Starters
 from hacore.linux import process_search, procfs
 from hacore.linux.procfs import Mount
 from hacore.linux.shared_storage import is_shared
 from hacore.services import block_devices
 from hacore.services.block_devices import list_all_mounts
+from hacore.services.holds.boot_mounts import list_boot_mounts
 from hacore.services.holds.kind import Hold, HoldKind, select_present
-from hacore.services.stable_names import find_device
+from hacore.services.holds.raid_array import check_arrays_below
+from hacore.services.holds.volume_group import VolumeGroup, find_active_volume, parse_volume_path
+from hacore.services.stable_names import find_device, find_path, name_disk, read_number
 from hacore.services.workloads import printable
 
 _BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
@@ -35,6 +38,11 @@ class MountKind(HoldKind):
             if users := process_search.describe_mount_users(name.partition(":")[2]):
                 held[name] = Leftover(f"it still holds {name}, which is in use by {users}")
         return held
+
+    def check_boot_starters(self, names: Collection[str], /) -> Starters:
+        """Search for mounts of disks on these directories. Any node may mount a file server."""
+        mounts = (mount for mount in list_boot_mounts() if name_disk(mount.source).startswith("/dev/"))
+        return Starters.join(mount.starter for mount in mounts if f"mount:{os.path.normpath(mount.point)}" in names)
 
     def is_evident(self, name: str) -> bool:
         return any(mount.filesystem != "autofs" for mount in _list_own_mounts_on(name))
@@ -68,7 +76,7 @@ class MountHold(Hold):
     def _is_disk(self) -> bool:
         return self._source.startswith(("/dev/", "PARTUUID=", "PARTLABEL=")) or bool(_BY_ID.fullmatch(self._source))
 
-    def find_holder(self, sid: str) -> str:
+    def find_holder(self, sid: str, /) -> str:
         """Return what uses the disk, or without a disk, where the source is mounted in any namespace."""
         device = _find_disk(self._source)
         if device.is_block_device():
@@ -89,6 +97,38 @@ class MountHold(Hold):
             return
         if fault := block_devices.find_fault(sid, home, device, block_devices.ANSWER_TIMEOUT_S):
             raise MissingDeviceError(f"the disk {self._source} has failed: {fault}", sid, advice="see `dmesg`")
+
+    def check_boot_starters(self, sid: str, /) -> Starters:
+        """Search for other mounts of the disk or on the directory, and for what activates a volume or array below."""
+        directory = os.path.normpath(self._directory)
+        mounts = [
+            mount
+            for mount in list_boot_mounts()
+            if os.path.normpath(mount.point) == directory or self._has_disk(mount.source)
+        ]
+        searches = [mount.starter for mount in mounts]
+        if self._is_disk:
+            searches += [check_arrays_below(find_path(self._source)), self._check_volume_below(sid)]
+        return Starters.join(searches)
+
+    def _has_disk(self, name: str) -> bool:
+        """Whether the name is that of the disk, by its spelling or by udev's links."""
+        if not self._is_disk:
+            return False
+        number = read_number(find_path(name))
+        is_same_device = bool(number) and number == read_number(find_path(self._source))
+        return is_same_device or name_disk(name) == name_disk(self._source)
+
+    def _check_volume_below(self, sid: str) -> Starters:
+        path = find_path(self._source)
+        if active := find_active_volume(path):
+            path = f"/dev/{active.group}/{active.name}"
+        volume = parse_volume_path(path)
+        starters = VolumeGroup(*volume).check_boot_starters(sid) if volume else Starters(())
+        if not starters.found or path == self._source:
+            return starters
+        advice = f"name the disk {path}, so that the type disk activates it"
+        return Starters.join([Starters((), advice=(advice,)), starters])
 
     def explain_failed_unmount(self) -> str:
         """Return which processes keep the file system mounted; "" if none is found."""

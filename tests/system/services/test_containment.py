@@ -263,6 +263,13 @@ def test_mount_that_a_unit_pulls_in_needs_a_declaration_and_the_advice_works(mac
     machine.run_shell("! findmnt /run/disk")
 
 
+def test_mount_of_its_own_disk_needs_no_declaration(machine: UnitMachine) -> None:
+    write_mount(machine, "Options=bind")
+    with_disk = CHECK_HOLDS.replace("holds=sys.argv[2:]", "config={'+disk': sys.argv[2:]}")
+    assert "--holds mount:/run/disk" in run_python(machine, with_disk, "unit:it", "LABEL=it:/run/other").stderr
+    assert not run_python(machine, with_disk, "unit:it", "LABEL=it:/run/disk").stderr
+
+
 def test_mount_that_no_move_could_leave_behind_needs_no_declaration(machine: UnitMachine) -> None:
     for lines in (["Type=tmpfs"], ["Options=bind,ro"], ["Options=bind", "[Unit]", "PartOf=it.service"]):
         write_mount(machine, *lines)

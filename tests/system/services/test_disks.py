@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from hacore.linux import procfs
+from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.disk_faults import shut_file_system_down
 from tests.support.needs import needs
 from tests.support.processes import attach_loop, read_output, run_command, run_process
@@ -83,6 +84,20 @@ def image(tmp_path: Path) -> Path:
 def other_image(tmp_path: Path) -> Path:
     run_command("mkfs.ext4", "-q", tmp_path / "other", "16M", stdout=subprocess.DEVNULL)
     return tmp_path / "other"
+
+
+class TestContract(DriverContract):
+    @pytest.fixture
+    def service(self, node: Node, image: Path) -> ExampleService:
+        device = node.connect(image)
+        config = node.open().config
+        return ExampleService(
+            "disk:shop", config, lambda: node.list_points(device), lambda: node.run(f"umount {POINT}")
+        )
+
+    @pytest.fixture
+    def call(self, service: ExampleService, node: Node) -> DriverCall:
+        return ServiceHandle(node.call, service.sid, service.config)
 
 
 @pytest.mark.parametrize("name", [f"UUID={UUID}", "LABEL=my shop", LINK, r"/dev/disk/by-label/my\x20shop"])
@@ -180,6 +195,48 @@ def test_blocks_that_a_standby_has_cached_are_dropped(make_node: Callable[[], No
         service.stop()
         standby.open(LINK).start()
         assert standby.run(f"cat {POINT}/file").strip() == "new"
+
+
+# --------------------------------------------------------------------------------------------------------- starters
+
+ENABLE_UNIT = f"""
+cd /etc/systemd/system; mkdir -p local-fs.target.wants
+printf '[Mount]\\nWhat={LINK}\\nWhere=/run/other\\n' > run-other.mount
+printf '[Automount]\\nWhere=/run/other\\n' > run-other.automount
+ln -s ../run-other.$kind local-fs.target.wants/
+"""
+STARTERS = {
+    f"echo UUID={UUID} {POINT}/ ext4 defaults > /etc/fstab": True,
+    f"echo /dev/alias /run/other ext4 nofail > /etc/fstab; ln -s {LINK} /dev/alias": True,
+    f"echo {LINK} {POINT} ext4 noauto,x-systemd.automount > /etc/fstab": True,
+    f"echo {LINK} {POINT} ext4 ro,noauto > /etc/fstab": False,
+    f"echo '#{LINK} {POINT} ext4 defaults' > /etc/fstab": False,
+    "echo LABEL=other /run/other ext4 defaults > /etc/fstab": False,
+    f"kind=mount; {ENABLE_UNIT}": True,
+    f"kind=automount; {ENABLE_UNIT}": True,
+}
+
+
+@pytest.mark.parametrize("script", STARTERS, ids=range(len(STARTERS)))
+def test_mount_at_boot_is_a_starter_that_prevents_no_start(node: Node, image: Path, script: str) -> None:
+    node.connect(image)
+    node.run(script)
+    service = node.open(LINK)
+    assert bool(service("check_starters").found) == STARTERS[script]
+    service.start()
+
+
+@needs("/usr/lib/ocf/resource.d/heartbeat/Filesystem")
+def test_agent_has_the_same_starters_and_prerequisites_and_still_starts(node: Node, image: Path) -> None:
+    parameters = {"device": LINK, "directory": POINT, "fstype": "ext4"}
+    service = ServiceHandle(node.call, "ocf:shop", {"agent": "heartbeat:Filesystem", "parameters": parameters})
+    with fails(f"this node does not see the disk {LINK}"):
+        service("check_prerequisites")
+    node.connect(image)
+    service("check_prerequisites")
+    node.run(f"echo {LINK} {POINT} ext4 defaults > /etc/fstab; mkdir /run/resource-agents")
+    assert service("check_starters").found == [f"/etc/fstab mounts {LINK} on {POINT}"]
+    service.start().stop()
 
 
 # ----------------------------------------------------------------------------------------------------------- faults

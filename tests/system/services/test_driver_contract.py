@@ -38,7 +38,7 @@ EXAMPLES: dict[str, tuple[str, Config]] = {
 }
 """A service of each type. The tests fail for a type without one."""
 GUESTS = ("vm:", "ct:")
-LAB_TYPES = {"container", "drbd", "libvirt"}
+LAB_TYPES = {"container", "disk", "drbd", "libvirt"}
 """These pass the contract in a lab that has their real software."""
 OWN_PLUG_INS = metadata.distribution("hacore").entry_points.select(group="hacore.services").names
 OWN_TYPES = sorted({*BUILT_IN_TYPES, *OWN_PLUG_INS} - LAB_TYPES)

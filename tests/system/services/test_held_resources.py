@@ -14,8 +14,8 @@ from uuid import uuid4
 import pytest
 
 from hacore.services import ocf
-from hacore.services.held_resources import MountCheck, explain_failed_unmount
 from hacore.services.holds import find_held
+from hacore.services.holds.mount import MountHold
 from hacore.services.service_processes import ServiceProcesses
 from hacore.services.stable_names import read_file_system
 from hacore_lab.testing import ServiceBrokenError
@@ -207,7 +207,7 @@ def test_user_of_a_mount_is_named_while_its_server_does_not_answer(tmp_path: Pat
     server.send_signal(signal.SIGSTOP)
     try:
         users = f"which is in use by process {scanner.pid} (sleep)"
-        assert explain_failed_unmount({"device": "nas:/share", "directory": f"{share}/"}).endswith(users)
+        assert MountHold("nas:/share", f"{share}/").explain_failed_unmount().endswith(users)
         assert users in str(find_held([f"mount:{share}"]))
     finally:
         server.send_signal(signal.SIGCONT)
@@ -255,20 +255,20 @@ def test_mount_without_a_disk_is_looked_up_in_all_namespaces(
 
 @in_own_namespaces
 def test_disk_that_cannot_be_opened_is_held_while_it_is_mounted(tmp_path: Path) -> None:
-    parameters = {"device": "/dev/shm/lost", "directory": str(tmp_path)}
+    hold = MountHold("/dev/shm/lost", str(tmp_path))
     run_shell("mount -t tmpfs tmpfs /dev/shm; mknod /dev/shm/lost b 60 0")  # a number without a driver
-    assert not MountCheck().find_holder("ocf:disk", parameters)
+    assert not hold.find_holder("ocf:disk")
     run_shell(f"mount -t tmpfs /dev/shm/lost {tmp_path}")
-    assert MountCheck().find_holder("ocf:disk", parameters) == f"/dev/shm/lost is mounted on {tmp_path}"
+    assert hold.find_holder("ocf:disk") == f"/dev/shm/lost is mounted on {tmp_path}"
 
 
 @in_own_namespaces
 def test_lost_disk_is_held_by_a_copy_although_it_is_also_mounted_elsewhere(tmp_path: Path) -> None:
-    parameters = {"device": "/dev/lost", "directory": str(tmp_path)}
+    hold = MountHold("/dev/lost", str(tmp_path))
     run_shell(f"mount -t tmpfs /dev/lost {tmp_path}; mount --bind {tmp_path} /mnt")
     with run_process(*PRIVATE_COPY) as copy:
         run_shell(f"umount {tmp_path}")
-        holder = MountCheck().find_holder("ocf:disk", parameters)
+        holder = hold.find_holder("ocf:disk")
     assert f"in the mount namespace of process {copy.pid} " in holder
 
 

@@ -17,7 +17,7 @@ from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup, find_cgroup
 from hacore.linux.netlink import find_orphaned_connections
 from hacore.services import engines, footprint, holds, workloads
-from hacore.services.held_resources import MountCheck
+from hacore.services.holds.mount import MountHold
 from hacore.services.pending_writes import find_hanging_mounts
 from tests.support.needs import needs, needs_fuse, require
 from tests.support.other_user import NOBODY_UID, needs_root
@@ -27,8 +27,8 @@ from tests.system.services.unsent_data import close_with_unsent_data
 
 pytestmark = [needs_root, needs("unshare", "mount", "ip")]
 
-SHARE = {"device": "nas:/data", "directory": "/mnt"}
-DISK = {"device": "/dev/absent", "directory": "/mnt"}
+SHARE = MountHold("nas:/data", "/mnt")
+DISK = MountHold("/dev/absent", "/mnt")
 MOUNT_FUSE = "mount -ict fuse.share -o fd=3,rootmode=40000,user_id=0,group_id=0 nas:/data /mnt 3<> /dev/fuse"
 """Stands for a file server, whose daemon has ended."""
 
@@ -51,7 +51,7 @@ def let_users_mount_fuse() -> None:
 )
 def test_mount_of_a_user_is_no_hold(mount: str) -> None:
     with run_in_user_namespace(f"mount {mount} /mnt"):
-        assert [MountCheck().find_holder("ocf:fs", parameters) for parameters in (SHARE, DISK)] == ["", ""]
+        assert [hold.find_holder("ocf:fs") for hold in (SHARE, DISK)] == ["", ""]
         assert not holds.find_held(["mount:/mnt"])
 
 
@@ -60,12 +60,12 @@ def test_mount_of_a_user_is_no_hold(mount: str) -> None:
 def test_copy_of_a_real_mount_is_a_hold_but_a_look_alike_of_its_type_is_not() -> None:
     let_users_mount_fuse()
     with run_in_user_namespace(MOUNT_FUSE):
-        assert not MountCheck().find_holder("ocf:fs", SHARE)
+        assert not SHARE.find_holder("ocf:fs")
         assert not holds.find_held(["mount:/mnt"])
     run_shell(MOUNT_FUSE.replace("/mnt", "/media").replace("data", "real"))
     with run_in_user_namespace("true") as pid:
         run_shell("umount -c /media")
-        assert f"process {pid} " in MountCheck().find_holder("ocf:fs", {"device": "nas:/real", "directory": "/media"})
+        assert f"process {pid} " in MountHold("nas:/real", "/media").find_holder("ocf:fs")
         assert holds.find_held(["mount:/media"])
 
 
@@ -86,7 +86,7 @@ def test_fuse_mount_of_a_user_is_no_hold_if_it_ends_during_the_search() -> None:
     with run_in_user_namespace(MOUNT_FUSE):
         tables = list(procfs.read_mount_tables())
     with patch.object(procfs, "read_mount_tables", return_value=tables):
-        assert not MountCheck().find_holder("ocf:fs", SHARE)
+        assert not SHARE.find_holder("ocf:fs")
 
 
 @needs_fuse
@@ -96,7 +96,7 @@ def test_copy_of_a_real_mount_is_a_hold_where_the_node_has_another_mount() -> No
     run_shell("mount -t tmpfs none /srv; " + MOUNT_FUSE.replace("data", "volume"))
     with run_process("unshare", "--mount", "sh", "-ec", "mount -c --move /mnt /srv; echo; read -r _"):
         run_shell("umount -c /mnt")
-        assert "on /srv " in MountCheck().find_holder("ocf:fs", {"device": "nas:/volume", "directory": "/mnt"})
+        assert "on /srv " in MountHold("nas:/volume", "/mnt").find_holder("ocf:fs")
 
 
 @needs_fuse

@@ -5,7 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.core.operations.driver import Config
+from hacore.services.disk import DiskDriver
 from hacore.services.registry import describe_service, list_exclusive_uses
+from tests.support.service_handle import fails
 
 
 def have_conflict(first: str, second: str) -> bool:
@@ -77,3 +79,30 @@ def test_any_configuration_is_described(sid: str, config: Config) -> None:
     description = describe_service(sid, config)
     assert sid in description.uses
     assert description.is_complete == (sid != "new:a")
+
+
+@pytest.mark.parametrize(
+    ("disk", "agents"),
+    [
+        ("UUID=AB-12:/srv", {"Filesystem": {"device": "-U ab-12"}}),
+        ("/dev/drbd0:/srv", {"Filesystem": {"device": "/dev/drbd0"}}),
+        ("/dev/vg/lv", {"LVM-activate": {"vgname": "vg", "lvname": "lv"}}),
+        (
+            "/dev/vg/lv:/srv",
+            {"LVM-activate": {"vgname": "vg", "lvname": "lv"}, "Filesystem": {"device": "/dev/mapper/vg-lv"}},
+        ),
+        ("zfs:tank:123", {"ZFS": {"pool": "tank"}}),
+    ],
+)
+def test_disk_uses_what_its_agents_use(disk: str, agents: dict[str, Config]) -> None:
+    configs = [{"agent": f"heartbeat:{agent}", "parameters": parameters} for agent, parameters in agents.items()]
+    uses = [use for config in configs for use in list_exclusive_uses("ocf:a", config)[1:]]
+    assert list_exclusive_uses("disk:a", {"disk": disk})[1:] == uses
+
+
+@pytest.mark.parametrize(
+    "disk", ["UUID=12ab", "/dev/mapper/vg-lv", "/dev/vg/lv:/", "nas:/files", "zfs:tank:/srv", "zfs:-f", "-a:/srv"]
+)
+def test_malformed_disk_is_refused(disk: str) -> None:
+    with fails("'disk' must be DEVICE:/DIRECTORY"):
+        DiskDriver.validate("disk:a", {"disk": disk})

@@ -11,6 +11,7 @@ from hacore import Cluster
 from hacore.core.documents.node_reports import DISK_NAMES_REPORT
 from hacore.core.documents.schema import RESOURCES
 from hacore.core.errors import RefusedError
+from hacore.services.holds.mount import MountHold
 from tests.support.cibs import list_refused, make_cib, primitive, translate
 from tests.support.needs import needs
 from tests.unit.admin.cli.fake_cluster import FakeCluster
@@ -115,6 +116,7 @@ def test_correction_needs_no_restart(stored: FakeCluster, command: str, name: st
 @needs("/usr/lib/ocf/resource.d/heartbeat/Filesystem")
 def test_correction_to_another_disk_takes_a_restart(stored: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("OCF_ROOT")  # no restart is requested without the agent
+    monkeypatch.delattr(MountHold, "check_prerequisites")  # nor without the disk
     expected = f"{SID} uses {STABLE} on node2, and {OTHER} is no known name of that disk"
     assert expected in stored.run_refused(f"set {SID} --set {DEVICE}={OTHER}")
     changed = stored.run_ok("export").replace(UNSTABLE, OTHER)

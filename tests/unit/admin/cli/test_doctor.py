@@ -127,6 +127,11 @@ def add_disk(host: HealthyHost, device: str) -> None:
     host.cluster.put(RESOURCES, {"unit:web": {"node": "node2"}, "ocf:disk": disk})
 
 
+def add_array(host: HealthyHost) -> None:
+    add_disk(host, "/dev/md/shared")
+    (host.path / "mdadm").symlink_to("/bin/false")
+
+
 def break_lvm(host: HealthyHost) -> None:
     add_disk(host, "/dev/shared/data")
     (host.path / "lvm").symlink_to("/bin/false")
@@ -135,8 +140,8 @@ def break_lvm(host: HealthyHost) -> None:
 WARNING_CASES: dict[str, tuple[str, Change]] = {
     "untested watchdog": ("watchdog_untested", lambda host: host.change_watchdog(tested=None)),
     "virtual machine": ("watchdog_pauses", HealthyHost.become_virtual),
-    "array that udev assembles": ("autostart_found", lambda host: add_disk(host, "/dev/md/shared")),
-    "LVM that does not answer": ("autostart_found", break_lvm),
+    "array that udev assembles": ("boot_starter", add_array),
+    "LVM that does not answer": ("boot_starter", break_lvm),
     "softdog": ("watchdog_softdog", lambda host: host.change_watchdog(warning="softdog is not a hardware watchdog")),
     "unit disabled": ("unit_inactive", printing(hacore="UnitFileState=disabled")),
     "no unit": ("unit_inactive", printing(hacore="UnitFileState=")),

@@ -1,0 +1,57 @@
+"""Report what would activate the storage of a service when this node boots, such as an entry in fstab."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT
+from hacore.core.documents.schema import Resource
+from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.service import Service
+from hacore.core.protocol.reasons import Cause, Reason
+from hacore.node.reports.collectors import Collector
+from hacore.services.local_host import LocalHost
+
+
+def find_boot_starters(home: Path, node: str, resources: Mapping[str, Resource]) -> dict[str, Reason]:
+    """Return the node's report as it is now."""
+    host = LocalHost(home, node)
+    found = {}
+    for sid, resource in resources.items():
+        with suppress(ServiceError):  # an invalid service has a warning of its own
+            if starter := _explain_starters(Service(host, sid, resource.config, resource.holds)):
+                found[sid] = host.make_public(starter)
+    return found
+
+
+def _explain_starters(service: Service) -> Reason | None:
+    """Return the starters of the service's storage on this node, or why they are unknown; None if there is none."""
+    try:
+        starters = service.check_boot_starters()
+    except ServiceError as problem:
+        text = f"the search for other starters has failed: {problem.reason.describe(service.sid)}"
+        return Reason(Cause.OTHER, service.sid, text, advice="fix that, and run `hacore doctor` there")
+    refusal = starters.explain(service.sid)
+    return Reason(Cause.OTHER, service.sid, "; ".join(starters.found), advice=refusal.advice) if refusal else None
+
+
+class BootStarterCollector(Collector[dict[str, Reason]]):
+    """Searches for all services, because the danger comes from the nodes on which they do not run."""
+
+    report = BOOT_STARTERS_REPORT
+    interval_s = 60.0
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+
+    def is_needed(self, duties: NodeDuties, published: dict[str, Reason] | None) -> bool:
+        return bool(duties.resources or published)
+
+    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
+        return duties is not collected and collected.resources.keys() != duties.resources.keys()
+
+    def collect(self, duties: NodeDuties) -> dict[str, Reason]:
+        return find_boot_starters(self._home, duties.node, duties.resources)

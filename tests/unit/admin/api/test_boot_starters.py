@@ -1,0 +1,61 @@
+"""A disk that the boot would mount is refused for a new service, and is a warning for a stored one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from hacore.admin.api import change_checks
+from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT
+from hacore.core.documents.schema import RESOURCES, dump, resources_of
+from hacore.node.reports.boot_starters import find_boot_starters
+from hacore.services.holds import boot_mounts
+from tests.unit.admin.cli.fake_cluster import FakeCluster
+
+AGENT = {"agent": "heartbeat:Filesystem", "parameters": {"device": "UUID=12ab", "directory": "/srv/a"}}
+
+
+@pytest.fixture(autouse=True)
+def fstab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the fstab of this machine, which is node1."""
+    path = tmp_path / "fstab"
+    path.write_text("UUID=12ab /srv/a ext4 defaults\nnas:/files /srv/files nfs defaults\n")
+    monkeypatch.setattr(boot_mounts, "FSTAB", path)
+    monkeypatch.setattr(change_checks.ChangeChecks, "_node", "node1")
+    monkeypatch.setenv("OCF_ROOT", str(tmp_path))
+    return path
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "proc:a --command db --disk /dev/disk/by-uuid/12ab:/srv/other",
+        "disk:a --disk LABEL=a:/srv/a",
+        "proc:a --command db --holds mount:/srv/a",
+        "ocf:a --set agent=heartbeat:Filesystem --set parameters.device=UUID=12ab --set parameters.directory=/srv/a",
+    ],
+)
+def test_add_refuses_a_disk_in_fstab(cluster: FakeCluster, words: str) -> None:
+    cluster.mark_updated()
+    assert "on every node, remove the line for /srv/a" in cluster.run_refused(f"add {words}")
+
+
+def test_declared_mount_of_a_file_server_may_be_in_fstab(cluster: FakeCluster) -> None:
+    cluster.mark_updated()
+    cluster.run_ok("add proc:a --command db --holds mount:/srv/files --dry-run")
+
+
+def test_stored_service_has_a_warning_until_the_entry_is_removed(cluster: FakeCluster, fstab: Path) -> None:
+    cluster.put(RESOURCES, {"ocf:a": {"node": "node2", "config": AGENT}})
+    cluster.settle()
+
+    def report() -> dict[str, str]:
+        starters = find_boot_starters(cluster.directory, "node3", resources_of(cluster.snapshot()))
+        cluster.put(BOOT_STARTERS_REPORT.key("node3"), dump(starters))
+        return cluster.list_warnings("boot_starter")
+
+    assert "node3 may activate the disk of ocf:a" in report()["ocf:a"]
+    cluster.run_ok("set ocf:a --max-restart 3")
+    fstab.unlink()
+    assert not report()
