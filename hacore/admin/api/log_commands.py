@@ -9,7 +9,7 @@ from hacore.admin.api.arguments import get_configured
 from hacore.admin.api.store_access import Report, connect_store, has_cluster, read
 from hacore.core.documents.schema import Resource, check_sid, resources_of
 from hacore.core.errors import HacoreError, NotFoundError
-from hacore.core.operations.driver import Config, Inspectable
+from hacore.core.operations.driver import Config, Inspectable, Part
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.stores import StoreError
 from hacore.services.registry import find_driver, list_parts
@@ -29,7 +29,9 @@ def find_log_commands(directory: Path, sid: str, *, lines: int, follow: bool, wa
     if follow:
         journal.append("--follow")
         tail.append("-F")
-    configs = {it.sid: it.config for it in list_parts(sid, resource.config)} if resource else {check_sid(sid): {}}
+    parts = list_parts(sid, resource.config) if resource else [Part(check_sid(sid), {})]
+    # An address has no output, and `hacore status` shows its errors.
+    configs = {part.sid: part.config for part in parts if not (part.is_attached and part.sid.startswith("ip:"))}
     outputs = {part: [_find_output(part, config, home, own_node) for home in homes] for part, config in configs.items()}
     matches = [word for output, *_ in outputs.values() if isinstance(output, str) for word in output.split()]
     commands = []
