@@ -1,4 +1,4 @@
-"""A model of the part table: one service on one node, with three parts.
+"""A model of the part table: one service on one node, with three parts. The middle one may be restorable.
 
 The cluster model takes a service as one thing, and relies on its worker for one claim: a service that is reported as
 ended has ended. This model shows that the part table keeps the claim.
@@ -34,6 +34,7 @@ FIELDS = (
         "The result of a task, until the part's next step.",
         PART,
     ),
+    flag("has_address", "The middle part is restorable."),
     flag("wrong_order", "An action has begun without a request, or too early."),
 )
 
@@ -76,6 +77,19 @@ def _is_up(c: Context, p: Expr) -> Expr:
     return (c.part[p] == "running") | ((c.part[p] == "unknown") & c.record[p])
 
 
+def _is_restorable(c: Context, p: Expr) -> Expr:
+    return c.has_address & (p == 1)
+
+
+def _is_down(c: Context, p: Expr) -> Expr:
+    return c.part[p].isin(*sorted(protocol.DOWN_STATES))
+
+
+def _must_wait_for_later(c: Context, p: Expr) -> Expr:
+    is_restored = _is_restorable(c, p) & (c.request == "run")
+    return _any_later(p, partial(_may_run, c)) & ~is_restored
+
+
 def _build_semantics(c: Context) -> TableSemantics:
     p = c.symbol("p")
     event = c.event[p].isin
@@ -84,12 +98,12 @@ def _build_semantics(c: Context) -> TableSemantics:
         c.when(c.task[p] == "none")
         c.task[p] = "start"
         lacks_earlier = _any_earlier(p, lambda q: ~c.record[q])
-        c.wrong_order = (c.request != "run") | lacks_earlier | _any_later(p, partial(_may_run, c))
+        c.wrong_order = (c.request != "run") | lacks_earlier | _must_wait_for_later(c, p)
 
     def stop(c: Context, p: Expr) -> None:
         c.when(c.task[p] == "none")
         c.task[p] = "stop"
-        c.wrong_order = (c.request == "none") | _any_later(p, partial(_may_run, c))
+        c.wrong_order = (c.request == "none") | _must_wait_for_later(c, p)
 
     def take_event(c: Context, target: str, p: Expr) -> str:
         c.event[p] = "none"
@@ -113,7 +127,8 @@ def _build_semantics(c: Context) -> TableSemantics:
             protocol.RUN_REQUESTED: c.request == "run",
             protocol.END_REQUESTED: c.request == "end",
             protocol.EARLIER_READY: unknown_if(~_any_earlier(p, lambda q: ~_is_up(c, q))),
-            protocol.EARLIER_DOWN: _any_earlier(p, lambda q: c.part[q].isin(*sorted(protocol.DOWN_STATES))),
+            protocol.EARLIER_DOWN: _any_earlier(p, lambda q: _is_down(c, q) & ~_is_restorable(c, q)),
+            protocol.RESTORABLE: _is_restorable(c, p),
             protocol.LATER_ENDED: ~_any_later(p, lambda q: ~_has_ended(c, q)),
             protocol.STOPS_ONLY: UNKNOWN,
             protocol.TRIED: UNKNOWN,
@@ -140,6 +155,10 @@ def _add_environment(model: Model) -> None:
 
     def part_crashes(c: Context, p: Expr) -> None:
         c.runs[p] = False
+
+    def middle_becomes_address(c: Context) -> None:
+        c.when(c.request == "none", _is_idle(c))
+        c.has_address = True
 
     def lrm_forgets(c: Context) -> None:
         c.part[:], c.event[:] = "unknown", "none"
@@ -172,6 +191,7 @@ def _add_environment(model: Model) -> None:
         model.add_action(f"world.found_{answer}", partial(part_is_adopted, answer))
     model.event(operator_deletes_record)
     model.event(part_crashes)
+    model.event(middle_becomes_address)
     model.event(lrm_forgets)
 
 

@@ -31,6 +31,9 @@ def test_properties_hold_and_every_row_fires() -> None:
         ("part.failed.stop", {"guard": protocol.LATER_ENDED}, ORDER),
         ("part.stopped.start", {"guard": protocol.RUN_REQUESTED & protocol.LATER_ENDED}, ORDER),
         ("part.stopped.start", {"guard": protocol.RUN_REQUESTED & protocol.EARLIER_READY}, ORDER),
+        ("part.stopped.restore", {"guard": protocol.RUN_REQUESTED & protocol.RESTORABLE}, ORDER),
+        ("part.stopped.restore", {"guard": protocol.EARLIER_READY & protocol.RESTORABLE}, ORDER),
+        ("part.failed.clear", {"guard": protocol.RESTORABLE}, ORDER),
         ("part.stopping.wait", {"guard": ALWAYS, "target": "stopped"}, ENDED),
     ],
 )

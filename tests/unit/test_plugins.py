@@ -52,7 +52,7 @@ DISK = """
 from hacore.core.operations.driver import Uses
 from hacore.services.proc import ProcessDriver
 class Plugin(ProcessDriver):
-    usage, is_identified_by_config = ("disk:NAME   a disk",), True
+    usage, is_identified_by_config = ("lun:NAME   a disk",), True
     validate = staticmethod(lambda sid, config: None)
     describe_uses = staticmethod(lambda sid, config: Uses([config["device"]]))
 """
@@ -88,7 +88,7 @@ def restart_process() -> None:
 def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install]:
     """Installs or replaces a package whose one module has the class ``Plugin``."""
 
-    def install(source: str, package: str = "first", name: str = "disk", group: str = "services") -> None:
+    def install(source: str, package: str = "first", name: str = "lun", group: str = "services") -> None:
         entry = f'[project.entry-points."hacore.{group}"]\n{name} = "hacore_{package}:Plugin"'
         write_metadata(tmp_path / "site", package, entry)
         (tmp_path / f"site/hacore_{package}.py").write_text(source)
@@ -124,12 +124,21 @@ def test_daemon_needs_no_installed_files_after_its_start(tmp_path: Path, words: 
 def test_metadata_that_an_interrupted_pip_has_left_is_no_second_package(install: Install, tmp_path: Path) -> None:
     install(DISK)
     shutil.copytree(tmp_path / "site/first-0.dist-info", tmp_path / "site/~irst-0.dist-info")
-    assert find_driver("disk:a").__module__ == "hacore_first"
+    assert find_driver("lun:a").__module__ == "hacore_first"
+
+
+def test_plug_in_keeps_its_own_setting_named_ip(install: Install, cluster: FakeCluster) -> None:
+    install(f"{DISK}    settings = ()")
+    cluster.mark_updated()
+    cluster.apply('[services."lun:a"]\ndevice = "sda"\nip = "192.0.2.7/24"')
+    assert cluster.resources["lun:a"]["config"] == {"device": "sda", "ip": "192.0.2.7/24"}
+    assert not cluster.apply(cluster.run_ok("export")).changed
+    assert "may be a setting of its type" in cluster.run_refused("set lun:a --ip 192.0.2.8/24")
 
 
 def test_damaged_metadata_is_reported(install: Install, tmp_path: Path) -> None:
     install(DISK)
-    (tmp_path / "site/first-0.dist-info/entry_points.txt").write_text("[hacore.services]\ndisk")
+    (tmp_path / "site/first-0.dist-info/entry_points.txt").write_text("[hacore.services]\nlun")
     assert ["damaged entry_points.txt" in finding.text for finding in check_service_types()] == [True]
     assert find_driver("proc:a")
 
@@ -150,7 +159,7 @@ class TestContract:
         install(
             f"{DISK}    def kill(self, sid, config): (self.home / 'killed').touch(); return super().kill(sid, config)"
         )
-        return ExampleService("disk:a", {}, bool, bool)
+        return ExampleService("lun:a", {}, bool, bool)
 
     def test_home_exists_as_on_a_node(self, call: DriverCall, tmp_path: Path) -> None:
         call("kill")
@@ -160,20 +169,20 @@ class TestContract:
 def test_plug_in_is_listed_in_the_help_and_can_be_a_member(install: Install, cluster: FakeCluster) -> None:
     install(DISK)
     install("raise OSError", "second", "other")
-    assert re.search(r"disk:NAME   a disk\n.*proc:NAME", cluster.run_ok("add", "--help"), re.DOTALL)
-    group = {"members": ["disk:a"], "a": {"device": "sda"}}
+    assert re.search(r"lun:NAME   a disk\n.*proc:NAME", cluster.run_ok("add", "--help"), re.DOTALL)
+    group = {"members": ["lun:a"], "a": {"device": "sda"}}
     validate("group:g", group)
-    assert describe_service("group:g", group).uses == ("group:g", "disk:a", "sda")
+    assert describe_service("group:g", group).uses == ("group:g", "lun:a", "sda")
 
 
 @pytest.mark.parametrize(
     ("sources", "message"),
     [
-        (["import lost"], r"cannot load type 'disk' \(ModuleNotFoundError.*lost.*\); fix or reinstall p0"),
-        (["raise SystemExit"], "cannot load type 'disk'"),
+        (["import lost"], r"cannot load type 'lun' \(ModuleNotFoundError.*lost.*\); fix or reinstall p0"),
+        (["raise SystemExit"], "cannot load type 'lun'"),
         (["Plugin = int"], "not a subclass of ServiceDriver"),
         ([f"{DISK}    read_replica = list"], "defines read_replica, so it must derive from Replicated"),
-        ([DISK, DISK], "type 'disk' is defined by both p0 and p1; uninstall one"),
+        ([DISK, DISK], "type 'lun' is defined by both p0 and p1; uninstall one"),
         *(
             ([INCOMPLETE.format(name)], f"does not define {name}'")
             for name in (
@@ -186,8 +195,8 @@ def test_plug_in_is_listed_in_the_help_and_can_be_a_member(install: Install, clu
 def test_broken_plug_in_is_refused_and_reported(install: Install, sources: list[str], message: str) -> None:
     for number, source in enumerate(sources):
         install(source, f"p{number}")
-    with pytest.raises(DriverUnavailableError, match=f"^disk:a: .*{message}"):
-        find_driver("disk:a")
+    with pytest.raises(DriverUnavailableError, match=f"^lun:a: .*{message}"):
+        find_driver("lun:a")
     (finding,) = check_service_types()
     assert re.search(message, finding.text)
     assert find_driver("proc:a")
@@ -201,9 +210,9 @@ def wait_for_outcome(collect: Callable[[], tuple[ServiceNews, ...]]) -> Outcome:
 
 
 @pytest.mark.parametrize("state", ["started", "request_stop"])
-@pytest.mark.parametrize("sid", ["disk:a", "group:g"])
+@pytest.mark.parametrize("sid", ["lun:a", "group:g"])
 def test_node_without_the_plug_in_reports_nothing_as_ended(tmp_path: Path, sid: str, state: str) -> None:
-    job, wake = Job("1", sid, state, {"members": ["disk:a"]}), threading.Event()
+    job, wake = Job("1", sid, state, {"members": ["lun:a"]}), threading.Event()
     workers = Workers("node1", tmp_path, Trace(tmp_path / "trace.jsonl", "node1", "lrm"))
     workers.spawn(Spawn(job))
     outcome = wait_for_outcome(lambda: workers.collect_outcomes(CollectOutcomes()))
@@ -220,7 +229,7 @@ def test_node_without_the_plug_in_reports_nothing_as_ended(tmp_path: Path, sid: 
     workers.started.remove(sid)
 
     killer = ServiceKiller(workers)
-    assert "unknown type 'disk'" in str(find_survivor(workers, job))
+    assert "unknown type 'lun'" in str(find_survivor(workers, job))
     assert not killer.kill(KillServices((job,), now_s() + 60))
     workers.trace.close()
 
@@ -228,13 +237,13 @@ def test_node_without_the_plug_in_reports_nothing_as_ended(tmp_path: Path, sid: 
 def test_type_that_cannot_be_killed_is_stopped_and_needs_a_reset(install: Install, tmp_path: Path) -> None:
     install(f"{(HOWTO.parents[1] / 'examples/hacore-site/hacore_site.py').read_text()}\nPlugin = SiteDriver")
     host, config = LocalHost(tmp_path, "node1"), {"root": str(tmp_path), "port": 0}
-    service = Service(host, "disk:a", config)
+    service = Service(host, "lun:a", config)
     service.start_alone(service.parts[0])
-    kill_service(host, "disk:a", config)
+    kill_service(host, "lun:a", config)
     assert service.observe()[0].state == "stopped"
-    assert "cannot kill" in str(find_survivor(host, Job("1", "disk:a", "started", config)))
+    assert "cannot kill" in str(find_survivor(host, Job("1", "lun:a", "started", config)))
     with fails("interrupted start"):
-        kill_service(host, "disk:a", config, Start("disk:a", config))
+        kill_service(host, "lun:a", config, Start("lun:a", config))
 
 
 def configure(cluster: FakeCluster, devices: dict[str, str], **others: object) -> dict[str, str]:
@@ -248,23 +257,23 @@ def configure(cluster: FakeCluster, devices: dict[str, str], **others: object) -
 @pytest.mark.parametrize("broken", ["raise ImportError", DISK.replace('["device"]', '["bug"]')])
 def test_master_admits_nothing_that_it_cannot_check(install: Install, cluster: FakeCluster, broken: str) -> None:
     install(DISK)
-    first = {"disk:a": "sda", "disk:b": "sdb"}
+    first = {"lun:a": "sda", "lun:b": "sdb"}
     assert configure(cluster, first) == first
 
     install(broken)
-    changed, unit = {"disk:a": "sda", "disk:b": "sda", "disk:c": "sdc"}, {"unit:u": {"node": "node2"}}
+    changed, unit = {"lun:a": "sda", "lun:b": "sda", "lun:c": "sdc"}, {"unit:u": {"node": "node2"}}
     assert configure(cluster, changed, **unit) == first
     status = cluster.value(STATUS)
     assert {sid: record["state"] for sid, record in status["services"].items()} == dict.fromkeys(first, "started")
-    assert status["held_back"].keys() == {"disk:b", "disk:c", "unit:u"}
-    assert "lacks a working driver for disk:a; run `hacore doctor` on node1" in cluster.run("status").stdout
+    assert status["held_back"].keys() == {"lun:b", "lun:c", "unit:u"}
+    assert "lacks a working driver for lun:a; run `hacore doctor` on node1" in cluster.run("status").stdout
 
     install(DISK)
-    assert configure(cluster, changed, **unit) == {**first, "disk:c": "sdc", "unit:u": None}
+    assert configure(cluster, changed, **unit) == {**first, "lun:c": "sdc", "unit:u": None}
 
 
 def test_service_of_an_unknown_type_holds_back_no_other(cluster: FakeCluster) -> None:
-    assert configure(cluster, {"disk:a": "sda"}, **{"unit:u": {"node": "node2"}}).keys() == {"unit:u"}
+    assert configure(cluster, {"lun:a": "sda"}, **{"unit:u": {"node": "node2"}}).keys() == {"unit:u"}
 
 
 def test_store_of_the_guide_is_selected_in_the_configuration(install: Install, tmp_path: Path) -> None:

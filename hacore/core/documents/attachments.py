@@ -36,8 +36,8 @@ def list_attached(config: Mapping[str, JSON], kind: str) -> list[JSON]:
 def name_attachment(kind: str, value: JSON) -> str:
     """Return the id of the part: ``ip:10.0.0.51``, or ``disk:srv-db`` for a disk that is mounted on /srv/db."""
     subject = str(value).partition("/")[0] if kind == "ip" else str(value).split(":/", 1)[-1]
-    name = re.sub(r"[^A-Za-z0-9.]", "-", subject)[-_MAX_NAME_LENGTH:].strip(".-")
-    return f"{kind}:{name or 'unnamed'}"
+    name = re.sub(r"[^A-Za-z0-9.]", "-", subject)[-_MAX_NAME_LENGTH:].strip(".-") or "unnamed"
+    return f"{kind}:{name}"
 
 
 def order_parts(sid: str, own_ids: Sequence[str], config: Mapping[str, JSON]) -> list[str]:

@@ -78,7 +78,7 @@ ENDED_ONLY_IF_ALL_PARTS = PropertyDeclaration(
 PARTS_KEEP_ORDER = PropertyDeclaration(
     "PartsKeepOrder",
     "A part starts and stops only on a worker's request: after the start of the parts before it, and after "
-    "the end of those after it.",
+    "the end of those after it. Only the repair of a restorable part leaves the later ones running.",
 )
 NO_OUTDATED_PROMOTION = PropertyDeclaration(
     "NoOutdatedPromotion",
