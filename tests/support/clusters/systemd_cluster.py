@@ -147,6 +147,10 @@ class TwoNodeCluster(SystemdCluster[M]):
         """Whether the status on ``b`` shows the service as running."""
         return self.b.operator.status().service_states.get(sid) is ServiceState.RUNNING
 
+    def is_started(self, sid: str) -> bool:
+        """Whether that status shows the start of the service as complete, even without any evidence of life."""
+        return self.b.operator.status().service_states.get(sid) in {ServiceState.RUNNING, ServiceState.UNMONITORED}
+
 
 def _are_both_online(status: ClusterStatus) -> bool:
     return [*status.node_states.values()] == [NodeState.ONLINE] * 2

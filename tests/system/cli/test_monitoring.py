@@ -104,6 +104,12 @@ def test_each_fault_raises_its_alert_and_no_other(healthy: dict[str, str], tmp_p
     cases = [
         make_case(healthy | {name: value}, firing, f'{{alertname="Hacore{alert}"}}') for alert, name, value in FAULTS
     ]
+    unmonitored = {
+        'hacore_service_state{service="proc:web",node="node1",state="unmonitored"}': "1",
+        'hacore_service_running{service="proc:web"}': "0",
+        'hacore_service_monitored{service="proc:web"}': "0",
+    }
+    cases.append(make_case(healthy | unmonitored, firing, '{alertname="HacoreServiceUnmonitored"}'))
     any_warning = healthy | {'hacore_warning{code="restart_needed",subject="proc:web"}': "1"}
     cases.append(make_case(any_warning, firing, '{alertname="HacoreWarningPersists"}', minutes=70))
     run_promtool(tmp_path, [make_case(healthy, firing), *cases])

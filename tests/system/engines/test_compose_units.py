@@ -91,5 +91,5 @@ def test_restart_policy_behind_a_script_is_a_warning_also_after_a_failover(clust
 
     cluster.a.power_off()
     cluster.wait_until_on_b("app")
-    cluster.wait_for_state("unit:app", ServiceState.RUNNING)
+    cluster.wait_for_state("unit:app", ServiceState.UNMONITORED)
     assert has_warning(cluster.b.operator.status(), WarningCode.AUTOSTART_UNOWNED, "a", "container:app")

@@ -14,7 +14,7 @@ pytestmark = LAB_MARKS
 def check_failover(cluster: EngineCluster, is_on: Callable[[EngineMachine], bool], fault: str = "") -> None:
     """Start unit:app on a, run ``fault`` there, and cut a off: the service must be gone there when b has it."""
     cluster.add("unit:app", if_isolated="kill", shared_storage=False, holds=["nothing"])
-    cluster.wait_for("the start", lambda: is_on(cluster.a) and cluster.is_running("unit:app"))
+    cluster.wait_for("the start", lambda: is_on(cluster.a) and cluster.is_started("unit:app"))
     cluster.a.run_ok(fault)
     cluster.net.unplug(0)
     cluster.wait_for("the recovery", lambda: is_on(cluster.b))

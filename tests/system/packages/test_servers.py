@@ -125,7 +125,8 @@ def test_units_around_a_service(cluster: Cluster) -> None:
         machine.write_unit("rules", "Type=oneshot", "RemainAfterExit=yes", "ExecStart=true")
     added = b.operator.add("unit:rules", node="b")
     assert select_subjects(added.warnings, WarningCode.NOT_MONITORED) == ["unit:rules"]
-    cluster.wait_for("its start", lambda: cluster.is_running("unit:rules"))
+    cluster.wait_for("its start", lambda: cluster.is_started("unit:rules"))
+    assert not cluster.is_running("unit:rules")
     cluster.wait_for_status(b, "the note", lambda status: status.services["unit:rules"].unmonitored == "no process")
     b.operator.set("unit:rules", health_command="true")
     cluster.wait_for_status(b, "its health", lambda status: status.services["unit:rules"].health == HEALTHY)
