@@ -32,6 +32,7 @@ _IN_MEMORY = """autofs binder binfmt_misc bpf cgroup cgroup2 configfs debugfs de
     fusectl hugetlbfs mqueue nfsd nsfs pidfs proc pstore ramfs rootfs rpc_pipefs securityfs selinuxfs sysfs tmpfs
     tracefs"""
 _ON_OTHER_STORAGE = "bcachefs btrfs ecryptfs exfat ext2 ext3 ext4 f2fs fuseblk ntfs3 overlay vfat xfs zfs"
+MEMORY_FILESYSTEMS = frozenset(_IN_MEMORY.split())
 LOCAL_FILESYSTEMS = frozenset(f"{_IN_MEMORY} {_ON_OTHER_STORAGE}".split())
 """File systems that write only to memory, or to disks and other file systems, which are examined by themselves."""
 KERNEL_INTERFACES = ("/proc/", "/sys/", "/dev/watchdog")

@@ -20,6 +20,7 @@ from hacore.core.operations.driver import ServiceError, Starters
 from hacore.linux import process_search, procfs
 from hacore.linux.file_access import read_head
 from hacore.linux.tasks import share_calls
+from hacore.services import quadlets
 from hacore.services.execution.helper_process import run
 
 ENGINES = ("docker", "podman")
@@ -34,11 +35,13 @@ _TEMPLATE = (
     "{{.Id}} {{.Name}} {{.HostConfig.RestartPolicy.Name}} {{.State.Running}} "
     "{{.State.Status}} {{.State.ExitCode}} {{json .State.StartedAt}} {{if .HostConfig.PortBindings}}ports{{end}} "
     '{{with .Config.Labels}}{{index . "com.docker.compose.oneoff" | printf "%.4v"}}{{end}} '
-    '{{with .Config.Labels}}{{index . "com.docker.compose.project"}}{{end}}'
+    '{{with .Config.Labels}}{{index . "com.docker.compose.project"}}{{end}} '
+    '{{with .Config.Labels}}{{index . "PODMAN_SYSTEMD_UNIT"}}{{end}}'
 )
 _LINE = re.compile(
     r"(?m)^(?P<id>\w+) /?(?P<name>\S+) (?P<policy>\S*) (?P<running>\w+) "
     r'(?P<status>\w+) (?P<code>-?\d+) "(?P<started>\S+)" (?P<ports>\w*) (?P<one_off>\S*) (?P<project>[\w.-]*)'
+    r"(?: (?P<unit>\S+\.service)$)?"
 )
 
 
@@ -60,11 +63,20 @@ class ListedContainer(Struct, frozen=True):
     """Whether it publishes a port."""
     is_one_off: bool = False
     """Whether `compose run` has created it."""
+    unit: str = ""
+    """The unit that has created it, according to Podman."""
 
     @property
     def names(self) -> list[str]:
-        """The ways to declare it. The usual one is first: all containers of a Compose project have its name."""
-        return [f"container:{name}" for name in (self.project, self.name, self.id[:12], self.id) if name]
+        """The ways to declare it. The usual one is first: that of its Quadlet or its Compose project, if it has one."""
+        names = [self.project, self.name, self.id[:12], self.id, self.unit]
+        if self.is_of_quadlet:
+            names.insert(0, self.unit)
+        return [f"container:{name}" for name in dict.fromkeys(names) if name]
+
+    @property
+    def is_of_quadlet(self) -> bool:
+        return bool(self.unit) and quadlets.is_generated(self.unit)
 
     @property
     def has_policy(self) -> bool:
@@ -79,6 +91,8 @@ class ListedContainer(Struct, frozen=True):
     def describe_policy(self) -> Autostart:
         """Return its restart policy as a starter."""
         fix = f"remove that setting, and run `{self.engine} update --restart=no {self.name}`"
+        if self.is_of_quadlet:
+            fix = f"run `systemctl disable {PODMAN_RESTART_UNIT}`, or give the pod restartPolicy: Never and restart it"
         return Autostart(tuple(self.names), f"the container {self.name} has the restart policy {self.policy}", fix)
 
 
@@ -114,6 +128,7 @@ def _parse_container(engine: str, line: re.Match[str]) -> ListedContainer:
         exit_code=int(line["code"]),
         has_ports=bool(line["ports"]),
         is_one_off=line["one_off"] == "True",
+        unit=line["unit"] or "",
     )
 
 
@@ -137,7 +152,9 @@ def check_starters(names: Collection[str] | None = None) -> Starters:
     has_container = names is None or any(name.startswith("container:") for name in names)
     containers = list_containers() if has_container else []
     for container in containers:
-        if container.has_policy and (names is None or not {*container.names}.isdisjoint(names)):
+        # The policy of a .kube file is a default, and restarts containers only while their unit runs.
+        is_starter = container.starts_at_boot() if container.is_of_quadlet else container.has_policy
+        if is_starter and (names is None or not {*container.names}.isdisjoint(names)):
             found.append(container.describe_policy())
             stops += [(container.engine, "stop", container.name)] if container.is_running else []
     for guest, autostart in _find_guest_autostarts().items():

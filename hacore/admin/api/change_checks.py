@@ -24,7 +24,7 @@ from hacore.admin.api.lasting_stops import refuse_lasting_stops
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import StoreConnection, describe_service
-from hacore.admin.api.update_checks import refuse_unsupported
+from hacore.admin.api.update_checks import list_outdated_nodes, refuse_unsupported
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.admin.machine.fence_devices import identify_target
@@ -39,6 +39,7 @@ from hacore.core.documents.rules import (
 )
 from hacore.core.documents.schema import (
     PAIR_KEY,
+    QUADLET_LEVEL,
     FenceDevice,
     Resource,
     Settings,
@@ -223,7 +224,7 @@ class ChangeChecks:
         with self._mistakes.at("services", sid):
             check_definitions(sid, new, old)
         with self._mistakes.at("services", sid):
-            check_holds(sid, new)
+            check_holds(sid, new, list_outdated_nodes(draft, QUADLET_LEVEL))
         with self._mistakes.at("services", sid):
             for address in list_new_addresses(sid, old, new):
                 if self._reserved_addresses is None:

@@ -11,6 +11,7 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from hacore.admin.api.refusals import ReplaceableError, Replacement, UndeclaredError, raise_refusals
+from hacore.admin.api.update_checks import describe_unsupported
 from hacore.core.documents.schema import NOTHING, Resource
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.operations.driver import Part, ServiceError
@@ -42,14 +43,16 @@ _EXEC_SETTINGS = (
     *("ExecReload", "ExecStop", "ExecStopPost"),
 )
 _COMPOSE_CALL = re.compile(r"\bdocker[ -]compose ")
+_PODMAN_LINE = re.compile(r"\S*podman ; ")
 _QUADLET_LINE = re.compile(r"\S*podman ; argv\S+ (run .*--cgroups[= ]split|rm ).*")
 """Quadlet's commands, as systemd shows them. Their container stays in the control group of its unit."""
 
 
-def check_holds(sid: str, resource: Resource) -> None:
+def check_holds(sid: str, resource: Resource, outdated_nodes: Sequence[str] = ()) -> None:
     """Raise RefusedError if the service calls an engine or ``mount``, or pulls in a mount, without declaring that.
 
     Only the words of the line itself count. What a script creates is found when it starts, and is a warning.
+    ``outdated_nodes`` are those that do not find the containers of a Quadlet by themselves.
     """
     from hacore.services.registry import list_parts
 
@@ -57,13 +60,12 @@ def check_holds(sid: str, resource: Resource) -> None:
         _check_name(sid, name)
     refusals: list[RefusedError] = []
     with suppress(ServiceError):  # the service may be invalid or not installed here, which other checks report
-        parts = list_parts(sid, resource.config)
-        for part in parts:
+        for part in list_parts(sid, resource.config):
             if part.sid.startswith("proc:"):
                 refusals += _check_proc(sid, part, resource.holds)
             elif part.sid.startswith("unit:"):
                 with suppress(ServiceError):  # without systemd, the other members must still be checked
-                    refusals += _check_units(sid, part, resource.holds, _list_own_mounts(parts))
+                    refusals += _check_units(sid, part, resource, outdated_nodes)
     raise_refusals(refusals)
 
 
@@ -86,29 +88,35 @@ def _check_proc(sid: str, part: Part, holds: Collection[str]) -> Iterator[Refuse
     return _check_line(sid, line, _list_kinds(holds), part.config.get("user") or "root")
 
 
-def _check_units(sid: str, part: Part, holds: Collection[str], own_mounts: Collection[str]) -> Iterator[RefusedError]:
+def _check_units(sid: str, part: Part, resource: Resource, outdated_nodes: Sequence[str]) -> Iterator[RefusedError]:
     """Yield the refusals of a unit and its parts, as this machine has them. Raises ServiceError."""
     from hacore.admin.api import compose_units
+    from hacore.services.registry import list_parts
+    from hacore.services.unit.unit_containers import name_hold
     from hacore.services.unit.unit_mounts import list_pulled_in_mounts
 
-    units = _show_units(part, (*_EXEC_SETTINGS, *compose_units.PROPERTIES))
+    units = _show_units(part, ("SourcePath", "User", *_EXEC_SETTINGS, *compose_units.PROPERTIES))
     mounts = list_pulled_in_mounts(part.sid, [unit["Id"] for unit in units])
-    kinds = _list_kinds(holds)
+    kinds = _list_kinds(resource.holds)
+    lacks_containers = kinds.isdisjoint({"container", NOTHING})
     for unit in units:
         # The path comes first, because the prefix @ gives the program another name in its arguments.
         lines = re.findall(r"path=(.*) ; ignore_errors=", "\n".join(unit[setting] for setting in _EXEC_SETTINGS))
-        declared = kinds
-        if project := compose_units.find_project(unit):
+        is_quadlet = bool(name_hold(unit)) and unit["User"] in {"", "root"}
+        if is_quadlet and lacks_containers and outdated_nodes:
+            yield describe_unsupported(f"a Quadlet like {unit['Id']} without --holds", outdated_nodes)
+        project = compose_units.find_project(unit)
+        if project and project.policies:
             is_only_compose = len(units) == 1 and not mounts and all(map(_COMPOSE_CALL.search, lines))
-            if project.policies:
-                yield _refuse_policy(sid, part, unit["Id"], project, is_replaceable=is_only_compose)
-            if kinds.isdisjoint({"container", NOTHING}):
-                yield _refuse_project(sid, project)
-            declared = {*kinds, "container"}
+            yield _refuse_policy(sid, part, unit["Id"], project, is_replaceable=is_only_compose)
+        if project and lacks_containers:
+            yield _refuse_project(sid, project)
         for line in lines:
-            yield from _check_line(sid, line, declared, "root")
+            has_known_containers = project or (is_quadlet and _PODMAN_LINE.match(line))
+            yield from _check_line(sid, line, {*kinds, "container"} if has_known_containers else kinds, "root")
+    provided = {*resource.holds, *_list_own_mounts(list_parts(sid, resource.config))}
     for hold, mount_unit in mounts.items():
-        if NOTHING not in kinds and hold not in {*holds, *own_mounts}:
+        if NOTHING not in kinds and hold not in provided:
             yield _refuse_mount(sid, hold, mount_unit)
 
 

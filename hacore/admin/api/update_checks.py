@@ -5,7 +5,7 @@ An older daemon ignores an unknown key, so it could start a database without its
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from hacore.admin.api.configuration import Draft
@@ -45,10 +45,20 @@ def _require_levels(before: Mapping[str, int], after: Mapping[str, int], node_le
     for feature in sorted(after.keys() - before.keys()):
         outdated = [node for node, level in node_levels.items() if level < after[feature]]
         if outdated:
-            raise RefusedError(
-                f"{feature} is new, and hacore on {join_names(outdated)} has not reported that it supports it; "
-                "update and start hacore on all nodes first: see `hacore node update --help`"
-            )
+            raise describe_unsupported(feature, outdated)
+
+
+def list_outdated_nodes(change: Draft, level: int) -> list[str]:
+    """Return the nodes that are not known to have reached this schema level."""
+    return [node for node in change.nodes if read_schema_level(change.snapshot, node) < level]
+
+
+def describe_unsupported(feature: str, outdated: Sequence[str]) -> RefusedError:
+    """Return the refusal of a feature that these nodes lack."""
+    return RefusedError(
+        f"{feature} is new, and hacore on {join_names(outdated)} has not reported that it supports it; "
+        "update and start hacore on all nodes first: see `hacore node update --help`"
+    )
 
 
 def _list_used_settings(values: Resource | Settings, fields: Mapping[str, SettingField]) -> dict[str, int]:

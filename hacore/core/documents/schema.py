@@ -728,7 +728,10 @@ HOLD_LEVELS: dict[str, int] = {"luks": 2, "pool": 2, "vg": 2}
 """Likewise, by kind of hold."""
 HOLD_REPORT_LEVEL = 2
 """The schema level from which an LRM reports the states of holds."""
+QUADLET_LEVEL = 2
+"""The schema level from which a node finds the containers of a Quadlet without a declaration."""
 SCHEMA_LEVEL = max(
+    QUADLET_LEVEL,
     HOLD_REPORT_LEVEL,
     *(field.setting.level for field in SERVICE_SETTINGS.values()),
     *(field.setting.level for field in CLUSTER_SETTINGS.values()),

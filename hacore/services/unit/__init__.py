@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import re
 import signal
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated
 
@@ -76,7 +76,7 @@ from hacore.services import footprint, quadlets, systemctl
 from hacore.services.execution import is_start_aborted, pause, wait_until
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.systemctl import UnitProperties
-from hacore.services.unit import start_condition, timer_unit, unit_hold
+from hacore.services.unit import start_condition, timer_unit, unit_containers, unit_hold
 from hacore.services.unit.unit_reader import (
     ENABLED_LINKS,
     UnitReader,
@@ -153,10 +153,18 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         return Uses(names, holds=[f"unit:{name}" for name in names])
 
     def observe(self, sid: str, config: Config) -> Observations:
-        """Return the unit and its parts."""
+        """Return the unit and its parts; once these are down, also the containers that a Quadlet has left."""
+        return self._observe(sid, config, unit_containers.observe)
+
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Return the same as :meth:`observe`, but only those containers that the kernel shows."""
+        return self._observe(sid, config, unit_containers.glance)
+
+    def _observe(self, sid: str, config: Config, find_containers: Callable[[list[str]], Observations]) -> Observations:
         reader = self._open(sid, config)
         units = reader.remember(reader.read_with_restarts(), update_memory)
-        return [Units(units, UnitSettings.get_timeout_s(config, "start_timeout_s"))]
+        containers = find_containers(unit_containers.list_holds(self.home, reader)) if all(map(is_down, units)) else []
+        return [Units(units, UnitSettings.get_timeout_s(config, "start_timeout_s")), *containers]
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
@@ -169,6 +177,8 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             return Containment(False, "its unit is oneshot or has RemainAfterExit=yes: it outlives its processes")
         if failure := next(filter(None, map(explain_failed_stop, units)), ""):
             return Containment(False, failure)
+        if holds := unit_containers.list_holds(self.home, reader):
+            return Containment(False, f"it holds {holds[0]}, which a kill of its processes does not end")
         if pulled_in := _find_pulled_in(sid, units):
             return Containment(False, f"its unit pulls in {', '.join(pulled_in)}, which a kill would not end")
         return footprint.check_clients({pid for unit in units for pid in unit.pids})
@@ -198,14 +208,13 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         if starters.found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
             real_id = f"unit:{parts[0].removesuffix('.service')}"
             advice += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
-        managed = tuple(f"unit:{name}" for name in reader.properties)
+        managed = (*(f"unit:{name}" for name in reader.properties), *unit_containers.list_lasting_holds(reader))
         # systemd extends a stop to the units that require the stopped one, or are part of it.
         bound = {name: (*it.required_by, *it.consists_of) for name, it in links.items()}
         stopped = follow(reader.properties, lambda name: bound.get(name, ()))
         outlasts_stop = bool(_find_remaining_starters(parts, links, stopped).found)
-        return Starters(
-            starters.found, advice=advice, commands=starters.commands, managed=managed, outlasts_stop=outlasts_stop
-        )
+        of_systemd = replace(starters, advice=advice, managed=managed, outlasts_stop=outlasts_stop)
+        return Starters.join([of_systemd, unit_containers.check_starters(reader.properties.values())])
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check that the unit is installed, is not masked, and is not enabled without a start condition."""
@@ -217,7 +226,9 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         except ServiceError as problem:  # a failure of systemctl shows no lack
             raise CheckFailedError(problem.reason) from None
         # A unit that is merely active does not count, because hacore may just be starting it as another service.
-        if refusal := _find_remaining_starters(parts, links, stopped=links).explain(sid, [self.node]):
+        of_systemd = _find_remaining_starters(parts, links, stopped=links)
+        starters = Starters.join([of_systemd, unit_containers.check_starters(reader.properties.values())])
+        if refusal := starters.explain(sid, [self.node]):
             raise NotProvisionedError(refusal)
 
     def list_prerequisite_files(self, sid: str, config: Config) -> Sequence[str]:
@@ -287,7 +298,8 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
                 if now_s() >= kill_s or is_abandoned(unit):
                     _kill_cgroup(reader.properties[unit.name], unit)
             pause(POLL_INTERVAL_S)
-        return [Units(reader.remember(units, record_stop_failure))]
+        units = reader.remember(units, record_stop_failure)
+        return [Units(units), *unit_containers.stop(unit_containers.list_holds(self.home, reader))]
 
     def kill(self, sid: str, config: Config) -> Observations:
         """Stop the units, and kill the processes of each as soon as systemd has sent them SIGTERM.
@@ -308,7 +320,8 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
                 procfs.signal_all(earlier.get(unit.name, ()), signal.SIGKILL)
             earlier = _read_processes(units)
             pause(POLL_INTERVAL_S / 10)
-        return [Units(reader.remember(units, record_stop_failure))]
+        units = reader.remember(units, record_stop_failure)
+        return [Units(units), *unit_containers.observe(unit_containers.list_holds(self.home, reader))]
 
     def _open(self, sid: str, config: Config) -> UnitReader:
         return open_reader(self.home, sid, config)

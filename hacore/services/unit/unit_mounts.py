@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from hacore.core.evidence.units import MACHINE_TARGET
+from hacore.linux.shared_storage import MEMORY_FILESYSTEMS
 from hacore.services import systemctl
 from hacore.services.systemctl import UnitProperties
 from hacore.services.unit.unit_reader import split_names
@@ -29,5 +30,5 @@ def _needs_declaration(mount: UnitProperties) -> bool:
         return False
     is_from_boot = any(map(MACHINE_TARGET.match, split_names(mount, "WantedBy", "RequiredBy")))
     is_automatic_share = bool(mount["TriggeredBy"]) and not mount["What"].startswith("/dev/")
-    is_harmless = mount["Type"] == "tmpfs" or "ro" in mount["Options"].split(",")
+    is_harmless = mount["Type"] in MEMORY_FILESYSTEMS or "ro" in mount["Options"].split(",")
     return not (is_from_boot or is_automatic_share or is_harmless)

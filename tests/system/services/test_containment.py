@@ -276,6 +276,8 @@ def test_mount_that_no_move_could_leave_behind_needs_no_declaration(machine: Uni
         machine.run_shell("systemctl start it")  # systemd links the parts only of a unit that it keeps loaded
         assert not find_refusal(machine, "unit:it"), lines
         machine.run_shell("systemctl stop it run-disk.mount")
+    write_mount(machine, "Type=nfsd")  # as nfs-server.service requires
+    assert not find_refusal(machine, "unit:it")
     write_mount(machine, "Options=bind")
     machine.write_file(f"{UNITS}/remote-fs.target", "[Unit]\nRequires=run-disk.mount\n")  # as for a line of fstab
     machine.run_shell("systemctl start remote-fs.target")
