@@ -53,7 +53,7 @@ from hacore.core.operations.driver import (
 )
 from hacore.linux import process_search
 from hacore.linux.process_search import command_line
-from hacore.services import engines, footprint, holds, known_agents
+from hacore.services import daemon_clients, engines, holds, known_agents
 from hacore.services.agent_log import log_action
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, describe_timeout, run
@@ -161,7 +161,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
             return Containment(True, f"the kernel shows whether the resource of {agent} is released")
         if starts == "anything":
             return Containment(False, f"hacore has no kernel check for what {agent} starts")
-        return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
+        return daemon_clients.check_clients(ServiceProcesses(self.home, sid).find_pids())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check that the agent is installed, and that this node sees its storage or its interface.
@@ -245,7 +245,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         for report in resource.observe_fault():
             raise ServiceError(report.text, sid, advice=report.advice)
         if resource.row.starts != "its hold":
-            footprint.settle(resource.processes.cgroup.pids, 0)
+            daemon_clients.settle(resource.processes.cgroup.pids, 0)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot

@@ -45,14 +45,14 @@ from hacore.linux import file_locks, process_search, procfs
 from hacore.linux.file_access import make_private_directory, open_lock_file, open_private
 from hacore.linux.priority import drop_protection
 from hacore.linux.tasks import share_calls
-from hacore.services import footprint
+from hacore.services import daemon_clients
 from hacore.services.execution import raise_if_cancelled, wait_until
 from hacore.services.execution.helper_process import SHELL_CANNOT_RUN_CODES, clean_environment
 from hacore.services.service_processes import KILL_WAIT_S, ServiceProcesses, service_file
 from hacore.services.settings import AbsolutePath, Environment, TypeSettings, read_text
 
 LOG_END_BYTES = 16384
-START_STOP_WAIT_S = 5.0 + footprint.MAX_SETTLE_S
+START_STOP_WAIT_S = 5.0 + daemon_clients.MAX_SETTLE_S
 """How long to wait for another start or stop of the same service, in addition to the timeout of a stop."""
 EXEC_WAIT_S = 10.0
 """How long a start waits for the exec of the command, which may be on a disk that hangs."""
@@ -122,7 +122,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
-        return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
+        return daemon_clients.check_clients(ServiceProcesses(self.home, sid).find_pids())
 
     def read_details(self, sid: str, config: Config) -> Details:
         return ServiceProcesses(self.home, sid).details
@@ -168,7 +168,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             processes, log = ServiceProcesses(self.home, sid), former.log
             log_start = log.stat().st_size if log.exists() else 0
             self._launch(processes, settings)
-            footprint.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
+            daemon_clients.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
             if processes.is_main_alive():
                 return
             advice = f"see `hacore logs {sid}`"

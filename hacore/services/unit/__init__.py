@@ -72,7 +72,7 @@ from hacore.core.protocol.requests import EmitEvent
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_root
-from hacore.services import footprint, quadlets, systemctl
+from hacore.services import daemon_clients, quadlets, systemctl
 from hacore.services.execution import is_start_aborted, pause, wait_until
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.systemctl import UnitProperties
@@ -181,7 +181,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             return Containment(False, f"it holds {holds[0]}, which a kill of its processes does not end")
         if pulled_in := _find_pulled_in(sid, units):
             return Containment(False, f"its unit pulls in {', '.join(pulled_in)}, which a kill would not end")
-        return footprint.check_clients({pid for unit in units for pid in unit.pids})
+        return daemon_clients.check_clients({pid for unit in units for pid in unit.pids})
 
     def observe_software(self, sid: str, config: Config) -> Software:
         """Return the units, their files or init scripts, and the programs of their start commands.
@@ -264,7 +264,9 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
 
         wait_until(is_wait_over, START_WAIT_S, POLL_INTERVAL_S)  # the stop after an abort replaces systemd's job
         root, shown = find_root(), reader.properties.values()
-        footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
+        daemon_clients.settle(
+            lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S
+        )
         units = reader.remember(reader.read(), update_memory)
         if failure := explain_failed_start(sid, units):
             raise ServiceError(failure)

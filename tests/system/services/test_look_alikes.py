@@ -16,7 +16,7 @@ import pytest
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup, find_cgroup
 from hacore.linux.netlink import find_orphaned_connections
-from hacore.services import engines, footprint, holds, workloads
+from hacore.services import daemon_clients, engines, holds, workloads
 from hacore.services.holds.mount import MountHold
 from hacore.services.pending_writes import find_hanging_mounts
 from tests.support.needs import needs, needs_fuse, require
@@ -166,7 +166,7 @@ def test_socket_of_a_user_counts_only_if_the_service_connects_to_it() -> None:
     ):
         os.seteuid(0)
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[client.fileno()]) as service:
-            assert "client" not in str(footprint.check_clients([service.pid]))
+            assert "client" not in str(daemon_clients.check_clients([service.pid]))
             client.connect("\0docker.sock")
             with server.accept()[0]:
-                assert "client of @docker.sock" in str(footprint.check_clients([service.pid]))
+                assert "client of @docker.sock" in str(daemon_clients.check_clients([service.pid]))
