@@ -275,6 +275,7 @@ class Controller(StoreConnection):
         revision = before.snapshot[agent_lock_key(node)].revision
         outcome = f"{node} counts as off, so its services can run elsewhere."
         is_needed = any(node in {record.node, record.target} for record in before.manager.services.values())
+        is_needed = is_needed or node in before.manager.left_running
         goal = partial(goals.release_services, node)
         return self._queue(ConfirmOff(node, revision), goal, outcome=outcome, is_needed=is_needed)
 

@@ -132,6 +132,7 @@ _STATUS_PARTS = (
     "spared",
     "obsolete_entries",
     "failed_starts",
+    "left_running",
 )
 _LRM_PARTS = (
     "results/*",

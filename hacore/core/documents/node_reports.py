@@ -267,8 +267,9 @@ def reports_on_new_service(snapshot: Snapshot, status: Status, sid: str) -> dict
     record = status.services.get(sid)
     if record is None or record.state != "new" or record.arrived:
         return {}
-    unfenced = (node for node, state in status.nodes.items() if state == "fence" and node != record.node)
-    return dict.fromkeys(unfenced, "") | collect_reports(snapshot, status, record.request_id, record.node)
+    unfenced = {node for node, state in status.nodes.items() if state == "fence"}
+    awaited = sorted(unfenced.union(status.left_running) - {record.node})
+    return dict.fromkeys(awaited, "") | collect_reports(snapshot, status, record.request_id, record.node)
 
 
 def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: str) -> dict[str, str]:

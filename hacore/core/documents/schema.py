@@ -476,6 +476,9 @@ class Status(Struct, omit_defaults=True):
     """By the key of the report."""
     failed_starts: dict[str, dict[str, Reason | None]] = {}
     """By service and node: why its last start there has failed. See hacore.core.manager.standbys."""
+    left_running: dict[str, dict[str, int]] = {}
+    """By node and service that hacore has ceased to manage while it may have run there: the revision of the node's
+    machine at that time, which a boot changes. See hacore.core.manager.removals."""
 
     def list_crashing(self) -> frozenset[str]:
         """The services that are in a crash loop."""

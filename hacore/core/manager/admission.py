@@ -180,7 +180,7 @@ class _Admission:
             proposal_id = f"{PROPOSAL_PREFIX}of the master {self.round_state.new_request_id()}"
             self.admitted[sid] = replace(self.admitted[sid], proposed_config=resource.config, proposal_id=proposal_id)
         home = self.records[sid].node if sid in self.records else ""
-        reports = self.round_state.collect_reports(self.admitted[sid].proposal_id, home)
+        reports = self.round_state.collect_reports(sid, self.admitted[sid].proposal_id, home)
         for answer, problem in _REPORT_PROBLEMS.items():
             if nodes := ", ".join(node for node, report in reports.items() if report == answer):
                 self._hold_back(sid, f"its new configuration {problem} {nodes}", is_routine=not answer)

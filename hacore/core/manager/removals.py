@@ -3,6 +3,9 @@
 An idle or offline node does not update its reports. No other writer may do that for it, because the revision of a
 report shows whether it is from the node's present boot. So the master marks the obsolete entries in its own status.
 All readers leave them out, including the node itself, whose next report therefore lacks them. That ends the mark.
+
+The master does remember where a removed or unmanaged service was left running. No watchdog guards it, so the end of
+that node's lock shows nothing. A new service that may be the same waits for the node's answer, or for its power-off.
 """
 
 from __future__ import annotations
@@ -10,7 +13,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, COPIES_REPORT, PREREQUISITES_REPORT
-from hacore.core.documents.schema import ObsoleteEntries, drop_entries, get_service_id, lrm_key
+from hacore.core.documents.schema import (
+    NOT_RUNNING_STATES,
+    UNREADABLE,
+    ObsoleteEntries,
+    drop_entries,
+    get_service_id,
+    lrm_key,
+    machine_key,
+)
 from hacore.core.manager.round_state import RoundState
 
 
@@ -43,6 +54,34 @@ def _find_obsolete(round_state: RoundState) -> Iterator[tuple[str, set[str]]]:
 def _select_removed(round_state: RoundState, sids: Iterable[str]) -> set[str]:
     # A service with an invalid configuration has only a record.
     return {sid for sid in sids if sid not in round_state.resources and sid not in round_state.records}
+
+
+def note_left_running(round_state: RoundState, sid: str) -> None:
+    """Remember the node of a service whose record is about to be dropped, if hacore has run it there."""
+    record = round_state.records[sid]
+    is_unseen = record.state == "new" and not record.arrived
+    if is_unseen or record.state in NOT_RUNNING_STATES or record.state == "fence":  # a marked node is always reset
+        return
+    left = round_state.status.left_running
+    boot = round_state.snapshot[machine_key(record.node)].revision
+    round_state.status.left_running = left | {record.node: left.get(record.node, {}) | {sid: boot}}
+
+
+def forget_left_running(round_state: RoundState) -> None:
+    """Forget the services that are managed again, or that have ended with their machine."""
+    left = {}
+    for node, boots in round_state.status.left_running.items():
+        if node in round_state.powered_off or node not in round_state.node_names:
+            continue
+        boot = round_state.snapshot[machine_key(node)].revision
+        if kept := {sid: boot for sid in boots if boots[sid] == boot and not _is_managed_again(round_state, sid)}:
+            left[node] = kept
+    round_state.status.left_running = left
+
+
+def _is_managed_again(round_state: RoundState, sid: str) -> bool:
+    record = round_state.records.get(sid)
+    return record is not None and record.state not in {"new", UNREADABLE}
 
 
 def forget_failures(round_state: RoundState, sids: Iterable[str]) -> None:

@@ -142,6 +142,7 @@ def run_round(round_state: RoundState) -> Decision:
     _note_replicas(round_state)
     round_state.status.crash_loops = collect_crash_loops(round_state.status, round_state.resources, round_state.lrms)
     commands.drain(round_state)
+    removals.forget_left_running(round_state)
     round_state.judge_faults()
     commands.forget_awaited_nodes(round_state)
     disarm_steps.step(round_state)
@@ -168,6 +169,7 @@ def _update_records(round_state: RoundState) -> None:
     managed = {sid for sid, resource in round_state.resources.items() if resource.state != "ignored"}
     removed = sorted(sid for sid in records.keys() - managed if not round_state.must_keep(records[sid]))
     for sid in removed:
+        removals.note_left_running(round_state, sid)
         del records[sid]
     removals.forget_failures(round_state, removed)
     for sid in admit(round_state, managed - records.keys()):

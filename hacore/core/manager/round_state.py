@@ -485,10 +485,20 @@ class RoundState(Struct, dict=True):
             return is_released and record.node not in self.powered_off
         return record.state == "migrate" and record.node not in self.find_ended_nodes()
 
-    def collect_reports(self, request_id: str, home: str) -> dict[str, str]:
+    def collect_reports(self, sid: str, request_id: str, home: str) -> dict[str, str]:
         """The answers of all nodes but ``home`` to a search; "" if there is none yet. Raises DocumentError."""
-        nodes = (self.node_names | self.status.nodes.keys()) - self.find_ended_nodes() - {home}
+        excused = self.find_ended_nodes() - self._find_former_nodes(sid)
+        nodes = (self.node_names | self.status.nodes.keys()) - excused - {home}
         return {node: self.cache.presence(self.snapshot, node).get(request_id, "") for node in sorted(nodes)}
+
+    def _find_former_nodes(self, sid: str) -> set[str]:
+        """Return the nodes on which the service was left running, or another one that may use the same things."""
+        if not self.status.left_running:
+            return set()
+        record = self.records.get(sid)
+        # The uses of a removed service are unknown. But one that comes back from a pause was managed beside it.
+        may_be_renamed = len({*self.facts[sid].wanted_uses}) > 1 and not (record and record.followed)
+        return {node for node, sids in self.status.left_running.items() if may_be_renamed or sid in sids}
 
     def find_ended_nodes(self) -> frozenset[str]:
         """The lost nodes whose guarded services have ended. Another lost node may still run a removed service."""

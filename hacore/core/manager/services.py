@@ -124,7 +124,7 @@ class ServiceStep:
     def reports(self) -> dict[str, str]:
         """By other node: whether this new service runs there."""
         if self._reports is None:
-            self._reports = self.round_state.collect_reports(self.old.request_id, self.old.node)
+            self._reports = self.round_state.collect_reports(self.sid, self.old.request_id, self.old.node)
             # A guest may have been migrated during a disarm. A start takes it only from a node that has released it,
             # and follows it to any other. So waiting for those others would only leave it unprotected.
             if self.old.followed and self.facts.is_registered:

@@ -67,8 +67,8 @@ def test_false_confirmation_runs_a_service_twice() -> None:
     check_runs_twice(cluster, "ct:1")
 
 
-def test_unmanaged_service_of_a_node_that_is_cut_off_runs_twice() -> None:
-    """The service was left running on n3, which cannot report it, and which no watchdog resets."""
+def test_unknown_service_of_a_node_that_is_cut_off_runs_twice() -> None:
+    """hacore has never managed the service on n3, which cannot report it, and which no watchdog resets."""
     cluster = SimulatedCluster("ct:1", "ct:2")
     cluster.start_by_hand("ct:3", "n3")
     cluster.cut("n3")

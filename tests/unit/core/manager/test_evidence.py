@@ -93,7 +93,7 @@ def test_search_needs_each_node_whose_services_may_run(condition: str) -> None:
     cluster = make_cluster(condition)
     cluster.members = ["n3", "n4"]
     asked = {} if condition in {"expired", "fenced", "off"} else {"n1": "absent"}
-    assert begin_round(cluster).collect_reports("7", "n2") == {**asked, "n3": "absent", "n4": ""}
+    assert begin_round(cluster).collect_reports("ct:1", "7", "n2") == {**asked, "n3": "absent", "n4": ""}
 
 
 @pytest.mark.parametrize("condition", ["fenced", "off"])
