@@ -258,12 +258,15 @@ class RequestHandler(PeerNetwork, Replicas):
         job = request.job
         yield draw_duration_s(self, job.sid, 0.01, 1.5)
         if lrm.alive:
-            self.checker.on_copy_stop(lrm.node, job.sid)
+            self.checker.on_copy_stop(lrm.node, job)
+            was_running = job.sid in lrm.node.running
             code = "stuck"
             with suppress(ServiceError):
                 self._get_copy_search(lrm).stop_copies(job, request.own)
                 self.log(lrm, f"STOPS a copy of {job.sid}")
                 code = "success"
+            if was_running and job.sid not in lrm.node.running:
+                self.checker.on_only_instance_stopped(lrm.node, job)
             lrm.copy_outcomes.append(Outcome(job.request_id, job.sid, code))
 
     def _find_services(self, lrm: SimProcess, request: FindServices) -> object:

@@ -460,7 +460,7 @@ class CopyDriver(SimulatedDriver):
     def _observe_processes(self, service: str, part: str) -> Observations:
         if service in self._machine.copies:
             return _RUNS
-        return _HAS_ENDED if service.startswith("guest:") else super()._observe_processes(service, part)
+        return super()._observe_processes(service, part)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         if (service := _find_service(sid, config)) not in self._services.stuck:
@@ -512,7 +512,7 @@ class SimulatedHost(ServiceHost):
         self._sim = sim
         self._node = node
         self._driver = driver(sim, node)
-        self._guests = GuestDriver(sim, node) if driver is SimulatedDriver else self._driver
+        self._guests = GuestDriver(sim, node)
         self._addresses = AddressDriver(sim, node) if driver is SimulatedDriver else self._driver
         self.started = _Records(node.started, node.started_parts)
         self.unflushed = _Records(node.unflushed, set())

@@ -90,6 +90,7 @@ def longest_timer_s(sim: Simulator) -> float:
     status = sim.store.get(STATUS)
     idle_s = max(timing.idle_rounds, timing.master_idle_rounds) * timing.round_s
     services = status.get("services", {})
+    stopped = {sid for sid, record in services.items() if record["state"] == "stopped"}
     snapshot = sim.store.read()
     nodes = sim.nodes.values()
     faults = sim.services.faults.operations
@@ -108,7 +109,9 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.reboot_s + timing.lock_ttl_s if has_grace else 0.0,
         timing.crash_window_s + timing.max_start_pause_s + timing.search_s if status.get("crash_loops") else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,
-        timing.search_s if sim.services.containers or any(node.copies for node in nodes) else 0.0,
+        timing.search_s
+        if sim.services.containers or any(node.copies or node.running & stopped for node in nodes)
+        else 0.0,
         timing.reboot_s if is_waiting else 0.0,
         PROBE_GIVE_UP_S + timing.monitor_s if "times_out" in faults.values() else 0.0,
         *(lrm.duties.settings.hang_limit_s for lrm in lrms if lrm.defects.hang_times),

@@ -121,11 +121,16 @@ class SafetyChecker:
         if not node.armed:
             self.fail(ACTIONS_GUARDED, f"{sid}: {action} on {node.name}, which is not guarded")
 
-    def on_copy_stop(self, node: Node, sid: str) -> None:
+    def on_copy_stop(self, node: Node, job: Job) -> None:
+        sid = job.sid
         if any(worker.machine.job.sid == sid for worker in node.workers):
             self.fail(STOP_EXCLUDES_WORKERS, f"{sid} has a worker on {node.name} while its copy is stopped")
-        if sid in node.running:
+        if sid in node.running and not sid.startswith("guest:"):  # a guest has no other instance than its copy
             self.fail(ONLY_COPIES_STOPPED, f"{sid} is stopped on {node.name}, but is no copy")
+
+    def on_only_instance_stopped(self, node: Node, job: Job) -> None:
+        if not job.is_unwatched:
+            self.fail(ONLY_COPIES_STOPPED, f"{job.sid} is stopped on {node.name}, but was not read to be stopped")
 
     def on_promotion(self, replica: Replica) -> None:
         mirror = replica.mirror

@@ -435,7 +435,8 @@ class CopyChecker(_RowChecker):
             self._fail("StopCopy is not the effect of a row")
         status = read_valid(self.reads.pop(sid, {}), STATUS)
         record = status.get("services", {}).get(sid, {"state": "new"})
-        if status.get("disarm") or record["state"] == "new" or self.line.node in {record["node"], record.get("target")}:
+        may_run_here = record["state"] != "stopped" and self.line.node in {record.get("node"), record.get("target")}
+        if status.get("disarm") or record["state"] == "new" or may_run_here:
             self.report(ONLY_COPIES_STOPPED, f"{sid} is stopped, but was not read to belong elsewhere")
 
 

@@ -8,6 +8,7 @@ from enum import IntEnum, auto
 from functools import cached_property
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from hacore.core.documents.rules import StartOrder, index_requirements
 from hacore.core.documents.schema import (
@@ -60,6 +61,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
     ordered_starts: OrderedStarts = field(default_factory=OrderedStarts)
     admitted: Mapping[str, Admitted] = {}
     start_orders: Sequence[StartOrder] = ()
+    unguarded_nodes: frozenset[str] = frozenset()
+    """The nodes that have a stopped service, and run no workers, because they do not guard their services."""
 
     @classmethod
     def of_started(cls, node: str, sids: Collection[str]) -> NodeDuties:
@@ -300,15 +303,24 @@ class NodeDuties(Struct, frozen=True, dict=True):
         """Whether the service's record or its configuration names this node."""
         return sid in self._own_sids
 
+    def is_left_to_workers(self, sid: str) -> bool:
+        """Whether the service belongs here, and needs no search for copies."""
+        return self.belongs_here(sid) and not self.is_unwatched(sid)
+
+    def is_unwatched(self, sid: str) -> bool:
+        """Whether the service is stopped on a node without its lock, so that only a search would notice its start."""
+        record = self.status.services.get(sid)
+        return record is not None and record.state == "stopped" and record.node in self.unguarded_nodes
+
     @cached_property
     def _own_sids(self) -> frozenset[str]:
         recorded = (sid for sid, record in self.records if self.node in {record.node, record.target})
         return frozenset(recorded).union(sid for sid, resource in self.resources.items() if resource.node == self.node)
 
     @cached_property
-    def foreign_services(self) -> Sequence[str]:
+    def forbidden_services(self) -> Sequence[str]:
         """The services that must not run here."""
-        return list(filter(self.is_managed, sorted(self.resources.keys() - self._own_sids)))
+        return [sid for sid in sorted(self.resources) if not self.is_left_to_workers(sid) and self.is_managed(sid)]
 
     @cached_property
     def own_services(self) -> tuple[Job, ...]:
@@ -316,7 +328,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
         return tuple(self.make_copy_job(sid) for sid in sorted(self.resources) if self.belongs_here(sid))
 
     def make_copy_job(self, sid: str) -> Job:
-        return self._make_stop_job(Purpose.COPY, sid, "stopped")
+        return replace(self._make_stop_job(Purpose.COPY, sid, "stopped"), is_unwatched=self.is_unwatched(sid))
 
     @cached_property
     def shutdown_jobs(self) -> Sequence[Job]:

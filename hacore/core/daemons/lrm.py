@@ -42,7 +42,6 @@ from hacore.core.documents.schema import (
     dump,
     is_from_this_boot,
     lrm_key,
-    lrm_of,
     machine_key,
     node_names_of,
     resources_of,
@@ -310,17 +309,24 @@ class Lrm(Daemon):
         status = read(snapshot, STATUS, status_of)
         start_orders = read(snapshot, RULES, start_orders_of)
         targets = {record.target for record in status.services.values() if record.state == "migrate"}
+        stopped = {record.node for record in status.services.values() if record.state == "stopped"}
         return NodeDuties(
             self.node,
             status,
             read(snapshot, RESOURCES, resources_of),
             self._cache.lrm(snapshot, self.node),
             read(snapshot, SETTINGS, settings_of),
-            frozenset(node for node in targets if _is_guarding(snapshot, node)),
+            frozenset(node for node in targets if self._is_guarding(snapshot, node)),
             find_ordered_starts(snapshot, status, start_orders),
             read(snapshot, ADMITTED, admitted_of),
             start_orders,
+            frozenset(node for node in stopped if not self._is_guarding(snapshot, node)),
         )
+
+    def _is_guarding(self, snapshot: Snapshot, node: str) -> bool:
+        """Whether the node's LRM owns its lock, in a mode in which it keeps guarding services that arrive."""
+        has_lock = Lock.from_document(snapshot[agent_lock_key(node)]).owner == node
+        return has_lock and self._cache.lrm(snapshot, node).mode in {"active", "maintenance", "restart", "disarm"}
 
     def _holds_lock(self) -> bool:
         """Whether the lock in memory is the one that this LRM wrote; otherwise it is the one that was last read."""
@@ -608,9 +614,3 @@ class Lrm(Daemon):
             # On a busy node, 32 spawns have taken 3.8 s, which cost it its lock. The next round selects the rest again.
             if job is jobs[-1] or self._is_renewal_due((yield from ask(Clock()))):
                 return
-
-
-def _is_guarding(snapshot: Snapshot, node: str) -> bool:
-    """Whether the node's LRM owns its lock, in a mode in which it keeps guarding services that arrive."""
-    modes = {"active", "maintenance", "restart", "disarm"}
-    return Lock.from_document(snapshot[agent_lock_key(node)]).owner == node and lrm_of(snapshot, node).mode in modes

@@ -1,7 +1,8 @@
 """An LRM's searches for services that run on its node, but belong on another one.
 
 Presence checks precede the first start of a new service. Later copies are a matter of the copy table, whose facts and
-actions have their code here. A copy on the service's own node is stopped by a worker, and only reported here.
+actions have their code here. A copy on the service's own node is stopped by a worker, and only reported here,
+unless that node has no lock.
 """
 
 from __future__ import annotations
@@ -127,7 +128,7 @@ class Copy(StateMachine):
         protocol.COPY_RUNS: lambda copy: copy.outcome.code == "running",
         protocol.DOCUMENTS_FRESH: lambda copy: copy.is_fresh,
         protocol.MANAGED: lambda copy: copy.duties.is_managed(copy.sid),
-        protocol.BELONGS_HERE: lambda copy: copy.duties.belongs_here(copy.sid),
+        protocol.BELONGS_HERE: lambda copy: copy.duties.is_left_to_workers(copy.sid),
         protocol.HAS_WORKER: lambda copy: copy.copies.services[copy.sid].job,
         protocol.COPY_STOPPED: lambda copy: copy.outcome.code == "success",
         protocol.COPY_STUCK: lambda copy: copy.outcome.code == "stuck",
@@ -143,7 +144,10 @@ class Copy(StateMachine):
 
     @performs(protocol.REPORT_COPY)
     def _report(self) -> RequestGenerator[None]:
-        yield from self.copies.report(self.outcome, _STATE_BY_OUTCOME[self.outcome.code], self.members)
+        record = self.duties.status.services.get(self.sid)
+        is_on_own_node = record is not None and record.node == self.duties.node
+        state = _STATE_BY_OUTCOME[self.outcome.code]
+        yield from self.copies.report(self.outcome, state, self.members, is_on_own_node=is_on_own_node)
 
     @performs(protocol.STOP_COPY)
     def _stop(self) -> RequestGenerator[None]:
@@ -207,7 +211,7 @@ class SecondCopies(Struct):
             if copy.state == copy.table.initial:
                 del self._found[sid]
         for sid in sorted(self.reports.keys() - self._found.keys()):
-            is_allowed = duties.belongs_here(sid)
+            is_allowed = duties.is_left_to_workers(sid)
             if self.reports[sid].is_on_own_node:
                 is_allowed = sid not in duties.status.services
             if sid not in duties.resources:
@@ -220,7 +224,7 @@ class SecondCopies(Struct):
         """Continue the reports of earlier process runs."""
         for sid in sorted(published.keys() - self.reports.keys()):
             self.reports[sid] = published[sid]
-            # No search covers the node's own services, and an idle LRM runs no worker that could end this report.
+            # A boot has ended the copy, and no search or worker may follow that could end this report.
             if self._may_run_on_own_node(sid) and not is_of_this_boot:
                 yield from self.report(Outcome("", sid, ""), "gone")
 
@@ -238,7 +242,7 @@ class SecondCopies(Struct):
     def _select_searches(self, duties: NodeDuties, now_s: float) -> tuple[Job, ...]:
         """Return the searches that are due, and record that they begin now."""
         # A service that has just left this node, or is managed again, is due at once.
-        self._searched_s = {sid: self._searched_s.get(sid, -inf) for sid in duties.foreign_services}
+        self._searched_s = {sid: self._searched_s.get(sid, -inf) for sid in duties.forbidden_services}
         busy = {*self.pending, *self._found, *self.services.running}
         before_s = now_s - self._search_s
         due = [sid for sid, at_s in self._searched_s.items() if at_s <= before_s and sid not in busy]

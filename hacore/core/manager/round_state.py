@@ -493,7 +493,7 @@ class RoundState(Struct, dict=True):
 
     def _find_former_nodes(self, sid: str) -> set[str]:
         """Return the nodes on which the service was left running, or another one that may use the same things."""
-        if not self.status.left_running:
+        if not self.status.left_running or self.facts[sid].is_registered:  # its registration shows where it may run
             return set()
         record = self.records.get(sid)
         # The uses of a removed service are unknown. But one that comes back from a pause was managed beside it.

@@ -16,7 +16,16 @@ from contextlib import suppress
 
 from hacore.core.documents.schema import NOTHING
 from hacore.core.evidence.verdicts import YES, Context, judge
-from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, is_registered, possible_configs
+from hacore.core.operations.driver import (
+    Config,
+    Lockable,
+    Part,
+    Registered,
+    ServiceDriver,
+    ServiceError,
+    is_registered,
+    possible_configs,
+)
 from hacore.core.operations.host import ServiceHost, StartRecords
 from hacore.core.operations.service import Service, collect, list_probed_names
 from hacore.core.operations.write_barrier import pass_full_barrier
@@ -84,6 +93,15 @@ def _is_seen(driver: ServiceDriver, part: Part) -> bool:
     return judge(part.sid, collect(part, driver.glance)).is_present
 
 
+def _shows_outside_start(driver: ServiceDriver, part: Part) -> bool:
+    """Whether a registered service runs here, and neither a migration nor a backup has started its process."""
+    if not (isinstance(driver, Registered) and _is_seen(driver, part)):
+        return False
+    if driver.read_registration(part.sid, part.config, ()).holder:
+        return False
+    return not (isinstance(driver, Lockable) and driver.find_lock(part.sid, part.config, ()))
+
+
 def explain_outside_starts(host: ServiceHost, stopped: Iterable[Job]) -> list[str]:
     """Return a reason for a reset for each registered service that runs here, although it should be stopped.
 
@@ -96,6 +114,11 @@ def explain_outside_starts(host: ServiceHost, stopped: Iterable[Job]) -> list[st
             if is_registered(type(driver)) and _is_seen(driver, Part(job.sid, job.config)):
                 reasons.append(f"{job.sid} was started without hacore")
     return reasons
+
+
+def _list_others(job: Job, own: Sequence[Job]) -> list[Job]:
+    """Return the node's services without the job's, which may be one of them if it is stopped."""
+    return [service for service in own if service.sid != job.sid]
 
 
 class CopySearch:
@@ -167,7 +190,7 @@ class CopySearch:
         for name in job.holds:
             with suppress(ServiceError):  # an error shows no copy
                 is_found = name != NOTHING and not self.shares_machine and machine.is_evident(name)
-                if is_found and not (machine.list_shareable([name]) or self._is_own_hold(name, own)):
+                if is_found and not (machine.list_shareable([name]) or self._is_own_hold(name, _list_others(job, own))):
                     held.append(name)
         self._held[job.sid] = held
         return held
@@ -192,12 +215,14 @@ class CopySearch:
                 found.add(part.sid)
             else:
                 found.discard(part.sid)
-        if part.sid in found and any(self._is_part_of(part, service) for service in own):
+        if part.sid in found and any(self._is_part_of(part, service) for service in _list_others(job, own)):
             found.discard(part.sid)
         return part.sid in found
 
     def _may_run(self, job: Job, part: Part, *, was_found: bool) -> bool:
         driver = self.host.get_driver(part.sid)
+        if is_registered(type(driver)):
+            return job.is_unwatched and _shows_outside_start(driver, part)
         if self.was_revived(job, part) or shows_copy(driver, part):
             return True
         return was_found and judge(part.sid, collect(part, driver.observe)).ended.answer is not YES

@@ -61,7 +61,8 @@ SAFE_WATCHDOG_CLOSE = PropertyDeclaration(
     "An LRM closes its watchdog only without a worker, and if every running service is frozen or new.",
 )
 ONLY_COPIES_STOPPED = PropertyDeclaration(
-    "OnlyCopiesStopped", "A service is stopped as a second copy only if it belonged elsewhere after it was found."
+    "OnlyCopiesStopped",
+    "A service is stopped as a second copy only if it did not belong there when found.",
 )
 STOP_EXCLUDES_WORKERS = PropertyDeclaration(
     "StopExcludesWorkers", "While a second copy is being stopped, its node has no worker for that service."

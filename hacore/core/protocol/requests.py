@@ -347,6 +347,8 @@ class Job(Immutable, omit_defaults=True):
     """The side effects that are dismissed for the service, or that another service has declared."""
     proposed_holds: tuple[str, ...] = ()
     """What a command is about to declare. It is only observed."""
+    is_unwatched: bool = False
+    """In a search for copies: the service is stopped, and its node runs no worker that would keep it so."""
 
     @property
     def purpose(self) -> Purpose:

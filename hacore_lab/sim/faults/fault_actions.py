@@ -531,10 +531,10 @@ class FaultActions(RealState):
         return f"{name_part(sid, part)} stops answering on {node.name}"
 
     def _start_copy(self) -> str:
-        """Start a second copy, at once or at the next boot. Proxmox prevents that for services that can move live."""
+        """Start a second copy, at once or at the next boot. Proxmox prevents that for its guests."""
         node = self._draw_node()
         sid = self._pick_sid()
-        if sid.startswith("vm:") or sid in node.running:
+        if sid.startswith(("vm:", "guest:")) or sid in node.running:
             return ""
         at_boot = self._flip_coin()
         (node.autostart if at_boot else node.copies).add(sid)

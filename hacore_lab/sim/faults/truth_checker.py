@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
@@ -124,6 +124,10 @@ class TruthChecker(RealState):
             return self.sim.store[heartbeat_key(subject)].revision
         node = self.nodes.get(service.node)
         disturbances = node and (node.boot_number, node.failed_call_s, len(node.kills_s))
+        # A stopped guest that was moved without hacore is found only by its new node, and only with the store.
+        holder = self.nodes.get(self.services.owners.get(subject, ""))
+        if holder and holder is not node and service.state == "stopped":
+            return service.request_id, holder.boot_number, holder.failed_call_s, len(holder.kills_s), holder.disturbed_s
         return service.request_id, self.count_calls("start", subject), disturbances
 
     # --------------------------------------------------------------------------------------------------- statements
@@ -133,7 +137,7 @@ class TruthChecker(RealState):
         if view.needs_master and not view.has_master:
             return  # all states are shown as the last known ones
         yield from (untruth.text for untruth in self._find_wrong_states(view))
-        for sid, _ in self._list_observable(view):
+        for sid in view.services:
             answer = explain(view, ClusterHistory(), sid)
             if not self._is_true_answer(view, sid, answer):
                 yield f"`why` answers '{answer.text}', but {sid} runs on {self.find_nodes(sid)}"
@@ -148,25 +152,23 @@ class TruthChecker(RealState):
                 yield Untruth(name, f"{name} is shown as {state}, but is off or cut off")
             if state in OFFLINE_STATES and self.is_healthy(node):
                 yield Untruth(name, f"{name} is shown as {state}, but works")
-        for sid, service in self._list_observable(view):
+        for sid, service in view.services.items():
             nodes = self.find_nodes(sid)
             if service.running:
                 yield from self._check_running(view, sid)
             elif service.state == "started" and self.runs_undisturbed(sid):
                 yield Untruth(sid, f"{sid} runs on {service.node}, and can be monitored, but is not shown as running")
-            if service.state in NOT_RUNNING_STATES and nodes and not _is_shown_as_unknown(view, sid):
+            is_hidden = service.state in NOT_RUNNING_STATES and nodes and not self._is_copy_reported(view, sid)
+            if is_hidden and not _is_shown_as_unknown(view, sid):
                 yield Untruth(sid, f"{sid} is shown as {service.state}, but runs on {nodes}", patience=2)
             if service.requested == "started" and not self.is_up(sid) and not list_warnings(view, sid):
                 text = f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
                 yield Untruth(sid, text, patience=3)  # a failure needs the timeouts of a start and of its cleanup
 
-    def _list_observable(self, view: ClusterView) -> Iterator[tuple[str, ServiceStatus]]:
-        """Yield all services but stopped guests that have left a node without its lock: see *Outside moves*."""
-        for sid, service in view.services.items():
-            has_left = self.services.owners.get(sid, service.node) != service.node
-            stays_stopped = service.state == "stopped" and service.requested != "started"
-            if not (has_left and stays_stopped and view.lrms[service.node].mode == "idle"):
-                yield sid, service
+    def _is_copy_reported(self, view: ClusterView, sid: str) -> bool:
+        """Whether each node on which a stopped service runs has reported that it cannot stop it."""
+        reporting = {copy.node for copy in view.second_copies if copy.service == sid and copy.may_run}
+        return reporting.issuperset(self.find_nodes(sid))
 
     def _check_running(self, view: ClusterView, sid: str) -> Iterator[Untruth]:
         service = view.services[sid]

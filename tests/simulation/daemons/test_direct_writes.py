@@ -30,8 +30,19 @@ def cluster() -> SimulatedCluster:
 def test_service_removed_during_fencing_starts_only_after_its_end(cluster: SimulatedCluster) -> None:
     cluster.block_stops(SID)
     cluster.cut("n1")
+    cluster.wait_for_state(SID, "fence")
     add_again(cluster, "n2")
     cluster.wait_for_node(SID, "n2", 60)
+
+
+def test_service_removed_just_after_its_node_is_cut_off_needs_a_confirmation(cluster: SimulatedCluster) -> None:
+    """The node may have read the removal, and closed its watchdog."""
+    cluster.cut("n1")
+    add_again(cluster, "n2")
+    cluster.assert_never(60, lambda: "n2" in cluster.find_nodes(SID))
+    cluster.power_off("n1")
+    cluster.confirm_off("n1")
+    cluster.wait_for_node(SID, "n2")
 
 
 def test_service_removed_while_frozen_is_not_forgotten(cluster: SimulatedCluster) -> None:

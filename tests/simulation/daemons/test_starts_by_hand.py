@@ -6,9 +6,11 @@ from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import Resource, machine_key
+from hacore.core.protocol.properties import SERVICES_GUARDED
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 SID, NODE = "ct:1", "n1"
+GUEST = "guest:1"
 COPY_CODES = {WarningCode.SECOND_COPY_RUNNING, WarningCode.SECOND_COPY_ENDED}
 
 
@@ -102,3 +104,53 @@ def test_stop_of_an_adopted_service_is_not_reported(cluster: SimulatedCluster, s
     cluster.stop(SID)
     wait_for_reports(cluster)
     assert cluster.find_nodes(SID) == []
+
+
+def make_idle_cluster(sid: str, cause: str = "boot") -> SimulatedCluster:
+    """Return a cluster in which the service is stopped on NODE, which has no lock."""
+    cluster = SimulatedCluster(sid, "ct:2")
+    cluster.request(sid, "disabled")
+    cluster.wait_for_state(sid, "stopped")
+    if cause == "drain":
+        cluster.give_command(f"enable-node-maintenance {NODE}")
+    else:
+        cluster.reset(NODE)
+    cluster.run(10)
+    assert not cluster.nodes[NODE].armed
+    return cluster
+
+
+@pytest.mark.parametrize("cause", ["drain", "boot"])
+@pytest.mark.parametrize("sid", [SID, "group:1"])
+def test_node_without_its_lock_stops_its_own_stopped_service(sid: str, cause: str) -> None:
+    cluster = make_idle_cluster(sid, cause)
+    cluster.nodes[NODE].copies.add(sid)
+    wait_for_reports(cluster, "found", "stopped")
+    assert (cluster.nodes[NODE].copies, cluster.nodes[NODE].armed) == (set(), False)
+    assert [copy.is_on_own_node for copy in cluster.read_status().second_copies] == [True]
+    cluster.request(sid, "started")
+    cluster.wait_for_running(sid)
+
+
+def start_guest(cluster: SimulatedCluster, node: str) -> None:
+    cluster.sim.checker.disabled_properties = frozenset({SERVICES_GUARDED})  # until the search has found it
+    cluster.services.owners[GUEST] = node
+    cluster.start_by_hand(GUEST, node)
+
+
+@pytest.mark.parametrize("node", [NODE, "n3"])
+def test_stopped_guest_of_a_node_without_its_lock_is_stopped_where_it_is_started(node: str) -> None:
+    cluster = make_idle_cluster(GUEST)
+    start_guest(cluster, node)
+    wait_for_reports(cluster, "found", "stopped")
+    assert cluster.find_nodes(GUEST) == []
+    cluster.request(GUEST, "started")
+    cluster.wait_for_start(GUEST, node)
+    cluster.assert_running(40, GUEST)
+
+
+def test_backup_of_a_stopped_guest_is_left_alone() -> None:
+    cluster = make_idle_cluster(GUEST)
+    cluster.change(GUEST, lock="backup")
+    start_guest(cluster, NODE)
+    cluster.assert_never(40, lambda: list_reports(cluster))

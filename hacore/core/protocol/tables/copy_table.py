@@ -20,6 +20,8 @@ and every search_s. A service that it finds takes one step through this table at
 3. The documents are read again **after** the service was found. Otherwise the service may have arrived by a live move,
    or an operator may have disarmed the cluster and started it.
 4. The service may be assigned to this node during the stop. So its workers are blocked until the stop has ended.
+5. Workers keep a stopped service stopped, but a node without its lock runs none. Such a service belongs on no node, so
+   its own node searches for it, too. Only then is a registered service, such as a guest, taken for a copy.
 """
 
 COPY_RUNS = device_fact("COPY_RUNS", "A search has just found the service, or a member of it, running here.")
@@ -31,7 +33,11 @@ MANAGED = read_fact(
     "MANAGED",
     "The service has a readable record, is neither new nor ignored, and the manager status holds no disarm request.",
 )
-BELONGS_HERE = read_fact("BELONGS_HERE", "This node is the record's node or target, or the service's configured node.")
+BELONGS_HERE = read_fact(
+    "BELONGS_HERE",
+    "This node is the record's node or target, or the service's configured node; unless the service is stopped, and "
+    "its record's node does not own its lock in a mode that guards services.",
+)
 HAS_WORKER = local_fact("HAS_WORKER", "A worker of this LRM is busy with the service.")
 COPY_STOPPED = device_fact("COPY_STOPPED", "The stop of the copy has succeeded.")
 COPY_STUCK = device_fact("COPY_STUCK", "The stop of the copy has failed, or was interrupted.")

@@ -223,7 +223,7 @@ def test_only_a_managed_service_of_another_node_is_a_second_copy() -> None:
     )
     configured = {f"proc:{number}": Resource("n2") for number in range(8)}
     duties = replace(duties, configured=configured | {"proc:1": Resource("n2", "ignored"), "proc:2": Resource("n1")})
-    assert duties.foreign_services == ["proc:0"]
+    assert duties.forbidden_services == ["proc:0"]
     assert [job.sid for job in duties.own_services] == ["proc:2", "proc:3", "proc:4"]
     removed = replace(duties, configured={})
     assert (removed.is_managed("proc:0"), removed.belongs_here("proc:0")) == (False, False)
