@@ -72,6 +72,7 @@ class _PartCheck:
         self._part = part
         earlier = service.parts[: service.parts.index(part)]
         self._earlier_kinds = [_list_held_kinds(service, other) for other in earlier]
+        self._own_kinds = _list_held_kinds(service, part)
         self._files = driver.list_prerequisite_files(part.sid, part.config)
         self._stamps: object = None
         self._valid_until_s = -inf
@@ -101,8 +102,8 @@ class _PartCheck:
         except ServiceError as problem:
             is_device = isinstance(problem, MissingDeviceError)
             is_per_node = isinstance(problem, NotProvisionedError) and not is_device
-            # An address provides nothing, and a file system provides no device.
-            futile = {"address", "mount"} if is_device else {"address"}
+            # An address provides nothing, a file system no device, and a volume group no other one.
+            futile = {"address", "mount", *self._own_kinds} if is_device else {"address"}
             has_provider = any(kinds.isdisjoint(futile) for kinds in self._earlier_kinds)
             public = make_problem(problem)
             lack = Lack(public.reason, is_per_node, has_provider, public.detail)

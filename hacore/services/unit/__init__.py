@@ -232,7 +232,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             raise NotProvisionedError(refusal)
 
     def list_prerequisite_files(self, sid: str, config: Config) -> Sequence[str]:
-        """Return the directories of units, and the one in which each reload of systemd replaces the generated ones."""
+        """Return the directories of units, and the one in which a reload of systemd replaces the generated units."""
         return "/run/systemd", "/run/systemd/system", "/etc/systemd/system", "/usr/lib/systemd/system"
 
     def read_details(self, sid: str, config: Config) -> Details:

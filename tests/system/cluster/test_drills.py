@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 
 from hacore.admin.api.cluster import Cluster
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
 from hacore.core.documents.schema import RESOURCES, RULES, Resource, dump, resources_of
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, ProcessCluster, hacore_command
@@ -78,6 +79,18 @@ def test_failure_ends_the_drill_and_returns_the_services(cluster: ProcessCluster
     assert (report.passed, failed.node, failed.downtime_s) == (False, "node2", None)
     assert problem in failed.problem
     assert (back.node, back.problem) == ("node1", "")
+
+
+def test_failed_drill_is_a_warning_until_a_drill_passes(cluster: ProcessCluster) -> None:
+    fault = cluster.directory.parent / "fault-start-node2"
+    fault.touch()
+    assert not cluster.operator.drill(DB)[0].passed
+    assert "node2" in cluster.operator.warnings(WarningCode.STANDBY_NOT_READY)[DB].cause
+    assert cluster.operator.plan_node_down("node1").nodes[DB] == "node3"
+    fault.unlink()
+    assert cluster.operator.drill(DB)[0].passed
+    assert not cluster.operator.warnings(WarningCode.STANDBY_NOT_READY)
+    assert cluster.operator.status().summary.can_lose_node
 
 
 @pytest.mark.slow

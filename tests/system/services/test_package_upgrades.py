@@ -46,10 +46,13 @@ import os
 from pathlib import Path
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
-from hacore.node.reports.prerequisites import PrerequisiteCollector
+from hacore.node.reports import prerequisites
+prerequisites.CHECK_PAUSE_S = 0.0
+prerequisites.PATIENCE_S = 60.0
+prerequisites.PAUSE_FACTOR = 1e9
 resources = dict.fromkeys(["unit:it", "unit:own"], Resource("node2"))
 duties = NodeDuties("node1", Status(), resources, LrmStatus(), Settings())
-collector = PrerequisiteCollector(Path("/run/hacore"))
+collector = prerequisites.PrerequisiteCollector(Path("/run/hacore"))
 for script in open(0):
     os.system(script)
     print([sid for sid, lack in collector.collect(duties).items() if getattr(lack, "is_per_node", False)])
@@ -115,6 +118,16 @@ def test_standby_node_reports_an_upgrade_without_waiting_for_its_next_full_check
     end = "rm /run/paused; until rm done; do sleep 0.02; done"
     reports = machine.shell(f"{' '.join(PYTHON)} -c '{LIST_LACKS}'", f"true\n{begin}\n{end}\n")
     assert reports.splitlines() == ["[]", "['unit:it']", "[]"]
+
+
+def test_standby_node_reports_a_masked_unit_without_waiting_for_its_next_full_check(machine: DpkgMachine) -> None:
+    unit = f"{UNITS}/it.service"
+    # This machine has its own directory of units, so the link in the usual one stands for `systemctl mask --runtime`.
+    link = "/run/systemd/system/it.service"
+    begin = f"mv {unit} /run/saved; ln -s /dev/null {unit}; ln -s /dev/null {link}; systemctl daemon-reload"
+    changes = f"true\ntrue\n{begin}\nrm {link}; mv /run/saved {unit}; systemctl daemon-reload\n"
+    reports = machine.shell(f"{' '.join(PYTHON)} -c '{LIST_LACKS}'", changes)
+    assert reports.splitlines() == ["[]", "[]", "['unit:it']", "[]"]
 
 
 def test_unpacked_package_counts_only_while_a_frontend_holds_its_lock(machine: DpkgMachine) -> None:

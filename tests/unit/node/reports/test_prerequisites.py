@@ -87,18 +87,29 @@ def test_file_may_be_on_an_earlier_disk(
     assert (find_lack(tmp_path, "n1", "group:all", group) is None) == is_provided
 
 
+def activate(group: str) -> dict[str, Any]:
+    return {"agent": "heartbeat:LVM-activate", "parameters": {"vgname": group, "vg_access_mode": "system_id"}}
+
+
 @pytest.mark.parametrize(
-    ("earlier", "is_provided"), [(ADDRESS, False), (MOUNT, False), ({"agent": "heartbeat:iscsi"}, True)]
+    ("earlier", "later", "is_provided"),
+    [
+        (ADDRESS, MOUNT, False),
+        (MOUNT, MOUNT, False),
+        (activate("first"), MOUNT, True),
+        (activate("first"), activate("second"), False),
+        ({"agent": "heartbeat:iscsi"}, activate("second"), True),
+    ],
 )
-def test_device_comes_with_neither_an_address_nor_a_file_system(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, earlier: dict[str, Any], is_provided: bool
+def test_device_comes_only_with_a_lower_layer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, earlier: dict[str, Any], later: dict[str, Any], is_provided: bool
 ) -> None:
     def check(_driver: OcfDriver, sid: str, _config: object) -> None:
         if sid == "ocf:data":
             raise MissingDeviceError("no disk", sid)
 
     monkeypatch.setattr(OcfDriver, "check_prerequisites", check)
-    group = {"members": ["ocf:first", "ocf:data"], "first": earlier, "data": {"agent": "site:disk"}}
+    group = {"members": ["ocf:first", "ocf:data"], "first": earlier, "data": later}
     assert (find_lack(tmp_path, "n1", "group:all", group) is None) == is_provided
 
 
