@@ -13,7 +13,7 @@ from tests.system.sites.namespace_site import NamespaceSite
 from tests.system.sites.site import Change, Part, hang_unit
 
 RECORD_DUMPS = """
-mkdir /etc/systemd/system/dump.service.d
+mkdir -p /etc/systemd/system/dump.service.d
 cat > /etc/systemd/system/dump.service.d/record.conf <<'END'
 [Service]
 ExecStartPre=+sh -c 'date +%%R >> /srv/shared/dumps'
