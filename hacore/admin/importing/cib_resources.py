@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections import defaultdict
+from collections.abc import Iterator, Mapping
 from itertools import pairwise
 
 from hacore.admin.api.agent_meta_data import PROMOTABLE_AGENTS, check_parameters, needs_pacemaker
@@ -173,6 +174,24 @@ def _classify(primitive: Primitive, definition: CibElement, node_count: int) -> 
         # Pacemaker's own parameters stay unread, because no agent declares them.
         own = {name: parameters.get(name) for name in parameters.pairs if not FOREIGN_PARAMETERS.fullmatch(name)}
         primitive.kind, primitive.config = "ocf", {"agent": f"{provider}:{agent}", "parameters": own}
+        for defect in _list_agent_defects(f"{provider}:{agent}", own):
+            primitive.note("broken-agent", defect)
+
+
+def _list_agent_defects(agent: str, parameters: Mapping[str, str]) -> Iterator[str]:
+    """Yield what fails with resource-agents 4.16 on Debian 13, under any manager, each with its remedy."""
+    if agent == "heartbeat:nfsnotify":
+        yield (
+            "on Debian 13, the agent nfsnotify cannot start, and that keeps its whole group down. Remove it; NFSv4 "
+            "does not need it"
+        )
+    if agent == "heartbeat:nfsserver" and parameters.get("nfs_shared_infodir"):
+        yield (
+            "on Debian 13, the agent nfsserver cannot stop if it has nfs_shared_infodir, so a move fails or resets the "
+            "node. On each node, add PartOf=nfs-server.service to the units nfsdcld and fsidd with `systemctl edit`"
+        )
+    if agent == "heartbeat:nfsserver" and not parameters.get("nfs_server_scope"):
+        yield "NFSv4 clients lose their locks when the server moves, unless you set the parameter nfs_server_scope"
 
 
 def _read_operations(cib: Cib, primitive: Primitive, own: list[CibElement], defaults: NamedValues) -> None:

@@ -18,7 +18,7 @@ NODES_ENTRY, SETTINGS_ENTRY = ("nodes",), ("settings",)
 LINE_LENGTH = 80
 TASK_CODES = {
     *("unmanaged", "kept-down", "no-node", "no-status", "secret", "clone", "init-script", "disk"),
-    *("drbd-setup", "drbd-ban", "replicas", "address", "no-nodes", "two-nodes"),
+    *("drbd-setup", "drbd-ban", "replicas", "address", "no-nodes", "two-nodes", "broken-agent"),
     *("nodes_unknown", "node_unknown", "two_nodes", "onboot", "replicated", "rule_infeasible", "rule_unknown"),
 }
 """The differences about which the operator must do something before ``hacore apply``."""

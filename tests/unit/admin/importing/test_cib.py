@@ -412,6 +412,24 @@ def test_renamed_resource_keeps_its_instance_name_and_is_taken_over() -> None:
     assert "renamed" not in {remark.code for remark in result.remarks}
 
 
+@pytest.mark.parametrize(
+    ("agent", "parameters", "remedies"),
+    [
+        ("nfsnotify", {}, ["Remove it"]),
+        ("nfsserver", {"nfs_shared_infodir": "/srv/info"}, ["PartOf=nfs-server.service", "nfs_server_scope"]),
+        ("nfsserver", {"nfs_server_scope": "files"}, []),
+    ],
+)
+def test_agents_that_are_broken_on_debian_13_are_things_to_do(
+    agent: str, parameters: dict[str, str], remedies: list[str]
+) -> None:
+    result = translate(make_cib(primitive("nfs", f"ocf:heartbeat:{agent}", **parameters)))
+    assert "ocf:nfs" in result.services
+    texts = [task.text for task in result.list_tasks() if task.code == "broken-agent"]
+    for remedy, text in zip(remedies, texts, strict=True):
+        assert remedy in text
+
+
 def test_patterns_and_rules_that_only_name_nodes() -> None:
     constraints = xml("rsc_location", rsc_pattern="!^[AB].*", node="n1", score="-INFINITY")
     constraints += location_rule("A", "-INFINITY", attribute="#uname", operation="ne", value="n2")
