@@ -51,7 +51,7 @@ nfs)
 etcd-server etcd-client resource-agents lvm2 nfs-kernel-server"
     newer=user-mode-linux ;; # for its seccomp mode, in which programs start more than twice as fast
 agents)
-    packages="systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs curl
+    packages="systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs curl lsof net-tools iputils-ping
 resource-agents pacemaker-resource-agents lvm2 mdadm cryptsetup-bin nfs-kernel-server targetcli-fb vblade
 apache2 mariadb-server nginx postgresql redis-server
 python3 python3-click python3-cryptography python3-msgspec python3-tomli-w python3-transitions"

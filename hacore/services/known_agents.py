@@ -30,6 +30,8 @@ from hacore.services.stable_names import name_disk, name_path
 
 Parameters: TypeAlias = Mapping[str, str]
 
+ENABLED_LINKS = Path("/etc/systemd/system")
+
 
 class KnownAgent(Struct, frozen=True):
     """A row of :data:`AGENTS`. The functions get the parameters of one instance."""
@@ -42,6 +44,8 @@ class KnownAgent(Struct, frozen=True):
     """Returns the name of its container or Compose project. The parameter ``name`` defaults to the instance's."""
     array_starters: Callable[[Parameters], Starters] | None = None
     """Searches for what assembles its RAID arrays. Their names differ between nodes, so they are no holds."""
+    units: tuple[str, ...] = ()
+    """The units of systemd that it starts and stops with systemctl."""
     starts: Literal["its hold", "processes", "anything"] = "anything"
     """What it starts. Anything else than its hold or processes may outlast a kill unnoticed."""
     monitor: Literal["plain", "pings", "asks an engine"] = "plain"
@@ -123,7 +127,7 @@ AGENTS: Mapping[str, KnownAgent] = {
     "mariadb": KnownAgent({"datadir": name_path}),
     "mdraid": _describe_array_agent("md_dev", "mdadm_conf"),
     "mysql": KnownAgent({"datadir": name_path}, starts="processes"),
-    "nfsserver": KnownAgent({"nfs_shared_infodir": name_path}),
+    "nfsserver": KnownAgent({"nfs_shared_infodir": name_path}, units=("nfs-server.service",)),
     "nginx": _PROCESS_AGENT,
     "nvmet-namespace": KnownAgent({"backing_path": name_disk}),
     "nvmet-subsystem": KnownAgent({"nqn": str}),
@@ -152,11 +156,20 @@ def find_agent(agent: str) -> KnownAgent:
 
 
 def check_boot_starters(sid: str, agent: str, parameters: Parameters) -> Starters:
-    """Search for what would activate the storage of the agent PROVIDER:AGENT at a boot; also that of a copy."""
+    """Search for what would activate the storage or the units of the agent PROVIDER:AGENT at a boot; also of a copy."""
     row = AGENTS.get(agent.partition(":")[2], KnownAgent())
+    if row.units:
+        return Starters.join(map(_check_enabled, row.units))
     if row.array_starters:
         return row.array_starters(parameters)
     return row.hold(parameters).check_boot_starters(sid) if row.hold else Starters(())
+
+
+def _check_enabled(unit: str) -> Starters:
+    """Search for the links of `systemctl enable`, without asking systemd."""
+    if not any(ENABLED_LINKS.glob(f"*.target.*/{unit}")):
+        return Starters(())
+    return Starters((f"{unit} is enabled",), commands=(f"systemctl disable {unit}",))
 
 
 def list_containers(agent: str, instance: str, parameters: Parameters) -> list[str]:

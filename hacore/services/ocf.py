@@ -19,7 +19,8 @@ counts as stopped once nothing is left. That includes the container or guest tha
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Literal, TypeAlias
@@ -35,6 +36,7 @@ from hacore.core.evidence.observations import (
 )
 from hacore.core.evidence.verdicts import NO, judge_end
 from hacore.core.operations.driver import (
+    Claiming,
     Config,
     Containment,
     Details,
@@ -51,6 +53,7 @@ from hacore.core.operations.driver import (
     find_stop_timeout_s,
     observe_error,
 )
+from hacore.core.protocol.requests import EmitEvent
 from hacore.linux import process_search
 from hacore.linux.process_search import command_line
 from hacore.services import daemon_clients, engines, holds, known_agents
@@ -64,6 +67,7 @@ from hacore.services.known_agents import KnownAgent, find_agent, list_agent_uses
 from hacore.services.service_processes import ServiceProcesses
 from hacore.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
 from hacore.services.stable_names import spell_for_agent
+from hacore.services.unit import unit_hold
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"
 """Where the agents are, unless OCF_ROOT is set in the environment."""
@@ -118,7 +122,7 @@ class OcfSettings(TypeSettings, frozen=True):
     validate: Flag = True
 
 
-class OcfDriver(Inspectable, Killable, Packaged):
+class OcfDriver(Claiming, Inspectable, Killable, Packaged):
     """Manages the ``ocf`` services of one node. Agents identify a service by its instance name and its parameters."""
 
     usage = (
@@ -247,11 +251,21 @@ class OcfDriver(Inspectable, Killable, Packaged):
         if resource.row.starts != "its hold":
             daemon_clients.settle(resource.processes.cgroup.pids, 0)
 
+    def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Leave the stop of the agent's units at a shutdown to hacore."""
+        # After= in hacore's own unit would not do: the agent's `systemctl stop` would then wait for the end of hacore.
+        try:
+            unit_hold.hold(sid, _Resource(self, sid, config).row.units)
+        except (ServiceError, OSError) as problem:  # the service runs as well without it
+            self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": observe_error(sid, problem).text}))
+
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot
         be stopped."""
         resource = _Resource(self, sid, config)
         stop_s = max(timeout_s, min(MIN_STOP_TIMEOUT_S, find_stop_timeout_s(self, config)))
+        with suppress(ServiceError):  # that matters only at a shutdown, and must not prevent a stop
+            unit_hold.release(sid, resource.row.units)
         failure = resource.try_action("stop", stop_s)
         if resource.processes.wait_for_end(LEFTOVER_S) is not None:
             if (survivors := resource.processes.terminate(TERMINATE_S)).found:
