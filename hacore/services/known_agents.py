@@ -19,6 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.operations.driver import Starters
+from hacore.services.engines import ENABLED_LINKS
 from hacore.services.holds import volume_group, zfs_pool
 from hacore.services.holds.agent_address import AgentAddress
 from hacore.services.holds.kind import Hold
@@ -29,8 +30,6 @@ from hacore.services.holds.raid_array import check_arrays_in_file
 from hacore.services.stable_names import name_disk, name_path
 
 Parameters: TypeAlias = Mapping[str, str]
-
-ENABLED_LINKS = Path("/etc/systemd/system")
 
 
 class KnownAgent(Struct, frozen=True):

@@ -74,7 +74,7 @@ def _check_boot_starters(view: ClusterView, sid: str) -> Conditions:
     """Yield the nodes that activate the service's storage by themselves; also one that is off, because it will boot."""
     for node, starters in view.boot_starters.items():
         if starter := starters.get(sid):
-            problem = f"{node} may activate the disk of {sid} while another node uses it"
+            problem = f"{node} may activate the disk or server of {sid} while another node uses it"
             yield WarningCode.BOOT_STARTER(sid, problem, starter.advice, cause=starter.text)
 
 

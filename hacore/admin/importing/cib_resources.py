@@ -182,8 +182,8 @@ def _list_agent_defects(agent: str, parameters: Mapping[str, str]) -> Iterator[s
     """Yield what fails with resource-agents 4.16 on Debian 13, under any manager, each with its remedy."""
     if agent == "heartbeat:nfsnotify":
         yield (
-            "on Debian 13, the agent nfsnotify cannot start, and that keeps its whole group down. Remove it; NFSv4 "
-            "does not need it"
+            "on Debian 13, the agent nfsnotify notifies no client, and can keep its whole group from starting. "
+            "Remove it; NFSv4 does not need it"
         )
     if agent == "heartbeat:nfsserver" and parameters.get("nfs_shared_infodir"):
         yield (

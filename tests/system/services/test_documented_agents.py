@@ -1,6 +1,7 @@
 """The OCF agents that the docs name, as the real programs of Debian 13.
 
-Those of containers and guests run on a machine with the engines. All others run in one User-mode Linux.
+Those of containers and guests run on a machine with the engines. ZFS has a kernel with its module, and all others
+share one User-mode Linux.
 """
 
 import json
@@ -24,12 +25,15 @@ from tests.support.repository import ROOT
 from tests.support.uml_machine import UmlMachine
 from tests.support.waiting import wait_for
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineMachine
+from tests.system.vm.driver_guest import boot_guest
 
 Test: TypeAlias = Callable[..., None]
 
 AGENTS_ROOT = BUILD_DIR.with_name("agents")
+ZFS_ROOT = BUILD_DIR.with_name("zfs")
 INSTALLED_AGENTS = Path(DEFAULT_OCF_ROOT, "resource.d")
 GUEST_MARKS = [pytest.mark.vm, pytest.mark.timeout(1800), needs(str(AGENTS_ROOT)), needs_namespaces]
+POOL_MARKS = [pytest.mark.vm, pytest.mark.timeout(1800), needs(str(ZFS_ROOT)), needs_namespaces]
 
 PREPARE_GUEST = """
 for unit in apache2 mariadb nfs-server nginx postgresql redis-server
@@ -116,7 +120,13 @@ ENGINE_CASES = {
     "heartbeat:docker-compose": Case({"dirpath": "/srv/app"}),
     "heartbeat:VirtualDomain": Case({"config": "/srv/app.xml", "force_stop": True}),
 }
-UNTESTED = {"heartbeat:ZFS", "heartbeat:nvmet-namespace", "heartbeat:scsi2reservation", "ceph:rbd"}
+POOL_CASES = {
+    "heartbeat:ZFS": Case(
+        {"pool": "tank"}, "modprobe zfs; zpool create -o cachefile=none tank /dev/mapper/SHARED; zpool export tank"
+    )
+}
+CASES = GUEST_CASES | ENGINE_CASES | POOL_CASES
+UNTESTED = {"heartbeat:nvmet-namespace", "heartbeat:scsi2reservation", "ceph:rbd"}
 """The test machines lack their module, program or server. The reference must say that they are untested."""
 BROKEN = {"heartbeat:nfsnotify"}
 OTHER_MEANINGS = {"LVM", "Stateful", "dovecot", "ids", "lxc", "named", "postfix", "slapd"}
@@ -158,6 +168,12 @@ def engines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EngineMachine]
         yield machine
 
 
+@pytest.fixture
+def zfs_guest(tmp_path: Path) -> Iterator[UmlMachine]:
+    with boot_guest(ZFS_ROOT, tmp_path) as booted:
+        yield booted.machine
+
+
 def run_cycle(machine: Machine, agent: str, case: Case) -> CompletedProcess[str]:
     machine.run_ok(SHELL_SETUP + case.setup)
     config = {"agent": agent, "parameters": case.parameters, "monitor_timeout_s": 60}
@@ -165,15 +181,15 @@ def run_cycle(machine: Machine, agent: str, case: Case) -> CompletedProcess[str]
 
 
 @pytest.mark.parametrize(
-    "agent",
+    ("agent", "fixture"),
     [
-        *(pytest.param(agent, marks=GUEST_MARKS) for agent in GUEST_CASES),
-        *(pytest.param(agent, marks=LAB_MARKS) for agent in ENGINE_CASES),
+        *(pytest.param(agent, "guest", marks=GUEST_MARKS) for agent in GUEST_CASES),
+        *(pytest.param(agent, "engines", marks=LAB_MARKS) for agent in ENGINE_CASES),
+        *(pytest.param(agent, "zfs_guest", marks=POOL_MARKS) for agent in POOL_CASES),
     ],
 )
-def test_agent_alone_is_stopped_starts_runs_and_stops(agent: str, request: pytest.FixtureRequest) -> None:
-    machine = request.getfixturevalue("guest" if agent in GUEST_CASES else "engines")
-    done = run_cycle(machine, agent, (GUEST_CASES | ENGINE_CASES)[agent])
+def test_agent_alone_is_stopped_starts_runs_and_stops(agent: str, fixture: str, request: pytest.FixtureRequest) -> None:
+    done = run_cycle(request.getfixturevalue(fixture), agent, CASES[agent])
     assert (done.stdout.split(), done.returncode) == (CYCLE, 0), done.stderr
 
 
@@ -185,7 +201,7 @@ def test_each_agent_in_the_docs_has_a_case() -> None:
     named = {f"heartbeat:{path.name}" for path in INSTALLED_AGENTS.glob("heartbeat/*") if path.name in words}
     named.update(re.findall(r"\b(?:heartbeat|pacemaker|ceph):[\w-]+", text))
     accepted = {agent for agent in named - PROMOTABLE_AGENTS if not needs_pacemaker(agent)}
-    assert accepted - GUEST_CASES.keys() - ENGINE_CASES.keys() == UNTESTED | BROKEN
+    assert accepted - CASES.keys() == UNTESTED | BROKEN
     reference = (ROOT / "docs/reference/service-types.md").read_text()
     [sentence] = re.findall(r"The agents ([^.]+) were \*\*not tested\*\*", reference)
     assert set(re.split(r",\s|\sand\s", sentence)) == {agent.removeprefix("heartbeat:") for agent in UNTESTED}
@@ -207,13 +223,6 @@ for unit in nfsdcld fsidd; do
 done
 systemctl daemon-reload
 """
-
-
-@in_guest
-def test_nfsnotify_cannot_start(guest: UmlMachine) -> None:
-    done = run_cycle(guest, "heartbeat:nfsnotify", Case({"source_host": "192.0.2.7"}))
-    assert done.stdout.split() == ["stopped"]
-    assert "sm-notify" in done.stderr
 
 
 @in_guest
@@ -303,3 +312,14 @@ def test_shutdown_leaves_the_storage_and_its_servers_to_hacore(guest: UmlMachine
     guest.run("systemctl poweroff")
     wait_for("the shutdown", lambda: not guest.is_on(), MAX_WAIT_S)
     assert (guest.shared / "stop.log").read_text() == "running: True\nrunning: False\n"
+
+
+@in_guest
+def test_nfsnotify_misses_the_clients(guest: UmlMachine) -> None:
+    """This test is the last one, because the agent nfsserver may fail to start after it."""
+    client = "/var/lib/nfs/sm/client"
+    setup = f"systemctl start nfs-server rpc-statd; touch {client}"
+    done = run_cycle(guest, "heartbeat:nfsnotify", Case({"source_host": "127.0.0.1"}, setup))
+    assert done.stdout.split() == CYCLE, done.stderr
+    assert guest.has(f"test -e {client}"), "sm-notify moves the record of each client that it notifies"
+    assert guest.has("test -d /var/lib/nfs/statd")

@@ -55,7 +55,7 @@ def test_stored_service_has_a_warning_until_the_entry_is_removed(cluster: FakeCl
         cluster.put(BOOT_STARTERS_REPORT.key("node3"), dump(starters))
         return cluster.list_warnings("boot_starter")
 
-    assert "node3 may activate the disk of ocf:a" in report()["ocf:a"]
+    assert "node3 may activate the disk or server of ocf:a" in report()["ocf:a"]
     cluster.run_ok("set ocf:a --max-restart 3")
     fstab.unlink()
     assert not report()
