@@ -19,7 +19,11 @@ def check_standbys(view: ClusterView) -> Conditions:
     for sid in sorted(view.resources):
         standbys = view.standbys.get(sid, {})
         unready = {node: standby for node, standby in standbys.items() if standby.readiness is Readiness.NOT_READY}
-        if unready:
+        # While the service fails to start, its own warning names these nodes, and no drill is possible.
+        is_repeated = sid in view.problems and all(
+            standby.prospect is Prospect.START_FAILED for standby in unready.values()
+        )
+        if unready and not is_repeated:
             yield _describe_unready(sid, unready, is_any_left=len(unready) < len(standbys))
         for node in sorted(view.state.node_names - unready.keys()):
             standby = view.state.placement.standbys.judge(sid, node)
