@@ -19,11 +19,12 @@ PYTHON = "PYTHONPATH=/srv/hacore PYTHONPYCACHEPREFIX=/var/cache/python python3"
 # One process serves all calls, because Python starts slowly here.
 START_DRIVERS = f"""
 mkdir /run/hacore; mkfifo /run/requests /run/answers
-{PYTHON} -c {shlex.quote(DRIVER)} /run/hacore <> /run/requests 1<> /run/answers 2> /run/errors &
+({PYTHON} -c {shlex.quote(DRIVER)} /run/hacore || echo) <> /run/requests 1<> /run/answers 2> /run/errors &
 """
 CALL = """
 echo {request} > /run/requests
-until read -rt 1 answer; do test ! -s /run/errors || {{ cat /run/errors >&2; exit 1; }}; done < /run/answers
+read -r answer < /run/answers
+test -n "$answer" || {{ cat /run/errors >&2; exit 1; }}
 echo "$answer"
 """
 

@@ -16,13 +16,18 @@ ROOT = BUILD_DIR.with_name("zfs")
 pytestmark = [pytest.mark.vm, pytest.mark.timeout(1800), needs(str(ROOT), "ip", namespaces=True)]
 
 SETUP = """
-modprobe -a loop zfs; zgenhostid -f
+modprobe loop; zgenhostid -f
+modprobe zfs zfs_nocacheflush=1  # each flush would wait for the host's disk
+
+# The labels at the end of the shared disk are also those of the device below its map, so that device gets no name.
+sed -i "s,/dev/ubdb,$(stat --format %Hr:%Lr /dev/ubdb)," /run/connected.table; rm /dev/ubdb
 zpool create -o cachefile=none tank /dev/mapper/SHARED; zfs create tank/home; zpool export tank
 """
 KEEP_NAMESPACE = """
-systemd-run --unit container unshare --mount --propagation private sleep 1000
+systemd-run --unit container unshare --mount sh -c 'mount --bind /tank/home /mnt; exec sleep 1000'
 until pgrep -fx 'sleep 1000'; do sleep 0.2; done
 """
+"""Like a container with a volume. A mere copy of the mounts would end when ZFS removes their directories."""
 
 
 @pytest.fixture(scope="module")
