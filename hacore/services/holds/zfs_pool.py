@@ -103,9 +103,9 @@ class ZfsPool(Hold):
 
     def find_guid(self, sid: str) -> str:
         """Return the GUID in the labels of the pool's disks. Raises :class:`NotProvisionedError` for none or two."""
-        if not shutil.which("zpool") or not STATISTICS.exists():
-            advice = "install zfsutils-linux and zfs-dkms, and run `modprobe zfs`"
-            raise NotProvisionedError("ZFS is missing, or its module is not loaded", sid, advice=advice)
+        if not (shutil.which("zpool") and _has_module(sid)):
+            advice = "install zfsutils-linux and zfs-dkms, and see `modprobe zfs`"
+            raise NotProvisionedError("ZFS is missing, or has no module for this kernel", sid, advice=advice)
         # `zpool import` would list the pools, too, but it opens each one, even while another node writes to it.
         options = ("--cache-file", os.devnull, "--output", "export", "--match-token", f"LABEL={self.pool}")
         labels = run(sid, ("/sbin/blkid", *options), ANSWER_TIMEOUT_S).output.split("\n\n")
@@ -147,6 +147,11 @@ class ZfsPool(Hold):
 
     def _read_statistic(self, name: str) -> str:
         return procfs.read_text(STATISTICS / self.pool / name).strip()
+
+
+def _has_module(sid: str) -> bool:
+    """Whether the module is loaded, or an import could load it."""
+    return STATISTICS.exists() or run(sid, ("modprobe", "--dry-run", "zfs"), ANSWER_TIMEOUT_S).code == 0
 
 
 def _list_cached_pools(sid: str) -> Collection[str]:
