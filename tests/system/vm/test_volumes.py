@@ -309,7 +309,7 @@ def test_starter_is_found_exactly_if_udev_assembles_an_array(udev_guest: DriverG
 
 def test_group_of_another_node_has_a_starter_and_does_not_prevent_a_start(udev_guest: DriverGuest) -> None:
     """udev leaves that group alone only until this node has taken it over."""
-    udev_guest.run(f"{LVM_RESET}\nvgchange -an shared; vgchange -y --systemid beta shared")
+    udev_guest.run(f"{LVM_RESET}{LVM_EVENT}vgchange -an shared; vgchange -y --systemid beta shared")
     service = udev_guest.open_disk("/dev/shared/data")
     assert service("check_starters").found
     service.start().stop()
