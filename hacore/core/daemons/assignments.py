@@ -63,6 +63,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
     start_orders: Sequence[StartOrder] = ()
     unguarded_nodes: frozenset[str] = frozenset()
     """The nodes that have a stopped service, and run no workers, because they do not guard their services."""
+    unseen_holds: Mapping[str, tuple[str, ...]] = {}
+    """By service that runs on another node: see :attr:`Job.unseen_holds`."""
 
     @classmethod
     def of_started(cls, node: str, sids: Collection[str]) -> NodeDuties:
@@ -328,7 +330,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
         return tuple(self.make_copy_job(sid) for sid in sorted(self.resources) if self.belongs_here(sid))
 
     def make_copy_job(self, sid: str) -> Job:
-        return replace(self._make_stop_job(Purpose.COPY, sid, "stopped"), is_unwatched=self.is_unwatched(sid))
+        job = self._make_stop_job(Purpose.COPY, sid, "stopped")
+        return replace(job, is_unwatched=self.is_unwatched(sid), unseen_holds=self.unseen_holds.get(sid, ()))
 
     @cached_property
     def shutdown_jobs(self) -> Sequence[Job]:

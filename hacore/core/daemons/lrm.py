@@ -38,6 +38,7 @@ from hacore.core.documents.schema import (
     STATUS,
     DocumentCache,
     LrmStatus,
+    Status,
     admitted_of,
     dump,
     is_from_this_boot,
@@ -48,11 +49,13 @@ from hacore.core.documents.schema import (
     settings_of,
     status_of,
 )
+from hacore.core.evidence.hold_rules import list_unseen
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import (
     JSON,
+    NO_HOLDS,
     Clock,
     CollectAgreements,
     CollectOutcomes,
@@ -321,7 +324,17 @@ class Lrm(Daemon):
             read(snapshot, ADMITTED, admitted_of),
             start_orders,
             frozenset(node for node in stopped if not self._is_guarding(snapshot, node)),
+            self._find_unseen_holds(snapshot, status),
         )
+
+    def _find_unseen_holds(self, snapshot: Snapshot, status: Status) -> dict[str, tuple[str, ...]]:
+        unseen = {}
+        for sid, resource in self._cache.read(snapshot, RESOURCES, resources_of).items():
+            record = status.services.get(sid)
+            if resource.holds and record and record.running and record.node != self.node:
+                report = self._cache.lrm(snapshot, record.node).holds.get(sid, NO_HOLDS)
+                unseen[sid] = list_unseen(resource.holds, report)
+        return unseen
 
     def _is_guarding(self, snapshot: Snapshot, node: str) -> bool:
         """Whether the node's LRM owns its lock, in a mode in which it keeps guarding services that arrive."""

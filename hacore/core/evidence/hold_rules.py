@@ -17,7 +17,7 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from hacore.core.evidence.observations import Unknown
-from hacore.core.protocol.requests import HoldState
+from hacore.core.protocol.requests import HoldsReport, HoldState
 
 
 class Activity(Struct, frozen=True):
@@ -56,6 +56,14 @@ def judge_hold(name: str, seen: tuple[str, ...] | None, found: Activity | Unknow
     if found.is_pending:  # a server begins only after the one-shot container for which it waits
         return HoldVerdict(HoldState.UNKNOWN, ())
     return HoldVerdict(HoldState.ENDED, seen, _describe_loss(name, (), found))
+
+
+def list_unseen(declared: Collection[str], report: HoldsReport) -> tuple[str, ...]:
+    """Return the holds that a running service was never seen to have. A node of release 0.3.0 reports on none.
+
+    What another node has under such a name is no second copy, because the name may be wrong.
+    """
+    return tuple(name for name in declared if report.states.get(name, HoldState.MISSING) is HoldState.MISSING)
 
 
 def _describe_loss(name: str, lost: Collection[str], found: Activity) -> str:

@@ -188,8 +188,10 @@ class CopySearch:
         machine = self.host.side_effects
         held = []
         for name in job.holds:
+            if name == NOTHING or name in job.unseen_holds:
+                continue
             with suppress(ServiceError):  # an error shows no copy
-                is_found = name != NOTHING and not self.shares_machine and machine.is_evident(name)
+                is_found = not self.shares_machine and machine.is_evident(name)
                 if is_found and not (machine.list_shareable([name]) or self._is_own_hold(name, _list_others(job, own))):
                     held.append(name)
         self._held[job.sid] = held

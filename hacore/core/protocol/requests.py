@@ -349,6 +349,8 @@ class Job(Immutable, omit_defaults=True):
     """What a command is about to declare. It is only observed."""
     is_unwatched: bool = False
     """In a search for copies: the service is stopped, and its node runs no worker that would keep it so."""
+    unseen_holds: tuple[str, ...] = ()
+    """In a search for copies: the declared holds that the service is not known to have, although it runs."""
 
     @property
     def purpose(self) -> Purpose:

@@ -66,6 +66,28 @@ def test_container_on_another_node_is_stopped_and_reported() -> None:
     assert (COPIES_REPORT.read(cluster.snapshot, "n3")[APP].state, cluster.count_stops()) == ("stopped", 0)
 
 
+@pytest.mark.parametrize("is_reported", [True, False], ids=["missing", "node of 0.3.0"])
+def test_container_that_the_running_service_never_had_is_no_copy(
+    monkeypatch: pytest.MonkeyPatch, is_reported: bool
+) -> None:
+    """Release 0.3.0 has accepted any name, also that of a container which a standby runs for itself."""
+    if not is_reported:
+        monkeypatch.setattr(HoldWatch, "examine", lambda *_: HoldFindings())
+    unrelated = "container:proxy"
+    cluster = HoldingCluster(hold=unrelated)
+    present = cluster.nodes["n3"].side_effects.present
+    present[unrelated] = ""
+    cluster.update_lrm("n1")
+    cluster.assert_never(PATIENCE_S, lambda: unrelated not in present or COPIES_REPORT.read(cluster.snapshot, "n3"))
+
+
+def test_container_of_a_stopped_service_is_stopped_on_another_node() -> None:
+    cluster = HoldingCluster()
+    cluster.stop(APP)
+    cluster.nodes["n3"].side_effects.present[CONTAINER] = ""
+    cluster.wait_until(PATIENCE_S, lambda: not cluster.list_places())
+
+
 def move_with_a_wrong_declaration() -> HoldingCluster:
     """The real container was there before the service was added, so its start gave no warning."""
     cluster = HoldingCluster()
