@@ -17,7 +17,7 @@ from hacore.linux.file_access import sync_directory
 from hacore.services import systemctl
 from hacore.services.systemctl import UnitProperties
 from hacore.services.unit import start_condition
-from hacore.services.unit.unit_mounts import list_pulled_in_mounts
+from hacore.services.unit.unit_mounts import list_exclusive_mounts
 from hacore.services.unit.unit_reader import UnitReader, read_start_links, split_names
 
 _SUBJECT = "the start conditions of units"
@@ -27,10 +27,10 @@ _TRIGGER_TYPES = ("socket", "timer", "path")
 def list_covered(
     reader: UnitReader, parts: Sequence[str], earlier: Collection[str], holds: Collection[str]
 ) -> list[str]:
-    """Return the units that need the permission of the reader's unit: its ``parts``, their triggers, and their mounts.
+    """Return the units that need the permission of the reader's unit: its ``parts``, their triggers, and their holds.
 
-    ``earlier`` are the units that need it now. Of the mounts, only those among the service's ``holds`` are covered.
-    They need that because systemd starts the dependencies of a unit even if it skips the unit itself.
+    ``earlier`` are the units that need it now. Of the dependencies, only those among the service's ``holds`` are
+    covered. They need that because systemd starts the dependencies of a unit even if it skips the unit itself.
     """
     if reader.named["LoadState"] != "loaded":  # its package may be installed next, or is being replaced
         return sorted({*parts, *earlier})
@@ -43,7 +43,10 @@ def list_covered(
     others = systemctl.show(reader.sid, sorted(candidates.difference(parts)), ("Id", "PartOf", "Triggers"))
     covered = {properties["Id"] for properties in shown if _is_permanent_part(properties)}
     covered.update(other["Id"] for other in others if _belongs_to(other, parts))
-    covered.update(unit for hold, unit in list_pulled_in_mounts(reader.sid, parts).items() if hold in holds)
+    covered.update(unit for hold, unit in list_exclusive_mounts(reader.sid, parts).items() if hold in holds)
+    for properties in shown:
+        pulled_in = filter(is_service, split_names(properties, "Requires", "Wants", "BindsTo"))
+        covered.update(name for name in pulled_in if f"unit:{name}" in holds)
     return sorted(covered)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from hacore.core.evidence.units import MACHINE_TARGET
 from hacore.linux.shared_storage import MEMORY_FILESYSTEMS
 from hacore.services import systemctl
+from hacore.services.holds.mount import NETWORK_FILESYSTEMS
 from hacore.services.systemctl import UnitProperties
 from hacore.services.unit.unit_reader import split_names
 
@@ -19,10 +20,23 @@ def list_pulled_in_mounts(sid: str, units: Collection[str]) -> dict[str, str]:
 
     Raises :class:`ServiceError`.
     """
+    return {_name_hold(mount): mount["Id"] for mount in _show_mounts(sid, units)}
+
+
+def list_exclusive_mounts(sid: str, units: Collection[str]) -> dict[str, str]:
+    """Return the same without the network file systems, which other units may need on any node."""
+    mounts = _show_mounts(sid, units)
+    return {_name_hold(mount): mount["Id"] for mount in mounts if mount["Type"] not in NETWORK_FILESYSTEMS}
+
+
+def _show_mounts(sid: str, units: Collection[str]) -> list[UnitProperties]:
     pulled_in = {name for unit in systemctl.show(sid, units, _DEPENDENCIES) for name in split_names(unit, *unit)}
     names = sorted(name for name in pulled_in.difference(units) if name.endswith(".mount"))
-    mounts = systemctl.show(sid, names, _PROPERTIES)
-    return {f"mount:{mount['Where']}": mount["Id"] for mount in mounts if _needs_declaration(mount)}
+    return [mount for mount in systemctl.show(sid, names, _PROPERTIES) if _needs_declaration(mount)]
+
+
+def _name_hold(mount: UnitProperties) -> str:
+    return f"mount:{mount['Where']}"
 
 
 def _needs_declaration(mount: UnitProperties) -> bool:

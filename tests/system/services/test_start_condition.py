@@ -98,7 +98,8 @@ def test_timer_and_its_job_are_covered(machine: ConditionMachine) -> None:
 
 def test_declared_mount_is_not_pulled_in_by_a_skipped_start(machine: ConditionMachine) -> None:
     for name in ("data", "other"):
-        mount = f"[Unit]\nDefaultDependencies=no\n[Mount]\nWhat=ramfs\nType=ramfs\nWhere=/tmp/{name}"
+        machine.run("mkdir", f"/run/{name}")
+        mount = f"[Unit]\nDefaultDependencies=no\n[Mount]\nWhat=/run/{name}\nOptions=bind\nWhere=/tmp/{name}"
         machine.write_file(f"{UNITS}/tmp-{name}.mount", mount)
     machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/tmp/data/files /tmp/other")
     assert machine.write_drop_ins("it.service", "mount:/tmp/data") == {"it.service", "tmp-data.mount"}
@@ -106,6 +107,24 @@ def test_declared_mount_is_not_pulled_in_by_a_skipped_start(machine: ConditionMa
     assert (machine.is_active("tmp-data.mount"), machine.is_active("tmp-other.mount")) == (False, True)
     machine.start_service()
     assert machine.is_active("tmp-data.mount")
+
+
+def test_declared_file_server_is_left_to_the_other_units_that_need_it(machine: ConditionMachine) -> None:
+    """If systemd skipped the mount, they would start all the same, and write into the empty directory."""
+    mount = "[Unit]\nDefaultDependencies=no\n[Mount]\nWhat=192.0.2.1:/export\nType=nfs\nWhere=/tmp/share"
+    machine.write_file(f"{UNITS}/tmp-share.mount", mount)
+    machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/tmp/share")
+    assert machine.write_drop_ins("it.service", "mount:/tmp/share") == {"it.service"}
+
+
+def test_declared_unit_is_not_pulled_in_by_a_skipped_start(machine: ConditionMachine) -> None:
+    machine.write_unit("it-db.service", "ExecStart=/bin/sleep 1001")
+    machine.write_unit("it.service", SLEEP, "[Unit]\nRequires=it-db.service")
+    machine.write_drop_ins("it.service", "unit:it-db.service")
+    assert not machine.can_start()
+    assert not machine.is_active("it-db.service")
+    machine.start_service()
+    assert machine.is_active("it-db.service")
 
 
 def test_enabling_a_unit_for_its_engine_does_not_make_that_its_part(machine: ConditionMachine) -> None:
