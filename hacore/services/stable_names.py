@@ -123,6 +123,15 @@ def _locate_in_sysfs(path: str) -> Path:
     return (shared_storage.SYSFS / "dev/block" / read_number(path)).resolve()
 
 
+def read_sequence_number(path: str) -> str:
+    """Return the number of the device's disk, which no other disk gets in this boot; "" if there is none."""
+    if not read_number(path):
+        return ""
+    device = _locate_in_sysfs(path)
+    disk = device.parent if (device / "partition").exists() else device
+    return read_attribute(disk / "diskseq")
+
+
 def list_names_in_use(found: UnstableName) -> list[str]:
     """Return the stable names of the disk that a service which runs here uses, the best first. Raises OSError.
 

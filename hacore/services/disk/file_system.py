@@ -1,7 +1,8 @@
 """The layer that mounts the file system of one block device.
 
 The name of a lost disk leads nowhere, or even to a new device. So the source of the mount is recorded in
-``SID.source``, and identifies the mount until it has ended.
+``SID.source``, and identifies the mount until it has ended. After that, the kernel may give the name of the source to
+another disk, so the record also has the disk's sequence number.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from hacore.services import block_devices
 from hacore.services.disk.layer import Layer, find_users
 from hacore.services.holds.mount import MountHold
 from hacore.services.service_processes import read_record, service_file, write_service_file
-from hacore.services.stable_names import find_device, find_path, list_devices, read_number
+from hacore.services.stable_names import find_device, find_path, list_devices, read_number, read_sequence_number
 
 
 class FileSystem(Layer):
@@ -126,14 +127,16 @@ class FileSystem(Layer):
 
     def _read_record(self) -> str:
         with suppress(OSError):  # the disk's name must do then
-            match read_record(self._record, tuple[str, str, str]):
-                case (boot, name, source) if (boot, name) == (boot_id(), self._name):
-                    return source
+            match read_record(self._record, tuple[str, str, str, str]):
+                case (boot, name, source, sequence) if (boot, name) == (boot_id(), self._name):
+                    if read_sequence_number(source) in {"", sequence}:
+                        return source
         return ""
 
     def _write_record(self, source: str) -> None:
+        record = (boot_id(), self._name, source, read_sequence_number(source))
         with suppress(OSError):  # the next monitor tries again
-            write_service_file(self._record, msgspec.json.encode((boot_id(), self._name, source)))
+            write_service_file(self._record, msgspec.json.encode(record))
 
 
 def _is_on(mount: Mount, number: str) -> bool:

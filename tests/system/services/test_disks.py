@@ -165,6 +165,19 @@ def test_other_disk_on_the_directory_is_left_alone(node: Node, image: Path, othe
     assert node.list_points(other) == [POINT]
 
 
+def test_other_disk_that_has_got_the_name_of_the_device_is_left_alone(
+    node: Node, image: Path, other_image: Path
+) -> None:
+    device = node.connect(image)
+    service = node.open().start()
+    other = node.connect(other_image, "/dev/other")
+    node.run(f"umount {POINT}; rm {LINK}; mv {other} {device}; mount {device} /run/other")
+    with node.keep_running("cd /run/other") as bystander:
+        service.stop(0)
+        assert bystander.poll() is None
+    assert node.list_points(device) == ["/run/other"]
+
+
 def test_disk_with_the_state_of_the_node_is_never_unmounted(node: Node, image: Path) -> None:
     device = node.connect(image)
     node.run(f"mount {device} /run/hacore")
