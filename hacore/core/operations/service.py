@@ -273,6 +273,16 @@ class Service:
             self.footprints.record_end(part)
             if self.is_group:
                 self.host.started.remove_part(part)
+        self.require_inactive_volume_groups()
+
+    def require_inactive_volume_groups(self) -> None:
+        """Raise :class:`ServiceError` if any volume is active in the groups of its disks. All parts must have ended."""
+        # A disk leaves other volumes alone, because they may be parts, too. But a thin snapshot keeps the pool active.
+        disks = (part for part in self.parts if part.sid.startswith("disk:"))
+        holds = (name for part in disks for name in self._drivers[part.sid].describe_uses(part.sid, part.config).holds)
+        groups = [name for name in holds if name.startswith("vg:")]
+        if groups and (held := self.host.side_effects.find_held(groups)):
+            require_end(self.sid, [*held.values()])
 
     def stop_alone(self, part: Part, timeout_s: float | None) -> None:
         """Stop one part and verify its end, without regard to records or to the other parts."""

@@ -112,12 +112,19 @@ def test_file_system_with_an_error_is_a_failure(guest: DriverGuest) -> None:
 
 
 def test_two_volumes_of_one_group_are_members_of_one_service(guest: DriverGuest) -> None:
-    data = guest.open_disk(DATA).start()
-    thin = ServiceHandle(guest.call, "disk:thin", {"disk": "/dev/my-files/thin"})
-    assert thin.probe() is False
-    thin.start().stop()
-    assert data.probe()
-    data.stop()
+    service = ServiceHandle(guest.call, "disk:both", {"disk": DATA, "+disk": ["/dev/my-files/thin"]})
+    assert service.start().probe()
+    service.stop()
+    assert list_active(guest) == []
+
+
+def test_other_active_volume_of_the_group_fails_the_stop(guest: DriverGuest) -> None:
+    service = guest.open_disk("/dev/my-files/thin").start()
+    guest.run("lvchange -ay my-files/raw")
+    with fails("it still holds vg:my-files"):
+        service.stop()
+    guest.run("lvchange -an my-files/raw")
+    service.stop()
     assert list_active(guest) == []
 
 

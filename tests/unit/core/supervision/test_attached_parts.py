@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.attachments import drop_attachments, order_parts
-from hacore.core.operations.driver import Config, Part, StartRefusedError
+from hacore.core.evidence.observations import Leftover
+from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, Uses
+from hacore.core.operations.service import kill_service
 from tests.unit.core.supervision.scripted_node import ABSENT, BROKEN, WHOLE_CHECK, ScriptedNode
 
 
@@ -36,6 +38,9 @@ class AttachedNode(ScriptedNode):
 
     def get_driver(self, sid: str) -> Any:
         return AddressDriver(self) if sid.startswith("ip:") else self
+
+    def describe_uses(self, sid: str, _: Config) -> Uses:
+        return Uses(holds=["vg:files", "mount:/d"] if sid == "disk:d" else [])
 
 
 in_both_orders = pytest.mark.parametrize("is_ip_last", [False, True])
@@ -72,6 +77,19 @@ def test_service_is_stopped_if_its_address_cannot_be_put_back() -> None:
     node.shown["ip:a"] = BROKEN
     node.make_fail("start ip:a", StartRefusedError)
     assert node.work("watch") == ("down", "stop ip:a, start ip:a, stop db, stop disk:d")
+
+
+def test_stop_and_kill_are_incomplete_while_another_volume_of_the_group_is_active() -> None:
+    """A thin snapshot keeps the pool active, and a pool that is active on two nodes is destroyed."""
+    node: Any = AttachedNode().launch()
+    node.side_effects.held["vg:files"] = Leftover("it still holds vg:files: /dev/mapper/files-snapshot is active")
+    for _ in range(2):
+        assert node.answer("request_stop") == "stuck"
+        assert "files-snapshot is active" in str(node.failure)
+    with pytest.raises(ServiceError, match="files-snapshot is active"):
+        kill_service(node, node.sid, node.config)
+    node.side_effects.held.clear()
+    assert node.answer("request_stop") == "success"
 
 
 def test_crash_together_with_the_loss_of_the_address_is_a_new_run() -> None:
