@@ -21,6 +21,7 @@ from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.api.file_words import NODE_RULES, show_rule
 from hacore.admin.api.holds import check_holds
 from hacore.admin.api.lasting_stops import refuse_lasting_stops
+from hacore.admin.api.nested_mounts import refuse_nested_mounts
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import StoreConnection, describe_service
@@ -221,6 +222,8 @@ class ChangeChecks:
         old, new, is_new = draft.old.services.get(sid), draft.services[sid], sid in draft.newly_managed
         with self._mistakes.at("services", sid):
             refuse_unstable_names(self._directory, draft, sid)
+        with self._mistakes.at("services", sid):
+            refuse_nested_mounts(draft, sid)
         with self._mistakes.at("services", sid):
             check_definitions(sid, new, old)
         with self._mistakes.at("services", sid):

@@ -99,6 +99,28 @@ def test_set_replaces_and_removes_the_values(cluster: FakeCluster) -> None:
     assert export(cluster, "unit:db") == {}
 
 
+def test_disk_cannot_follow_a_mount_below_its_directory(cluster: FakeCluster) -> None:
+    refusal = cluster.run_refused(f"add disk:db --disk /dev/vg/log:/srv/db/log {DISK}")
+    assert "would mount /srv/db/log before /srv/db" in refusal
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        "disk:log --disk /dev/vg/log:/srv/db/log",
+        "disk:log --disk /dev/vg/log:/srv/db",
+        "proc:log --command log --holds mount:/srv/db/log",
+    ],
+)
+@pytest.mark.parametrize("is_disk_first", [True, False])
+def test_other_service_cannot_mount_below_a_disk(cluster: FakeCluster, other: str, is_disk_first: bool) -> None:
+    disk = f"disk:db {DISK}"
+    first, second = (disk, other) if is_disk_first else (other, disk)
+    add(cluster, first)
+    assert "would unmount /srv/db" in cluster.run_refused(f"add {second} --node node1")
+    add(cluster, "disk:neighbor --disk /dev/other/data:/srv/db2")
+
+
 def test_first_disk_of_a_command_waits_for_the_search_on_the_other_nodes(cluster: FakeCluster) -> None:
     add(cluster, "proc:db --command db")
     cluster.settle()
