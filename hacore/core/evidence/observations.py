@@ -139,6 +139,8 @@ class UnitMemory(Struct, frozen=True):
     """When its pending start was first seen; 0 if it has none. systemd does not show the age of a queued start."""
     has_lost_hold: bool = False
     """Whether a declared hold has ended while the unit was active."""
+    has_lost_disk: bool = False
+    """Whether a disk of its service had failed when its stop began."""
 
 
 class Unit(Struct, frozen=True):

@@ -188,7 +188,8 @@ def update_memory(unit: Unit) -> UnitMemory:
     elif unit.reload_pid not in {0, memory.reload_pid}:
         main_pids = _replace_reloaded(unit, main_pids)
     had_processes = memory.had_processes or bool(unit.pids)
-    return UnitMemory(unit.invocation, main_pids, unit.reload_pid, had_processes, has_lost_hold=memory.has_lost_hold)
+    current = UnitMemory(unit.invocation, main_pids, unit.reload_pid, had_processes)
+    return replace(current, has_lost_hold=memory.has_lost_hold, has_lost_disk=memory.has_lost_disk)
 
 
 def get_memory(unit: Unit) -> UnitMemory:
@@ -296,6 +297,11 @@ def record_lost_hold(unit: Unit) -> UnitMemory:
     return replace(update_memory(unit), has_lost_hold=True)
 
 
+def record_lost_disk(unit: Unit) -> UnitMemory:
+    """Return the memory of a unit that is about to be stopped, after a disk of its service has failed."""
+    return replace(update_memory(unit), has_lost_disk=True)
+
+
 def record_stop_progress(unit: Unit) -> UnitMemory:
     """Return the memory of a unit that is being stopped."""
     memory = get_memory(unit)
@@ -325,8 +331,9 @@ def outlives_processes(unit: Unit) -> bool:
 def explain_failed_stop(unit: Unit) -> str:
     """Return which stop command has failed, and what to do; "" if none has, or if the operator has reset the unit.
 
-    For a unit that consists of processes, the kernel decides in two cases: after a crash, when commands such as
-    ``kill $MAINPID`` must fail, and after a timeout, whether that of hacore, of systemd or of the command.
+    For a unit that consists of processes, the kernel decides in three cases: after a crash, when commands such as
+    ``kill $MAINPID`` must fail; after the loss of its disk, without which pg_ctlcluster finds no server; and after a
+    timeout, whether that of hacore, of systemd or of the command.
     After the loss of a declared hold, the end of all declared holds decides.
     """
     memory = get_memory(unit)
@@ -335,7 +342,7 @@ def explain_failed_stop(unit: Unit) -> str:
     is_only_evidence = outlives_processes(unit) and not memory.had_processes
     for command in unit.failed_stop_commands:
         has_timed_out = command.was_killed or (memory.was_slow and command.setting == "ExecStop")
-        if is_only_evidence or (memory.is_stopping and not has_timed_out):
+        if is_only_evidence or (memory.is_stopping and not (has_timed_out or memory.has_lost_disk)):
             failure = f"{command.setting}={command.program} has failed with status {command.status}"
             return f"{failure}; end what it should have ended, then run `systemctl reset-failed {unit.name}`"
     return memory.stop_failure

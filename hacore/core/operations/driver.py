@@ -16,6 +16,7 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from enum import Enum, auto
 from pathlib import Path
 from typing import Any, ClassVar, TypeGuard
 
@@ -194,6 +195,15 @@ class Starters(Struct, frozen=True):
         return Reason(Cause.OTHER, sid, f"only hacore may start it, but {'; '.join(self.found)}", advice=advice)
 
 
+class Loss(Enum):
+    """What a running service may lose."""
+
+    HOLD = auto()
+    """A declared hold has ended."""
+    DISK = auto()
+    """An earlier part, which mounts a disk, has failed."""
+
+
 class Uses(Struct, frozen=True):
     """What a service manages besides its id."""
 
@@ -295,8 +305,8 @@ class ServiceDriver(ABC):
         """
         return self.observe(sid, config)
 
-    def record_crash(self, sid: str, config: Config) -> None:  # noqa: B027 - optional
-        """Note that a declared hold of the running service has ended, so that a stop command may fail to find it."""
+    def record_loss(self, sid: str, config: Config, loss: Loss) -> None:  # noqa: B027 - optional
+        """Note what the running service has lost, because its stop command may fail without that."""
 
 
 def find_stop_timeout_s(driver: ServiceDriver | type[ServiceDriver], config: Config) -> float:

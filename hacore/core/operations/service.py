@@ -35,6 +35,7 @@ from hacore.core.operations.driver import (
     Containment,
     Inspectable,
     Killable,
+    Loss,
     NotInstalledError,
     Packaged,
     Part,
@@ -243,6 +244,11 @@ class Service:
             return own_s
         total_s = sum(own_s.values())
         return {part: timeout_s * (part_s / total_s if total_s else 1 / len(own_s)) for part, part_s in own_s.items()}
+
+    def record_loss(self, part: Part, loss: Loss) -> None:
+        """See :meth:`ServiceDriver.record_loss`."""
+        with suppress(ServiceError, OSError):  # at worst, the stop fails and waits for an operator
+            self._drivers[part.sid].record_loss(part.sid, part.config, loss)
 
     def await_release(self, until_s: float) -> Observations:
         """Wait for the end of what the service has declared, and return what is left."""

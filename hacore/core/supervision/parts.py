@@ -29,7 +29,7 @@ from hacore.core.documents import checks
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Observations, PendingStart, Unknown, Unmonitored
 from hacore.core.evidence.verdicts import Context, Judgement, judge
-from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, split_config
+from hacore.core.operations.driver import Config, Loss, Part, ServiceError, StartRefusedError, split_config
 from hacore.core.operations.service import Service, require_end
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, WHOLE, Health, HoldState, Job, RunningAction, do_nothing
@@ -239,8 +239,14 @@ class PartMachine(StateMachine):
     @performs(protocol.START_PART, protocol.STOP_PART)
     def _act(self, action: Action) -> None:
         kind = "start" if action == protocol.START_PART else "stop"
+        if kind == "stop" and self._has_lost_disk():
+            self.supervisor.service.record_loss(self.part, Loss.DISK)
         self._note_action(kind)
         self._begin(kind, self.supervisor.actions[kind])
+
+    def _has_lost_disk(self) -> bool:
+        footprints = self.supervisor.service.footprints
+        return any(part.state == "failed" and footprints.is_disk(part.part) for part in self.earlier)
 
     def _note_action(self, kind: str) -> None:
         supervisor = self.supervisor

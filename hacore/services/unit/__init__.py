@@ -45,6 +45,7 @@ from hacore.core.evidence.units import (
     list_needed,
     list_unbound,
     outlives_processes,
+    record_lost_disk,
     record_lost_hold,
     record_stop_failure,
     record_stop_progress,
@@ -59,6 +60,7 @@ from hacore.core.operations.driver import (
     Details,
     Inspectable,
     Killable,
+    Loss,
     NoSuchServiceError,
     NotProvisionedError,
     Packaged,
@@ -279,9 +281,9 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         except (ServiceError, OSError) as problem:  # the unit runs as well without it
             self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": observe_error(sid, problem).text}))
 
-    def record_crash(self, sid: str, config: Config) -> None:
+    def record_loss(self, sid: str, config: Config, loss: Loss) -> None:
         reader = self._open(sid, config)
-        reader.remember(reader.read(), record_lost_hold)
+        reader.remember(reader.read(), record_lost_hold if loss is Loss.HOLD else record_lost_disk)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Stop the units with systemd, and kill their remaining processes after the timeout."""

@@ -23,6 +23,7 @@ from hacore.core.evidence.units import (
     list_own_parts,
     list_parts,
     list_unbound,
+    record_lost_disk,
     record_stop_failure,
     record_stop_progress,
     record_stop_request,
@@ -266,6 +267,11 @@ def test_failed_stop_command_counts_unless_the_daemon_had_crashed_or_was_killed(
     assert find_state(after_failed_stop(with_processes(DAEMON))) == "stopped"
     assert find_state(after_failed_stop(DAEMON, killed)) == "stopped"
     assert find_state(after_failed_stop(SCRIPT, killed)) == "broken"
+
+
+def test_kernel_decides_about_a_daemon_whose_stop_command_has_failed_without_its_disk() -> None:
+    assert find_state(after_failed_stop(replace(DAEMON, memory=record_lost_disk(DAEMON)))) == "stopped"
+    assert find_state(after_failed_stop(replace(SCRIPT, memory=record_lost_disk(SCRIPT)))) == "broken"
 
 
 @pytest.mark.parametrize(

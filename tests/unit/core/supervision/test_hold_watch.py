@@ -1,4 +1,4 @@
-"""A worker examines the holds of its running service. Real ones are in tests/system/engines/test_hold_watch.py."""
+"""A worker examines the holds of its service. Real ones are in tests/system/engines/test_declared_containers.py."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Unknown, Unmonitored
 from hacore.core.evidence.side_effects import Footprint
 from hacore.core.protocol.requests import HoldState, Outcome
-from tests.unit.core.supervision.scripted_node import PLAIN, RUNS, ScriptedNode
+from tests.unit.core.supervision.scripted_node import BROKEN, PLAIN, RUNS, ScriptedNode
 
 SHOP = "container:shop"
 BOTH = Activity(("db", "web"))
@@ -124,3 +124,13 @@ def test_stop_command_of_another_member_is_not_excused() -> None:
     check(node, Activity())
     assert [call for call in node.calls if call.startswith("excuse")] == ["excuse app"]
     assert node.changes == "stop last, stop app, stop first"
+
+
+@pytest.mark.parametrize(("failed", "is_recorded"), [("disk", True), ("db", False)])
+def test_later_part_records_the_loss_of_its_disk_before_its_stop(failed: str, is_recorded: bool) -> None:
+    node = ScriptedNode("disk", "db", "app").launch()
+    node.side_effects.footprints["ocf:disk"] = Footprint(("mount:/srv",))
+    node.shown[failed] = BROKEN
+    node.run("watch")
+    before_stop = node.calls[: node.calls.index("stop app")]
+    assert ("lose disk of app" in before_stop) == is_recorded
