@@ -32,7 +32,7 @@ from hacore.core.operations.driver import (
 from hacore.services.disk.file_system import FileSystem
 from hacore.services.disk.layer import Layer
 from hacore.services.disk.logical_volume import LogicalVolume
-from hacore.services.disk.pool import Pool
+from hacore.services.disk.pool import PoolImport
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.holds import volume_group, zfs_pool
 from hacore.services.service_processes import service_file
@@ -149,7 +149,7 @@ class DiskDriver(Inspectable, Killable):
         """Return the layers in start order."""
         device, directory = _parse(sid, config)
         if pool := _POOL.fullmatch(device):
-            return [Pool(sid, self.home, pool[1], pool[2] or "")]
+            return [PoolImport(sid, self.home, pool[1], pool[2] or "")]
         layers: list[Layer] = []
         if volume := volume_group.parse_volume_path(device):
             layers.append(LogicalVolume(sid, self.home, *volume))

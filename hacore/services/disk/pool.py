@@ -10,7 +10,7 @@ from hacore.services.disk.layer import MIN_COMMAND_S, Layer, find_users
 from hacore.services.holds.zfs_pool import ZfsPool
 
 
-class Pool(Layer):
+class PoolImport(Layer):
     """The pool with this name, and with this ``guid`` if there is one."""
 
     hold: ZfsPool
@@ -24,8 +24,10 @@ class Pool(Layer):
     def find_fault(self, timeout_s: float) -> str:
         """Ask ZFS for its verdict. With ``multihost``, that rests on a write per second."""
         state = self.hold.read_state()
+        if not state:
+            return f"the pool {self.hold.pool} is not imported"
         if state not in {"ONLINE", "DEGRADED"}:
-            return f"the pool {self.hold.pool} is {state or 'not imported'}"
+            return f"the pool {self.hold.pool} is {state}"
         return self.hold.find_fault(self.sid, self.home)
 
     def start(self, timeout_s: float) -> None:

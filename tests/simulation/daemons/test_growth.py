@@ -3,7 +3,7 @@
 import gc
 from types import FunctionType, ModuleType
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.schema import STATUS, Resource
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import untraced
 
@@ -51,6 +51,12 @@ def test_removed_services_are_forgotten() -> None:
     names = add_and_remove(cluster, 1)
     for batch in (2, 3):  # a report keeps an entry until it has other news
         add_and_remove(cluster, batch)
+    # The master must remember those that may still run, until their node boots. A boot here would hide any other leak.
+    status = dict(cluster.read(STATUS))
+    remembered = {sid for sids in status.pop("left_running").values() for sid in sids}
+    assert remembered.isdisjoint({"ct:1005", "ct:2005", "ct:3005"})
+    cluster.sim.write(STATUS, status)
+    cluster.stop("ct:1")  # the master keeps its last decision
     daemons = [node.daemons[kind].machine for node in cluster.nodes.values() for kind in ("crm", "lrm")]
     strings = list_strings([daemons, cluster.snapshot])
     assert "ct:1" in strings

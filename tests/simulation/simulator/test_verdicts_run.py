@@ -28,6 +28,9 @@ NOT_CALLED = {
     "units.is_abandoned": "the same",
     "units.list_unbound": "the same: it lists the units that need a stop request of their own",
     "units.*_sockets": "simulated units have no templates; test_unit_parts.py covers these with the real systemd",
+    "units.record_lost_*": "it excuses a failed stop command, and simulated units have no such commands",
+    "units.may_hide_restart": "it detects a change during the reading of a unit, and a simulated reading is one step",
+    "searches.CopySearch.list_findings": "it only names the members and holds of a copy in its report",
     "units.explain_failed_start": "it words the error of a start; the probe after the start decides",
 }
 """Patterns of the public functions that the simulator need not call, each with the reason."""
@@ -65,10 +68,13 @@ def run_each_operation() -> None:
 
     sim.nodes["n1"].side_effects.upcoming.append("mount:/backup")
     cluster.configure("ct:4", Resource("n1", health=QUICK_CHECK))
+    services.containers["ct:5"] = "container:app"
+    cluster.configure("ct:5", Resource("n1", holds=["container:app"]))
     cluster.change("group:1", restart_delay_s=10)
     sim.run(sim.timing.monitor_s)
     services.crash("n1", "group:1", GROUP_PARTS[-1])
     sim.nodes["n1"].copies.add("guest:3")
+    sim.nodes["n3"].copies.add("ct:4")
     cluster.give_command("migrate vm:2 n3")
     settle()
     sim.nodes["n1"].side_effects.present.clear()

@@ -53,7 +53,7 @@ OCF_MISTAKES: list[tuple[Config, str]] = [
     ({"agent": "Dummy"}, "'agent' must be PROVIDER:AGENT"),
     ({"agent": "..:Dummy"}, "'agent' must be PROVIDER:AGENT"),
     ({"agent": "a:b/c"}, "'agent' must be PROVIDER:AGENT"),
-    ({"agent": "a:b", "parameter": {}}, "unknown key 'parameter' (known: agent, parameters, start_timeout"),
+    ({"agent": "a:b", "parameter": {}}, "unknown key 'parameter' (known: agent, parameters, instance, start_timeout"),
     ({"agent": "a:b", "parameters": ["x"]}, "'parameters' must be a map of names to values"),
     ({"agent": "a:b", "parameters": {"x=": 1}}, "'parameters': the name 'x=' must be"),
     ({"agent": "a:b", "parameters": {"x": [1]}}, "'parameters': x must be a string or a number"),

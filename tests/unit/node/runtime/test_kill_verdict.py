@@ -101,6 +101,8 @@ class FakeNode:
     def observe(self, _: str, config: Config) -> Any:
         return resolve(self.remains.get(config["name"], STOPPED))
 
+    observe_unstarted = observe
+
     def kill(self, sid: str, config: Config) -> Any:
         self.log.append(f"kill {config['name']}")
         return self.observe(sid, config)
