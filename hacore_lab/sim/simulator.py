@@ -456,7 +456,7 @@ class Simulator(RequestHandler):
         key = PREREQUISITES_REPORT.key(node.name)
         if report != lrm.prerequisites or key in duties.status.obsolete_entries:
             lrm.prerequisites = report
-            self.commit(lrm, Transact({}, {key: dump(report)}))
+            self.commit(None, Transact({}, {key: dump(report)}))  # not by a step of its table
 
     def wake(self, process: SimProcess) -> None:
         """End a process's sleep after a random delay of up to 0.05 s."""

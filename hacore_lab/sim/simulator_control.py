@@ -69,7 +69,7 @@ class SimulatorControl(SimulatorCore, ABC):
         self.commit(None, Transact({}, {key: value}))
 
     def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
-        """Apply a transaction to the store. ``process`` is None for an operator's."""
+        """Apply a transaction to the store. ``process`` is None unless a daemon has requested it."""
         before = self.store.get(MANAGER_LOCK_KEY)
         answer = self.store.transact(request.checks, request.writes)
         if isinstance(answer, Committed):
