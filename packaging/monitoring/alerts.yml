@@ -90,7 +90,7 @@ groups:
           description: "Run: hacore status {{ $labels.service }}"
       - alert: HacoreStandbyUnknown
         expr: max by (job, service, node) (hacore_standby_state{state="unknown"}) == 1
-        for: 1h
+        for: 30m
         labels: {severity: info}
         annotations:
           summary: "It is unknown whether {{ $labels.node }} could start {{ $labels.service }}"
