@@ -12,6 +12,7 @@ from hacore.linux import process_search
 from hacore.services import proc
 from hacore.services.execution import OperationThread
 from hacore.services.service_processes import ServiceProcesses
+from hacore_lab.testing import ServiceBrokenError
 from tests.support.service_handle import fails
 from tests.support.waiting import wait_until
 from tests.system.services.proc_services import (
@@ -52,7 +53,11 @@ def test_state_is_clear_after_a_starter_was_killed(service: ProcService) -> None
 
     def settled() -> bool:
         there = find_pids(TOKEN, "cmdline")  # the launcher has it among its arguments too
-        return service.probe() == bool(there) and not there & find_pids("read -r", "cmdline")
+        try:
+            is_running = service.probe()
+        except ServiceBrokenError:  # the launcher has not noticed the end of its starter yet
+            return False
+        return is_running == bool(there) and not there & find_pids("read -r", "cmdline")
 
     before_s = time.monotonic()
     assert wait_for_exit(run_in_child(service.start)) == 0
