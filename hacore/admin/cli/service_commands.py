@@ -176,7 +176,8 @@ Examples:
   hacore add unit:mariadb --ip 192.0.2.8/24 \\
       --disk /dev/disk/by-label/db:/var/lib/mysql
   hacore add ip:web --ip 192.0.2.7/24
-  hacore add ocf:ip --set agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7
+  hacore add ocf:ip --set agent=heartbeat:IPaddr2 \\
+      --set parameters.ip=192.0.2.7
   hacore add group:shop --members unit:redis,proc:app \\
       --set app.command="exec ./app"
   hacore add vm:100 --node pve1 --stop-timeout 5min

@@ -195,7 +195,7 @@ class Starters(Struct, frozen=True):
         return Reason(Cause.OTHER, sid, f"only hacore may start it, but {'; '.join(self.found)}", advice=advice)
 
 
-class Loss(Enum):
+class ServiceLoss(Enum):
     """What a running service may lose."""
 
     HOLD = auto()
@@ -305,7 +305,7 @@ class ServiceDriver(ABC):
         """
         return self.observe(sid, config)
 
-    def record_loss(self, sid: str, config: Config, loss: Loss) -> None:  # noqa: B027 - optional
+    def record_loss(self, sid: str, config: Config, loss: ServiceLoss) -> None:  # noqa: B027 - optional
         """Note what the running service has lost, because its stop command may fail without that."""
 
 

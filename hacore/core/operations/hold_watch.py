@@ -16,7 +16,7 @@ from hacore.core.evidence.hold_rules import HoldVerdict, judge_hold
 from hacore.core.evidence.observations import Unknown
 from hacore.core.evidence.side_effects import Footprint
 from hacore.core.evidence.units import is_timer
-from hacore.core.operations.driver import Loss, Part, ServiceError
+from hacore.core.operations.driver import Part, ServiceError, ServiceLoss
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import HoldState
 
@@ -113,7 +113,7 @@ class HoldWatch:
         if len(parts) > 1:  # the footprint of a part also has what appeared during the starts of later ones
             parts = [part for part in parts if name in self._footprints[part.sid].appeared]
         if parts:
-            self._service.record_loss(parts[-1], Loss.HOLD)
+            self._service.record_loss(parts[-1], ServiceLoss.HOLD)
 
     def _write(self, part: Part, footprint: Footprint) -> None:
         if footprint != self._footprints[part.sid]:

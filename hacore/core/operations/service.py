@@ -35,12 +35,12 @@ from hacore.core.operations.driver import (
     Containment,
     Inspectable,
     Killable,
-    Loss,
     NotInstalledError,
     Packaged,
     Part,
     ServiceDriver,
     ServiceError,
+    ServiceLoss,
     Starters,
     StartRefusedError,
     as_service_error,
@@ -245,7 +245,7 @@ class Service:
         total_s = sum(own_s.values())
         return {part: timeout_s * (part_s / total_s if total_s else 1 / len(own_s)) for part, part_s in own_s.items()}
 
-    def record_loss(self, part: Part, loss: Loss) -> None:
+    def record_loss(self, part: Part, loss: ServiceLoss) -> None:
         """See :meth:`ServiceDriver.record_loss`."""
         with suppress(ServiceError, OSError):  # at worst, the stop fails and waits for an operator
             self._drivers[part.sid].record_loss(part.sid, part.config, loss)

@@ -29,7 +29,7 @@ from hacore.core.documents import checks
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Observations, PendingStart, Unknown, Unmonitored
 from hacore.core.evidence.verdicts import Context, Judgement, judge
-from hacore.core.operations.driver import Config, Loss, Part, ServiceError, StartRefusedError, split_config
+from hacore.core.operations.driver import Config, Part, ServiceError, ServiceLoss, StartRefusedError, split_config
 from hacore.core.operations.service import Service, require_end
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, WHOLE, Health, HoldState, Job, RunningAction, do_nothing
@@ -240,7 +240,7 @@ class PartMachine(StateMachine):
     def _act(self, action: Action) -> None:
         kind = "start" if action == protocol.START_PART else "stop"
         if kind == "stop" and self._has_lost_disk():
-            self.supervisor.service.record_loss(self.part, Loss.DISK)
+            self.supervisor.service.record_loss(self.part, ServiceLoss.DISK)
         self._note_action(kind)
         self._begin(kind, self.supervisor.actions[kind])
 

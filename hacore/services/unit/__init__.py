@@ -60,11 +60,11 @@ from hacore.core.operations.driver import (
     Details,
     Inspectable,
     Killable,
-    Loss,
     NoSuchServiceError,
     NotProvisionedError,
     Packaged,
     ServiceError,
+    ServiceLoss,
     Starters,
     Uses,
     observe_error,
@@ -281,9 +281,9 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         except (ServiceError, OSError) as problem:  # the unit runs as well without it
             self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": observe_error(sid, problem).text}))
 
-    def record_loss(self, sid: str, config: Config, loss: Loss) -> None:
+    def record_loss(self, sid: str, config: Config, loss: ServiceLoss) -> None:
         reader = self._open(sid, config)
-        reader.remember(reader.read(), record_lost_hold if loss is Loss.HOLD else record_lost_disk)
+        reader.remember(reader.read(), record_lost_hold if loss is ServiceLoss.HOLD else record_lost_disk)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Stop the units with systemd, and kill their remaining processes after the timeout."""

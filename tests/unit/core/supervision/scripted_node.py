@@ -12,7 +12,16 @@ from hacore.core.evidence.health import HealthTracker, Monitor
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Observations, PendingWrites, Report, Unknown
 from hacore.core.evidence.side_effects import Footprint
-from hacore.core.operations.driver import Claiming, Config, Lockable, Loss, Migratable, Part, ServiceError, Starters
+from hacore.core.operations.driver import (
+    Claiming,
+    Config,
+    Lockable,
+    Migratable,
+    Part,
+    ServiceError,
+    ServiceLoss,
+    Starters,
+)
 from hacore.core.operations.host import ServerPorts
 from hacore.core.protocol import requests
 from hacore.core.protocol.reasons import Reason
@@ -294,8 +303,8 @@ class ScriptedNode:
     def claim(self, sid: str, config: Config, _: Collection[str]) -> None:
         self._call("claim", sid, config)
 
-    def record_loss(self, sid: str, config: Config, loss: Loss) -> None:
-        self._call("excuse" if loss is Loss.HOLD else "lose disk of", sid, config)
+    def record_loss(self, sid: str, config: Config, loss: ServiceLoss) -> None:
+        self._call("excuse" if loss is ServiceLoss.HOLD else "lose disk of", sid, config)
 
     def find_lock(self, *_: object) -> Busy | None:
         return self.lock
