@@ -496,7 +496,7 @@ class RoundState(Struct, dict=True):
         if not self.status.left_running or self.facts[sid].is_registered:  # its registration shows where it may run
             return set()
         record = self.records.get(sid)
-        # The uses of a removed service are unknown. But one that comes back from a pause was managed beside it.
+        # The uses of a removed service are unknown. But one that comes back from a pause was managed at the same time.
         may_be_renamed = len({*self.facts[sid].wanted_uses}) > 1 and not (record and record.followed)
         return {node for node, sids in self.status.left_running.items() if may_be_renamed or sid in sids}
 

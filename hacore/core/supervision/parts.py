@@ -595,7 +595,7 @@ class Supervisor:
         for name, settings in self.list_checks().items():
             parts = [part for part in self.parts if name in {part.name, WHOLE}]
             if any(part.is_lost_address for part in (*parts, *parts[0].earlier)):
-                continue  # the check may need that address, so it begins anew
+                continue  # the check may need that address, so it begins again
             is_up = all(part.is_up for part in parts) and not self.is_ending
             restarted = [self.checked_part] if name == WHOLE and self.checked_part else parts
             is_left = not any(part.has_ended for part in restarted)
