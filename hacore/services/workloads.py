@@ -75,7 +75,9 @@ def _find_workload_cgroups(root: Path) -> Iterator[Path]:
 
 def name_workloads(groups: Collection[str]) -> set[str]:
     """Return the names under which an operator would declare the workloads. Those of users have no such name."""
-    containers = {it.id: it.names[0] for it in engines.list_containers()} if any(map(CONTAINER.search, groups)) else {}
+    containers: dict[str, str] = {}
+    if any(map(CONTAINER.search, groups)):
+        containers = {container.id: container.names[0] for container in engines.list_containers()}
     return _name_workloads(groups, containers)
 
 

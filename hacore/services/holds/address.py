@@ -18,4 +18,5 @@ class AddressKind(HoldKind):
 
 def list_addresses() -> dict[str, int]:
     """Return the static addresses that other networks can reach, each with the index of its interface."""
-    return {f"address:{it.ip}": it.interface for it in netlink.list_all_addresses() if it.is_static}
+    addresses = netlink.list_all_addresses()
+    return {f"address:{address.ip}": address.interface for address in addresses if address.is_static}

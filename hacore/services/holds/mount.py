@@ -23,7 +23,7 @@ from hacore.services.stable_names import find_device, find_path, name_disk, read
 from hacore.services.workloads import printable
 
 _BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
-"""How the agent Filesystem is told the id or label of a disk."""
+"""The forms in which the agent Filesystem takes the id or label of a disk."""
 _ON_FILE_SERVERS = "9p beegfs ceph cifs lustre nfs nfs4 smb3 virtiofs fuse.ceph-fuse fuse.glusterfs fuse.sshfs"
 NETWORK_FILESYSTEMS = frozenset(f"{_ON_FILE_SERVERS} gfs2 ocfs2".split())
 """The types that many nodes may mount at once. Other file systems of FUSE may be on a disk."""
