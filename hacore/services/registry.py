@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
 
 from hacore.core.documents.attachments import (
     ATTACHED_TYPES,
@@ -22,6 +21,7 @@ from hacore.core.operations.driver import (
     Replicated,
     ServiceDriver,
     ServiceError,
+    Uses,
     is_registered,
     split_config,
 )
@@ -105,35 +105,47 @@ def list_exclusive_uses(sid: str, config: Config) -> list[str]:
 
     Raises :class:`DriverUnavailableError`.
     """
-    uses = [sid]
-    with _unless_invalid():
-        for part in list_parts(sid, config):
-            if part.sid != sid:
-                uses.append(part.sid)
-            with _unless_invalid():  # an invalid part hides no other, because those before it are started all the same
-                uses += find_driver(part.sid).describe_uses(part.sid, part.config).exclusive
-    return uses
-
-
-@contextmanager
-def _unless_invalid() -> Iterator[None]:
-    """Suppress the error of an invalid configuration, but not that of a missing driver."""
     try:
-        yield
+        parts = list_parts(sid, config)
     except DriverUnavailableError:
         raise
     except ServiceError:
-        pass
+        return [sid]
+    return _join_uses(sid, parts, [_describe_uses(find_driver(part.sid), part) for part in parts])
+
+
+def _describe_uses(driver: type[ServiceDriver], part: Part) -> Uses:
+    """Return what the part manages; nothing if its configuration is invalid."""
+    try:
+        return driver.describe_uses(part.sid, part.config)
+    except DriverUnavailableError:
+        raise
+    except ServiceError:  # an invalid part hides no other, because those before it are started all the same
+        return Uses()
+
+
+def _join_uses(sid: str, parts: Sequence[Part], uses_of_parts: Sequence[Uses]) -> list[str]:
+    """Return the id of the service, and the ids and the exclusive uses of its parts."""
+    joined = [sid]
+    for part, uses in zip(parts, uses_of_parts, strict=True):
+        if part.sid != sid:
+            joined.append(part.sid)
+        joined += uses.exclusive
+    return joined
 
 
 def describe_service(sid: str, config: Config) -> ServiceDescription:
     """Return the driver's answers for the master. Accepts any id and configuration, and never raises."""
     try:
-        parts, uses = list_parts(sid, config), tuple(list_exclusive_uses(sid, config))
+        parts = list_parts(sid, config)
         drivers = [find_driver(part.sid) for part in parts]
-        instances = tuple(map(_name_instance, drivers, parts))
-        replicas = tuple(part.sid for it, part in zip(drivers, parts, strict=True) if issubclass(it, Replicated))
-        holds = tuple(name for part in parts for name in _list_holds(part))
+        uses_of_parts = [*map(_describe_uses, drivers, parts)]
+        uses = tuple(_join_uses(sid, parts, uses_of_parts))
+        instances = tuple(map(_name_instance, drivers, parts, uses_of_parts))
+        replicas = tuple(
+            part.sid for driver, part in zip(drivers, parts, strict=True) if issubclass(driver, Replicated)
+        )
+        holds = tuple(name for part_uses in uses_of_parts for name in part_uses.holds)
         if is_group(sid) or len(parts) > 1:
             return ServiceDescription(False, True, uses, instances, replicas=replicas, holds=holds)
         (driver,) = drivers
@@ -154,16 +166,8 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
         )
 
 
-def _list_holds(part: Part) -> Sequence[str]:
-    """Return what the type of the part manages; nothing if its configuration is invalid."""
-    with suppress(ServiceError):
-        return find_driver(part.sid).describe_uses(part.sid, part.config).holds
-    return ()
-
-
-def _name_instance(driver: type[ServiceDriver], part: Part) -> str:
+def _name_instance(driver: type[ServiceDriver], part: Part, uses: Uses) -> str:
     """Return what a probe searches for. Without exclusive uses, any setting may name the instance."""
     if not driver.is_identified_by_config:
         return part.sid
-    uses = list_exclusive_uses(part.sid, part.config)[1:]
-    return ", ".join(uses) or f"{part.sid} {json.dumps(split_config(part.config)[0], sort_keys=True)}"
+    return ", ".join(uses.exclusive) or f"{part.sid} {json.dumps(split_config(part.config)[0], sort_keys=True)}"

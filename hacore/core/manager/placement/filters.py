@@ -277,8 +277,9 @@ _NOWHERE = Occupancy()
 
 
 def _keep_lowest(nodes: frozenset[str], rate: Callable[[str], int]) -> frozenset[str]:
-    lowest = min(map(rate, nodes), default=0)
-    return frozenset(node for node in nodes if rate(node) == lowest)
+    ratings = {node: rate(node) for node in nodes}
+    lowest = min(ratings.values(), default=0)
+    return frozenset(node for node in nodes if ratings[node] == lowest)
 
 
 class Placement(Struct, dict=True):
