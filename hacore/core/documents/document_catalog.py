@@ -133,6 +133,7 @@ _STATUS_PARTS = (
     "obsolete_entries",
     "failed_starts",
     "left_running",
+    "declared_holds",
 )
 _LRM_PARTS = (
     "results/*",

@@ -185,6 +185,8 @@ _ISOLATION_POLICIES = {
 
 NOTHING = "nothing"
 """In ``holds``: the service calls an engine or ``mount``, but nothing is left of that after its stop."""
+STORAGE_HOLDS = ("mount:", "vg:", "pool:", "luks:")
+"""How the names of the holds begin that are storage."""
 _HOLD_PATTERN = re.compile(
     r"(?!.*,\w+:)"  # a list with commas would be one name, which no stop finds
     rf"({NOTHING}|container:[\w.-]+|guest:[^/]+|unit:[^/]+\.(service|scope)|mount:(/[^/]+)+|address:[0-9a-f.:]+"
@@ -435,6 +437,15 @@ class ObsoleteEntries(Struct, frozen=True):
     sids: list[str]
 
 
+class LeftService(Struct, frozen=True):
+    """A service that hacore has ceased to manage while it may have run on a node: see hacore.core.manager.removals."""
+
+    boot: int
+    """The revision of the node's machine at that time, which a boot changes."""
+    use_digests: list[str] | None
+    """Those of all that it may use; None if that is unknown. See hacore.core.documents.service_facts."""
+
+
 class Status(Struct, omit_defaults=True):
     """The manager status: everything that a new master needs to continue."""
 
@@ -476,9 +487,10 @@ class Status(Struct, omit_defaults=True):
     """By the key of the report."""
     failed_starts: dict[str, dict[str, Reason | None]] = {}
     """By service and node: why its last start there has failed. See hacore.core.manager.standbys."""
-    left_running: dict[str, dict[str, int]] = {}
-    """By node and service that hacore has ceased to manage while it may have run there: the revision of the node's
-    machine at that time, which a boot changes. See hacore.core.manager.removals."""
+    left_running: dict[str, dict[str, LeftService]] = {}
+    """By node and service."""
+    declared_holds: dict[str, list[str]] = {}
+    """By service with a record: its ``holds``. The master needs them when the service's configuration is gone."""
 
     def list_crashing(self) -> frozenset[str]:
         """The services that are in a crash loop."""

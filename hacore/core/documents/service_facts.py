@@ -6,14 +6,48 @@ Traces hide configurations, so a daemon must neither examine nor compare them. I
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from hashlib import sha256
 from typing import TypeAlias
 
-from hacore.core.documents.schema import ADMITTED, NOTHING, RESOURCES, admitted_of, resources_of, status_summary_of
+from hacore.core.documents.schema import (
+    ADMITTED,
+    NOTHING,
+    RESOURCES,
+    STORAGE_HOLDS,
+    admitted_of,
+    resources_of,
+    status_summary_of,
+)
 from hacore.core.protocol.requests import JSON, UNKNOWN_USE, ServiceDescription, ServiceFacts, Snapshot
 
 Describer: TypeAlias = Callable[[str, Mapping[str, JSON]], ServiceDescription]
 """Returns the driver's description of a service with a configuration."""
+
+_DIGEST_LENGTH = 4
+"""So short that a digest does not reveal a secret in its name. A collision only makes a new service wait."""
+_ANY_STORAGE = "storage"
+
+
+def digest_uses(names: Iterable[str]) -> set[str]:
+    """Return digests of uses and holds. Two services may use the same thing only if they have a digest in common."""
+    digests = set()
+    for name in names:
+        if name.startswith(STORAGE_HOLDS):  # a label, a UUID and a path may all name one disk
+            digests.add(_ANY_STORAGE)
+        elif name != NOTHING:
+            digests.add(sha256(name.encode(errors="replace")).hexdigest()[:_DIGEST_LENGTH])
+    return digests
+
+
+def _digest_descriptions(descriptions: Iterable[ServiceDescription]) -> tuple[str, ...] | None:
+    """Return :attr:`ServiceFacts.use_digests`."""
+    names = set[str]()
+    for description in descriptions:
+        if not description.is_complete:
+            return None
+        names.update(description.uses[1:], description.holds)
+    return tuple(sorted(digest_uses(names)))
 
 
 def get_facts_basis(snapshot: Snapshot) -> object:
@@ -32,8 +66,8 @@ def collect_named_facts(snapshot: Snapshot, describe: Describer) -> tuple[dict[s
     resources = resources_of(snapshot)
     admitted = admitted_of(snapshot)
     numbers: dict[str, int] = {}
-    managed = (resource for resource in resources.values() if resource.state != "ignored")
-    declared = {name for resource in managed for name in resource.holds} - {NOTHING}
+    managed = {sid: resource for sid, resource in resources.items() if resource.state != "ignored"}
+    declared = {name for resource in managed.values() for name in resource.holds} - {NOTHING}
 
     def number(sid: str, description: ServiceDescription) -> tuple[int, ...]:
         uses = description.uses
@@ -49,18 +83,23 @@ def collect_named_facts(snapshot: Snapshot, describe: Describer) -> tuple[dict[s
         wanted = describe(sid, config)
         is_changed = entry is not None and entry.config != config
         current = describe(sid, entry.config) if entry and is_changed else wanted
-        earlier = [use for old in entry.earlier_configs for use in number(sid, describe(sid, old))] if entry else []
+        former = [describe(sid, old) for old in entry.earlier_configs] if entry else []
+        earlier = [use for description in former for use in number(sid, description)]
+        wanted_uses = number(sid, wanted)
+        is_config_lost = wanted.is_identified_by_config and entry is None and sid not in resources
+        has_digests = not is_config_lost and (sid not in managed or len(wanted_uses) > 1)
         return ServiceFacts(
             can_migrate=wanted.can_migrate,
             is_identified_by_config=wanted.is_identified_by_config,
-            wanted_uses=number(sid, wanted),
-            admitted_uses=number(sid, current),
+            wanted_uses=wanted_uses,
+            admitted_uses=number(sid, current) if is_changed else wanted_uses,
             earlier_uses=tuple(earlier),
             is_changed=is_changed,
             is_proposed=entry is not None and bool(entry.proposal_id) and entry.proposed_config == config,
-            needs_search=not current.includes(wanted),
+            needs_search=is_changed and not current.includes(wanted),
             replicas=current.replicas,
             is_registered=wanted.is_registered,
+            use_digests=_digest_descriptions([wanted, current, *former]) if has_digests else None,
         )
 
     facts = {sid: collect(sid) for sid in sorted({*resources, *status_summary_of(snapshot).services})}

@@ -6,6 +6,7 @@ All readers leave them out, including the node itself, whose next report therefo
 
 The master does remember where a removed or unmanaged service was left running. No watchdog guards it, so the end of
 that node's lock shows nothing. A new service that may be the same waits for the node's answer, or for its power-off.
+To find those, the master keeps digests of what the service has used.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, COPIES_REPO
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
     UNREADABLE,
+    LeftService,
     ObsoleteEntries,
     drop_entries,
     get_service_id,
@@ -64,17 +66,28 @@ def note_left_running(round_state: RoundState, sid: str) -> None:
         return
     left = round_state.status.left_running
     boot = round_state.snapshot[machine_key(record.node)].revision
-    round_state.status.left_running = left | {record.node: left.get(record.node, {}) | {sid: boot}}
+    digests = round_state.find_use_digests(sid)
+    service = LeftService(boot, None if digests is None else sorted(digests))
+    round_state.status.left_running = left | {record.node: left.get(record.node, {}) | {sid: service}}
+
+
+def note_declared_holds(round_state: RoundState) -> None:
+    """Update ``Status.declared_holds``. A removed service keeps its entry for as long as its record."""
+    resources = round_state.resources
+    kept = {sid: names for sid, names in round_state.status.declared_holds.items() if sid not in resources}
+    declared = kept | {sid: resource.holds for sid, resource in resources.items() if resource.holds}
+    round_state.status.declared_holds = {sid: names for sid, names in declared.items() if sid in round_state.records}
 
 
 def forget_left_running(round_state: RoundState) -> None:
     """Forget the services that are managed again, or that have ended with their machine."""
     left = {}
-    for node, boots in round_state.status.left_running.items():
+    for node, services in round_state.status.left_running.items():
         if node in round_state.powered_off or node not in round_state.node_names:
             continue
         boot = round_state.snapshot[machine_key(node)].revision
-        if kept := {sid: boot for sid in boots if boots[sid] == boot and not _is_managed_again(round_state, sid)}:
+        of_this_boot = (sid for sid, service in services.items() if service.boot == boot)
+        if kept := {sid: services[sid] for sid in of_this_boot if not _is_managed_again(round_state, sid)}:
             left[node] = kept
     round_state.status.left_running = left
 

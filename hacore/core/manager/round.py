@@ -138,6 +138,7 @@ def run_round(round_state: RoundState) -> Decision:
         round_state.forget_failures()
         round_state.count_failing_checks()
     _update_records(round_state)
+    removals.note_declared_holds(round_state)
     removals.mark_obsolete_entries(round_state)
     _note_replicas(round_state)
     round_state.status.crash_loops = collect_crash_loops(round_state.status, round_state.resources, round_state.lrms)

@@ -27,6 +27,7 @@ from hacore.core.documents.schema import (
     Admitted,
     Command,
     Commands,
+    LeftService,
     LrmStatus,
     NodeFailure,
     Refusal,
@@ -41,6 +42,7 @@ from hacore.core.documents.schema import (
     settings_of,
     working_copy,
 )
+from hacore.core.documents.service_facts import digest_uses
 from hacore.core.documents.unowned import Unowned
 from hacore.core.manager import remedies
 from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
@@ -496,9 +498,24 @@ class RoundState(Struct, dict=True):
         if not self.status.left_running or self.facts[sid].is_registered:  # its registration shows where it may run
             return set()
         record = self.records.get(sid)
-        # The uses of a removed service are unknown. But one that comes back from a pause was managed at the same time.
+        # A service that comes back from a pause was managed at the same time as the others.
         may_be_renamed = len({*self.facts[sid].wanted_uses}) > 1 and not (record and record.followed)
-        return {node for node, sids in self.status.left_running.items() if may_be_renamed or sid in sids}
+        digests = self.find_use_digests(sid)
+
+        def may_be_same(left: LeftService) -> bool:
+            return digests is None or left.use_digests is None or not digests.isdisjoint(left.use_digests)
+
+        return {
+            node
+            for node, services in self.status.left_running.items()
+            if sid in services or (may_be_renamed and any(map(may_be_same, services.values())))
+        }
+
+    def find_use_digests(self, sid: str) -> set[str] | None:
+        """Return the digests of the service's id, uses and declared holds; None if it may use anything."""
+        of_config = self.facts[sid].use_digests
+        holds = self.resources[sid].holds if sid in self.resources else self.status.declared_holds.get(sid, ())
+        return None if of_config is None else digest_uses([sid, *holds]).union(of_config)
 
     def find_ended_nodes(self) -> frozenset[str]:
         """The lost nodes whose guarded services have ended. Another lost node may still run a removed service."""

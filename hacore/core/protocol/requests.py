@@ -445,7 +445,7 @@ class HoldState(StrEnum):
     ENDED = "ended"
     """It was seen, so the service has failed."""
     INTERMITTENT = "intermittent"
-    """The service has a timer, so the hold need not be active."""
+    """It need not be active, because it is a one-shot container that has finished, or may belong to a timer's job."""
     UNKNOWN = "unknown"
 
     @classmethod
@@ -801,6 +801,9 @@ class ServiceFacts(Immutable, array_like=True):
     replicas: tuple[str, ...] = ()
     """The replicated data of the admitted configuration."""
     is_registered: bool = False
+    use_digests: tuple[str, ...] | None = None
+    """Those of what its configurations use besides its id, valid in any answer. None if it may use anything, and for a
+    managed service without such uses, which the master compares only by its id."""
 
     @property
     def held_uses(self) -> tuple[int, ...]:

@@ -1,5 +1,7 @@
 """A service that hacore has left running on a node is not started elsewhere while that node is cut off."""
 
+from collections.abc import Sequence
+
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
@@ -10,10 +12,10 @@ SID = "disk:old"
 CONFIG = {"device": "data"}
 
 
-def leave_running(how: str = "removed") -> SimulatedCluster:
+def leave_running(how: str = "removed", holds: Sequence[str] = ()) -> SimulatedCluster:
     """Return a cluster whose node n3 runs SID without a watchdog, and is cut off."""
     cluster = SimulatedCluster("ct:1")
-    cluster.configure(SID, Resource("n3", config=CONFIG))
+    cluster.configure(SID, Resource("n3", config=CONFIG, holds=[*holds]))
     cluster.wait_for_running(SID)
     cluster.configure(SID, None if how == "removed" else Resource("n3", "ignored", config=CONFIG))
     cluster.wait_for_release("n3", 600)
@@ -52,6 +54,22 @@ def test_start_follows_the_answer_of_the_node() -> None:
 
 def test_service_that_uses_nothing_else_does_not_wait() -> None:
     leave_running().add("ct:2")
+
+
+@pytest.mark.parametrize("how", ["removed", "unmanaged"])
+def test_service_that_uses_other_things_does_not_wait(how: str) -> None:
+    cluster = leave_running(how, ["container:shop"])
+    cluster.configure("disk:other", Resource("n1", config={"device": "other"}, holds=["container:wiki"]))
+    cluster.wait_for_start("disk:other", "n1")
+
+
+@pytest.mark.parametrize(("old", "new"), [("container:shop", "container:shop"), ("mount:/srv", "vg:data")])
+def test_service_waits_if_it_may_hold_what_the_removed_one_has_declared(old: str, new: str) -> None:
+    cluster = leave_running(holds=[old])
+    cluster.configure("ct:2", Resource("n1", holds=[new]))
+    cluster.wait_for_state("ct:2", "new")
+    cluster.assert_state(30, "ct:2", "new")
+    assert SID not in cluster.status["declared_holds"]
 
 
 def test_boot_ends_the_wait() -> None:

@@ -4,7 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.core.documents.schema import RESOURCES, Resource, dump
+from hacore.core.documents.service_facts import collect_facts
 from hacore.core.operations.driver import Config
+from hacore.core.protocol.requests import Document, Snapshot
 from hacore.services.disk import DiskDriver
 from hacore.services.registry import describe_service, list_exclusive_uses
 from tests.support.service_handle import fails
@@ -106,3 +109,23 @@ def test_disk_uses_what_its_agents_use(disk: str, agents: dict[str, Config]) -> 
 def test_malformed_disk_is_refused(disk: str) -> None:
     with fails("'disk' must be DEVICE:/DIRECTORY"):
         DiskDriver.validate("disk:a", {"disk": disk})
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "may_be_same"),
+    [
+        (("unit:web", {"+ip": ["10.0.0.5/24"]}), ("unit:db", {"+ip": ["10.0.0.6/24"], "+disk": ["zfs:db"]}), False),
+        (("unit:web", {"+ip": ["10.0.0.5/24"]}), ("ip:front", {"ip": "10.0.0.5/16"}), True),
+        (("unit:web", {}), ("group:shop", {"members": ["unit:web"]}), True),
+        (("disk:a", {"disk": "LABEL=data:/a"}), ("disk:b", {"disk": "/dev/vg/data:/b"}), True),
+    ],
+)
+def test_digests_show_which_services_may_use_the_same(
+    first: tuple[str, Config], second: tuple[str, Config], may_be_same: bool
+) -> None:
+    resources = {sid: Resource("n1", config={**config}) for sid, config in (first, second)}
+    snapshot = Snapshot({RESOURCES: Document(dump(resources), 1)}, 1)
+    left, new = (facts.use_digests for facts in collect_facts(snapshot, describe_service).values())
+    assert left
+    assert new
+    assert bool({*left} & {*new}) == may_be_same
