@@ -46,6 +46,7 @@ _UNMONITORED = {
     "error": "it needs an operator",
     "monitor fails": "its node cannot determine whether it runs",
     "no process": "it has no process, health check or active hold",
+    "member without process": "a member has no process, health check or active hold",
 }
 
 

@@ -16,7 +16,16 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.codes import Condition, Remedy, WarningCode, advise_command, join_remedies, join_texts
 from hacore.admin.explain.document_repair import advise_repair
-from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNMONITORED, UNOBSERVED, WAITING, is_unmonitored
+from hacore.core.documents.checks import (
+    FAILED,
+    STOPPING,
+    STUCK,
+    UNMONITORED,
+    UNOBSERVED,
+    WAITING,
+    has_unmonitored_part,
+    is_unmonitored,
+)
 from hacore.core.documents.node_reports import (
     BOOT_STARTERS_REPORT,
     COPIES_REPORT,
@@ -202,7 +211,8 @@ class ServiceStatus(Struct, frozen=True):
     health_reason: str | None
     unmonitored: str | None
     """Why a failure would not be noticed now: ``ignored``, ``disarmed``, ``frozen``, ``error``, ``monitor fails``,
-    or ``no process`` if the service or a part has no process, health check or active hold."""
+    ``no process`` if the service has no process, health check or active hold, or ``member without process`` if that
+    is true of only some of its members."""
     followed: bool
     """Whether a new service was moved to its node without hacore."""
     restart: Literal["needed", "requested"] | None
@@ -884,6 +894,7 @@ def _explain_unmonitored(
         "error": record.state in {"error", UNREADABLE},
         "monitor fails": (record.state, outcome) == ("started", "unknown"),
         "no process": record.state == "started" and is_unmonitored(parts),
+        "member without process": record.state == "started" and has_unmonitored_part(parts),
     }
     return next((reason for reason, applies in reasons.items() if applies), None)
 

@@ -539,6 +539,12 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Condi
             f"{sid} is not monitored, because it has no process",
             f"run `hacore set {sid} --health-command COMMAND`, or declare what it starts with --holds",
         )
+    elif members := [member.id for member in service.members if member.state == UNMONITORED]:
+        yield WarningCode.NOT_MONITORED(
+            sid,
+            f"a failure of {join_names(members)} in {sid} would not be noticed, because no process shows it",
+            f"run `hacore set {sid} --health-command COMMAND`, or declare what it starts with --holds",
+        )
 
 
 def check_side_effects(view: ClusterView) -> Conditions:

@@ -38,7 +38,7 @@ class ServiceState(StrEnum):
     RUNNING = auto()
     """Its node has seen it run lately, and its health check does not object."""
     UNMONITORED = auto()
-    """It was started, but it or a member shows no life: it has no process, health check or active hold."""
+    """It was started, but shows no life: it has no process, health check or active hold."""
     STARTING = auto()
     """It is being started, or has not passed its first health check yet."""
     STOPPING = auto()

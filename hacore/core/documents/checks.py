@@ -13,14 +13,15 @@ from msgspec import Struct
 from hacore.core.documents.schema import Resource
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import MAX_VALUE
-from hacore.core.protocol.requests import Health
+from hacore.core.protocol.requests import WHOLE, Health
 
 STARTING = "starting"
 HEALTHY = "healthy"
 UNHEALTHY = "unhealthy"
 UNKNOWN = "unknown"
 UNMONITORED = "unmonitored"
-"""The state of a part that runs without a process, a check or active holds."""
+"""The state of a part that runs without a process, a check or active holds. A group has it, too, if no other
+part shows that the group works."""
 # The states of a part that is not known to work: it waits for its start, has failed, is being stopped, cannot be
 # stopped, or its monitor has no answer.
 WAITING = "waiting"
@@ -102,6 +103,11 @@ def is_ready(health: Mapping[str, Health]) -> bool:
 
 
 def is_unmonitored(health: Mapping[str, Health]) -> bool:
+    """Whether a service has no evidence of life at all."""
+    return WHOLE in health and health[WHOLE].state == UNMONITORED
+
+
+def has_unmonitored_part(health: Mapping[str, Health]) -> bool:
     """Whether the failure of some part of a service would not be noticed."""
     return any(part.state == UNMONITORED for part in health.values())
 

@@ -19,6 +19,7 @@ from typing import TypeVar, cast
 
 from msgspec.structs import replace
 
+from hacore.core.documents.schema import STORAGE_HOLDS
 from hacore.core.evidence.observations import Observations, PendingStart, Report, Unknown
 from hacore.core.evidence.verdicts import (
     NO,
@@ -38,6 +39,7 @@ from hacore.core.operations.driver import (
     NotInstalledError,
     Packaged,
     Part,
+    Replicated,
     ServiceDriver,
     ServiceError,
     ServiceLoss,
@@ -106,6 +108,14 @@ class Service:
     def is_restorable(self, part: Part) -> bool:
         """See :attr:`ServiceDriver.is_restorable`."""
         return self._drivers[part.sid].is_restorable
+
+    def is_passive(self, part: Part) -> bool:
+        """Whether the part is an address or storage, which stays active after the end of the program that uses it."""
+        driver = self._drivers[part.sid]
+        holds: Sequence[str] = ()
+        with suppress(ServiceError):  # with an invalid configuration, the part does not run
+            holds = driver.describe_uses(part.sid, part.config).holds
+        return isinstance(driver, Replicated) or any(name.startswith(("address:", *STORAGE_HOLDS)) for name in holds)
 
     def select(self, capability: Callable[..., D]) -> Iterator[tuple[D, Part]]:
         """Yield the parts whose drivers are instances of the class ``capability``."""

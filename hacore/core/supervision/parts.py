@@ -445,7 +445,7 @@ class Supervisor:
     @property
     def has_active_holds(self) -> bool:
         """Whether the declared holds show that the service works, even without a process."""
-        return {*self.hold_states} == {HoldState.ACTIVE}
+        return {*self.hold_states} - {HoldState.INTERMITTENT} == {HoldState.ACTIVE}
 
     @property
     def is_repairable(self) -> bool:
@@ -613,7 +613,15 @@ class Supervisor:
                 states.setdefault(part.name, Health(checks.UNMONITORED))
             if (action := part.slow_action) and part.name in states:
                 states[part.name] = replace(states[part.name], action=action)
+        if checks.has_unmonitored_part(states) and not any(self._can_show_life(part, states) for part in self.parts):
+            states.setdefault(WHOLE, Health(checks.UNMONITORED))
         return states
+
+    def _can_show_life(self, part: PartMachine, states: Mapping[str, Health]) -> bool:
+        """Whether the part's monitor or health check is evidence that the service works."""
+        if health := states.get(part.name):
+            return health.state != checks.UNMONITORED
+        return not self.service.is_passive(part.part)
 
 
 def select_settings(part: Part) -> tuple[str, Config]:

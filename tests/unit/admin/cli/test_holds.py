@@ -20,7 +20,7 @@ from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import WHOLE, Health, HoldsReport, HoldState, do_nothing
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.services.engines import ListedContainer
-from tests.support.condition_examples import with_health
+from tests.support.condition_examples import with_health, with_members
 from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_report, resource
 from tests.unit.admin.cli.transcript import compare_with_golden
@@ -341,3 +341,14 @@ def test_service_without_evidence_of_life_is_not_called_running(cluster: FakeClu
     assert judge_for_plugin(status, WEB)[0] == "WARNING"
     assert "running" not in explain(view, ClusterHistory(), WEB).text
     assert ("hacore_service_running", [WEB], 0) in list_state_samples(view)
+
+
+def test_group_runs_although_one_member_has_no_evidence_of_life() -> None:
+    view = with_members(lrm={"health": {"1": {"proc:a": {"state": UNMONITORED}}}}).build_view()
+    status = build_status(view)
+    assert status.service_states[WEB] is ServiceState.RUNNING
+    assert [member.state for member in status.services[WEB].members] == [UNMONITORED, "running"]
+    assert judge_for_plugin(status, WEB)[0] == "OK"
+    samples = [*list_state_samples(view)]
+    assert ("hacore_service_running", [WEB], 1) in samples
+    assert ("hacore_service_monitored", [WEB], 0) in samples

@@ -21,6 +21,7 @@ from hacore.core.operations.driver import (
     ServiceError,
     ServiceLoss,
     Starters,
+    Uses,
 )
 from hacore.core.operations.host import ServerPorts
 from hacore.core.protocol import requests
@@ -308,6 +309,9 @@ class ScriptedNode:
 
     def find_lock(self, *_: object) -> Busy | None:
         return self.lock
+
+    def describe_uses(self, _: str, config: Config, /) -> Uses:
+        return Uses(holds=config.get("holds", ()))
 
     def check_starters(self, *_: object) -> Starters:
         return Starters(())

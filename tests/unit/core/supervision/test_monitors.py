@@ -3,6 +3,7 @@
 import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.checks import is_unmonitored
 from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Report, Unmonitored
 from hacore.core.protocol.reasons import Cause, Reason
@@ -202,6 +203,27 @@ def test_part_without_a_process_is_unmonitored_unless_it_is_checked(
 ) -> None:
     shop.shown["db"] = [*RUNS, Unmonitored()]
     assert (shop.answer("watch", checks=checks), shop.states) == ("success", states)
+
+
+@pytest.mark.parametrize(
+    ("holds", "checks", "has_life"),
+    [
+        ([], {}, True),
+        (["container:web"], {}, True),
+        (["address:10.0.0.5"], {}, False),
+        (["vg:data", "mount:/srv"], {}, False),
+        (["address:10.0.0.5"], {"other": CHECK}, True),
+    ],
+)
+def test_group_is_unmonitored_only_if_no_member_shows_life(
+    holds: list[str], checks: dict[str, object], has_life: bool
+) -> None:
+    node = ScriptedNode("oneshot", "other")
+    node.config["other"] = {"holds": holds}
+    node.launch(checks=checks)
+    node.shown["oneshot"] = [*RUNS, Unmonitored()]
+    health = node.run("watch", checks=checks).health
+    assert (health["ocf:oneshot"].state, is_unmonitored(health)) == ("unmonitored", not has_life)
 
 
 # ----------------------------------------------------------------------------------------------------- health checks
