@@ -11,6 +11,7 @@ import shutil
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
+from enum import Enum, auto
 from pathlib import Path
 
 from msgspec import Struct
@@ -18,6 +19,7 @@ from msgspec import Struct
 from hacore.core.documents.node_reports import Autostart
 from hacore.core.operations.driver import ServiceError, Starters
 from hacore.linux import process_search, procfs
+from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import read_head
 from hacore.linux.tasks import share_calls
 from hacore.services import quadlets
@@ -35,14 +37,26 @@ _TEMPLATE = (
     "{{.Id}} {{.Name}} {{.HostConfig.RestartPolicy.Name}} {{.State.Running}} "
     "{{.State.Status}} {{.State.ExitCode}} {{json .State.StartedAt}} {{if .HostConfig.PortBindings}}ports{{end}} "
     '{{with .Config.Labels}}{{index . "com.docker.compose.oneoff" | printf "%.4v"}}{{end}} '
+    '{{with .Config.Labels}}{{if index . "com.docker.compose.container-number"}}numbered{{end}}{{end}} '
     '{{with .Config.Labels}}{{index . "com.docker.compose.project"}}{{end}} '
     '{{with .Config.Labels}}{{index . "PODMAN_SYSTEMD_UNIT"}}{{end}}'
 )
 _LINE = re.compile(
     r"(?m)^(?P<id>\w+) /?(?P<name>\S+) (?P<policy>\S*) (?P<running>\w+) "
-    r'(?P<status>\w+) (?P<code>-?\d+) "(?P<started>\S+)" (?P<ports>\w*) (?P<one_off>\S*) (?P<project>[\w.-]*)'
-    r"(?: (?P<unit>\S+\.service)$)?"
+    r'(?P<status>\w+) (?P<code>-?\d+) "(?P<started>\S+)" (?P<ports>\w*) (?P<one_off>\S*) '
+    r"(?P<numbered>\w*) (?P<project>[\w.-]*)(?: (?P<unit>\S+\.service)$)?"
 )
+
+
+class ContainerEnd(Enum):
+    """How a container has ended, by the events of its engine."""
+
+    SUCCEEDED = auto()
+    """It has exited with 0 by itself."""
+    STOPPED = auto()
+    """Its engine was asked to stop it, or to send it a signal."""
+    OTHER = auto()
+    """It has failed, or the engine has no record."""
 
 
 class ListedContainer(Struct, frozen=True):
@@ -62,7 +76,7 @@ class ListedContainer(Struct, frozen=True):
     has_ports: bool = False
     """Whether it publishes a port."""
     is_one_off: bool = False
-    """Whether `compose run` has created it."""
+    """Whether anything but `compose up` has created it, such as `compose run`."""
     unit: str = ""
     """The unit that has created it, according to Podman."""
 
@@ -127,9 +141,32 @@ def _parse_container(engine: str, line: re.Match[str]) -> ListedContainer:
         started_at_s=datetime.fromisoformat(line["started"]).timestamp(),
         exit_code=int(line["code"]),
         has_ports=bool(line["ports"]),
-        is_one_off=line["one_off"] == "True",
+        # Compose labels the images that it builds with their project, and each container inherits that label.
+        is_one_off=line["one_off"] == "True" or not line["numbered"],
         unit=line["unit"] or "",
     )
+
+
+def find_end(container: ListedContainer) -> ContainerEnd:
+    """Return how a container has ended since its start. That also works after its removal, as with ``--rm``."""
+    command = [container.engine, "events", f"--filter=container={container.id}", f"--since={container.started_at_s:f}"]
+    if container.engine == "docker":
+        command += [f"--until={time_of_day_s():f}", '--format={{.Action}} {{index .Actor.Attributes "exitCode"}}']
+    elif _is_stopped_by_user(container):
+        return ContainerEnd.STOPPED
+    else:
+        command += ["--stream=false", "--format={{.Status}} {{.ContainerExitCode}}"]
+    events = _read_output(command)
+    if re.search(r"(?m)^(kill|stop) ", events):
+        return ContainerEnd.STOPPED
+    exit_codes = re.findall(r"(?m)^died? (\S+)$", events)
+    return ContainerEnd.SUCCEEDED if exit_codes[-1:] == ["0"] else ContainerEnd.OTHER
+
+
+def _is_stopped_by_user(container: ListedContainer) -> bool:
+    """Whether Podman has marked the container. The events of `podman stop` may show only the exit."""
+    command = ["podman", "container", "inspect", "--format={{.State.StoppedByUser}}", container.id]
+    return _read_output(command).strip() == "true"
 
 
 def run_stop_command(name: str, command: Sequence[str]) -> None:

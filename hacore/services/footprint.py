@@ -76,7 +76,7 @@ class LocalSideEffects(SideEffectHost):
         with as_service_error(_SUBJECT):
             return [name for name in names if holds.get_kind(name).is_shareable(name)]
 
-    def observe_activity(self, name: str, seen: Collection[str], since_s: float) -> Activity | Unknown:
+    def observe_activity(self, name: str, seen: Collection[str] | None, since_s: float) -> Activity | Unknown:
         with as_service_error(name):
             return holds.get_kind(name).observe_activity(name, seen, since_s)
 

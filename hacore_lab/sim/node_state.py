@@ -65,7 +65,7 @@ class SideEffects(SideEffectHost):
     def list_shareable(self, names: Collection[str]) -> list[str]:
         return []
 
-    def observe_activity(self, name: str, seen: Collection[str], since_s: float) -> Activity | Unknown:
+    def observe_activity(self, name: str, seen: Collection[str] | None, since_s: float) -> Activity | Unknown:
         if self.is_engine_silent:
             return Unknown("its engine does not answer")
         if name in self.present:

@@ -49,7 +49,7 @@ class SideEffectHost(ABC):
         """Return those of the holds that are active here, and that many nodes may have, as a network file system."""
 
     @abstractmethod
-    def observe_activity(self, name: str, seen: Collection[str], since_s: float) -> Activity | Unknown:
+    def observe_activity(self, name: str, seen: Collection[str] | None, since_s: float) -> Activity | Unknown:
         """Return what is active of a hold whose service was started at ``since_s``, and has had the pieces ``seen``."""
 
     @abstractmethod

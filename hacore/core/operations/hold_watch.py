@@ -50,12 +50,11 @@ class HoldWatch:
     def examine(self, proposed: Collection[str] = ()) -> HoldFindings:
         """Observe the holds, and record those that are seen. A ``proposed`` one is only observed."""
         declared = self._service.footprints.declared
-        if (declared or proposed) and self._has_timer():
-            return HoldFindings(dict.fromkeys([*declared, *proposed], HoldState.INTERMITTENT))
         owners = self._list_managed_containers()
         footprint = self._footprints[self._last.sid]
         since_s = self._find_start_s()
-        verdicts = {name: self._judge(name, footprint.seen.get(name), since_s) for name in [*declared, *owners]}
+        verdicts = {name: self._judge(name, footprint.seen.get(name), since_s) for name in declared}
+        verdicts |= {name: self._observe(name, footprint.seen.get(name), since_s) for name in owners}
         seen = {name: verdict.seen for name, verdict in verdicts.items() if verdict.seen is not None}
         self._write(self._last, replace(footprint, seen=seen))
         states = {name: self._judge(name, None, inf).state for name in proposed}
@@ -71,16 +70,48 @@ class HoldWatch:
         return findings
 
     def _judge(self, name: str, seen: tuple[str, ...] | None, since_s: float) -> HoldVerdict:
+        if jobs := self._list_timer_jobs():
+            return self._judge_between_runs(name, seen, jobs)
+        return self._observe(name, seen, since_s)
+
+    def _judge_between_runs(self, name: str, seen: tuple[str, ...] | None, jobs: Collection[str]) -> HoldVerdict:
+        """Judge a hold of a service with timers, whose ``jobs`` may create holds of their own, and pause the others.
+
+        A hold must last only if it is active at the first probe during which no job runs.
+        """
+        skipped = HoldVerdict(HoldState.INTERMITTENT, seen)
+        if seen == ():
+            return skipped
+        unchanged = HoldVerdict(HoldState.ACTIVE, seen)
+        if seen and self._observe(name, seen, inf) == unchanged:
+            return unchanged
+        if self._may_any_run(jobs):
+            return skipped
+        verdict = self._observe(name, seen, inf)
+        if self._may_any_run(jobs):
+            return skipped
+        return HoldVerdict(HoldState.INTERMITTENT, ()) if verdict.state is HoldState.MISSING else verdict
+
+    def _observe(self, name: str, seen: tuple[str, ...] | None, since_s: float) -> HoldVerdict:
         try:
-            return judge_hold(name, seen, self._machine.observe_activity(name, seen or (), since_s))
+            return judge_hold(name, seen, self._machine.observe_activity(name, seen, since_s))
         except ServiceError as problem:
             return judge_hold(name, seen, Unknown(str(problem)))
 
-    def _has_timer(self) -> bool:
-        """Whether a part is a timer, whose job has its holds only while it runs."""
-        host = self._service.host
-        uses = (use for part in self._service.parts for use in host.list_exclusive_uses(part.sid, part.config))
-        return any(map(is_timer, uses))
+    def _list_timer_jobs(self) -> list[str]:
+        """Return the jobs of the parts that are timers, as holds."""
+        jobs = []
+        for part in self._service.parts:
+            uses = self._service.host.list_exclusive_uses(part.sid, part.config)
+            if any(map(is_timer, uses)):
+                jobs += [f"unit:{use}" for use in uses if use.endswith(".service")]
+        return jobs
+
+    def _may_any_run(self, jobs: Collection[str]) -> bool:
+        try:
+            return bool(self._machine.find_held(jobs))
+        except ServiceError:
+            return True
 
     def _list_managed_containers(self) -> dict[str, Part]:
         """Return the containers and projects that the types of the parts manage, each with its part."""

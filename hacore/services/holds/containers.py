@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
+
+from msgspec.structs import replace
 
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.operations.driver import Starters
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.services import engines
-from hacore.services.engines import ListedContainer
+from hacore.services.engines import ContainerEnd, ListedContainer
 from hacore.services.holds.kind import HoldKind, select_present
 from hacore.services.workloads import (
     CONTAINER,
@@ -31,6 +33,8 @@ class ContainerKind(HoldKind):
     def __init__(self) -> None:
         self._known: Mapping[str, ListedContainer] = {}
         """By id: the last answers of the engines. Threads replace this as a whole."""
+        self._watched: dict[str, Mapping[str, ListedContainer]] = {}
+        """By hold and id: what the last probe of its service has seen. That may be renamed or removed since."""
 
     def find_active(self, names: Collection[str]) -> Mapping[str, Leftover | Unknown]:
         ids = _list_running_ids()
@@ -39,6 +43,8 @@ class ContainerKind(HoldKind):
         for container in containers:
             if container.is_running or container.id in ids:
                 present.update(container.names)
+                # After `docker rename`, the stop command misses the container, and a start would create a second one.
+                present.update(name for name in names if container.id in self._watched.get(name, ()))
         held = select_present(names, present)
         # Only its engine has the name of a container, so one that runs without its engine may be any.
         if ids - {container.id for container in containers}:
@@ -51,20 +57,30 @@ class ContainerKind(HoldKind):
             self._ask_engines(running)
         return any(container.id in running for container in self._list_known(name))
 
-    def observe_activity(self, name: str, seen: Collection[str], since_s: float, /) -> Activity | Unknown:
+    def observe_activity(self, name: str, seen: Collection[str] | None, since_s: float, /) -> Activity | Unknown:
         running = list_running_containers()
         members = self._list_members(name)
-        active = [_name_piece(container) for container in members if container.id in running]
-        is_complete = running <= self._known.keys() and not any(container.is_new for container in members)
-        if seen and is_complete and {*seen} <= {*active}:
-            return Activity(tuple(active))
+        activity = _describe_activity(members, running, since_s)
+        is_current = running <= self._known.keys() and all(old.id in running for old in members if old.is_running)
+        if is_current and _is_steady(activity, seen):
+            self._watch(name, members, activity.active)
+            return activity
         answered = self._ask_engines(running)
-        activity = _describe_activity(self._list_members(name), running, since_s)
-        for piece in sorted({*seen}.difference(activity.active)):
-            engine = piece.partition("/")[0]
-            if engine not in answered:
-                return Unknown(f"{engine} does not answer", "start it")
-        return activity if seen or activity.active or running <= self._known.keys() else _UNNAMED
+        members = self._list_members(name)
+        activity = _describe_activity(members, running, since_s)
+        ended = {*(seen or ())}.difference(activity.active)
+        if silent := {piece.partition("/")[0] for piece in ended}.difference(answered):
+            return Unknown(f"{min(silent)} does not answer", "start it")
+        if not (seen or activity.active or running <= self._known.keys()):
+            return _UNNAMED
+        if seen is None:  # a one-shot container may have ended before the first probe
+            ended = {_name_piece(member) for member in members if _has_begun(member, since_s)} & {*activity.completed}
+        earlier = [old for old in self._watched.get(name, {}).values() if _name_piece(old) in ended]
+        self._watch(name, [*earlier, *members], {*activity.active, *ended})
+        return _add_ends(activity, (old for old in self._watched[name].values() if _name_piece(old) in ended))
+
+    def _watch(self, name: str, containers: Iterable[ListedContainer], pieces: Collection[str]) -> None:
+        self._watched[name] = {container.id: container for container in containers if _name_piece(container) in pieces}
 
     def stop_copy(self, name: str) -> None:
         for container in engines.list_containers():
@@ -84,12 +100,22 @@ class ContainerKind(HoldKind):
         return [container for container in self._known.values() if name in container.names]
 
     def _list_members(self, name: str) -> list[ListedContainer]:
-        """Return the containers that must keep running. Those of `compose run` count only by their own names."""
-        known = self._list_known(name)
-        return [container for container in known if not container.is_one_off or name == f"container:{container.name}"]
+        """Return the containers that must keep running. A renamed one keeps the name under which it was seen."""
+        known = self._known
+        members = {container.id: container for container in self._list_known(name) if _is_member(container, name)}
+        for watched in self._watched.get(name, {}).values():
+            if watched.id in known:
+                members[watched.id] = replace(known[watched.id], name=watched.name)
+        return [*members.values()]
 
     def check_starters(self, names: Collection[str], /) -> Starters:
         return engines.check_starters(names)
+
+
+def _is_member(container: ListedContainer, name: str) -> bool:
+    """Whether a container that has this name must keep running. A one-off container is no member of its project."""
+    is_only_by_project = name == f"container:{container.project}" and container.project != container.name
+    return not (container.is_one_off and is_only_by_project)
 
 
 def _name_piece(container: ListedContainer) -> str:
@@ -99,8 +125,6 @@ def _name_piece(container: ListedContainer) -> str:
 
 def _describe_activity(members: Collection[ListedContainer], running: Collection[str], since_s: float) -> Activity:
     """Return the activity of containers that their engines have just listed, or that the kernel shows."""
-    now_at_s = time_of_day_s()
-    since_at_s = now_at_s - (now_s() - since_s)
     active = []
     completed = []
     crashed = []
@@ -111,10 +135,34 @@ def _describe_activity(members: Collection[ListedContainer], running: Collection
             continue
         elif container.exit_code == 0 and not container.has_ports:
             completed.append(_name_piece(container))
-        elif since_at_s <= container.started_at_s <= now_at_s:  # an older one may no longer be in the Compose file
+        elif _has_begun(container, since_s):  # an older one may no longer be in the Compose file
             crashed.append(_name_piece(container))
     is_pending = any(container.is_new for container in members)
     return Activity(tuple(active), tuple(completed), tuple(crashed), is_pending)
+
+
+def _has_begun(container: ListedContainer, since_s: float) -> bool:
+    """Whether the container was started after this time of the node's clock."""
+    now_at_s = time_of_day_s()
+    return now_at_s - (now_s() - since_s) <= container.started_at_s <= now_at_s
+
+
+def _is_steady(activity: Activity, seen: Collection[str] | None) -> bool:
+    """Whether all pieces run that were seen, and no other has crashed or is about to begin."""
+    return seen is not None and {*seen} <= {*activity.active} and not (activity.crashed or activity.is_pending)
+
+
+def _add_ends(activity: Activity, ended: Iterable[ListedContainer]) -> Activity:
+    """Add what the events of the engines show about containers that have just ended."""
+    finished = []
+    crashed = [*activity.crashed]
+    for container in ended:
+        end = engines.find_end(container)
+        if end is ContainerEnd.STOPPED:  # many servers then exit with 0
+            crashed.append(_name_piece(container))
+        elif end is ContainerEnd.SUCCEEDED and not container.has_ports:
+            finished.append(_name_piece(container))
+    return replace(activity, finished=tuple(finished), crashed=tuple(crashed))
 
 
 def _list_running_ids() -> set[str]:

@@ -25,10 +25,10 @@ class HoldKind(ABC):
         """Whether a cheap look shows the hold. Each search for second copies asks that, so it should run no program."""
         return isinstance(self.find_active([name]).get(name), Leftover)
 
-    def observe_activity(self, name: str, _seen: Collection[str], _since_s: float, /) -> Activity | Unknown:
+    def observe_activity(self, name: str, _seen: Collection[str] | None, _since_s: float, /) -> Activity | Unknown:
         """Return what is active of a hold whose service runs here. Each probe asks that, so it should be cheap, too.
 
-        The further arguments are the pieces that were active at the last probe, and when the service was started.
+        The further arguments are :attr:`HoldVerdict.seen` of the last probe, and when the service was started.
         """
         if self.is_evident(name):
             return Activity((name,))

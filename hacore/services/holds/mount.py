@@ -47,7 +47,7 @@ class MountKind(HoldKind):
     def is_evident(self, name: str) -> bool:
         return any(mount.filesystem != "autofs" for mount in _list_own_mounts_on(name))
 
-    def observe_activity(self, name: str, seen: Collection[str], since_s: float, /) -> Activity | Unknown:
+    def observe_activity(self, name: str, seen: Collection[str] | None, since_s: float, /) -> Activity | Unknown:
         if _list_own_mounts_on(name):  # an automounter ends an idle mount, and repeats it at the next access
             return Activity((name,))
         return super().observe_activity(name, seen, since_s)

@@ -3,8 +3,9 @@
 import pytest
 
 from hacore.core.evidence.hold_rules import Activity
-from hacore.core.evidence.observations import Unknown, Unmonitored
+from hacore.core.evidence.observations import Leftover, Unknown, Unmonitored
 from hacore.core.evidence.side_effects import Footprint
+from hacore.core.operations.driver import Config
 from hacore.core.protocol.requests import HoldState, Outcome
 from tests.unit.core.supervision.scripted_node import BROKEN, PLAIN, RUNS, ScriptedNode
 
@@ -31,6 +32,8 @@ def check(node: ScriptedNode, activity: Activity | Unknown, state: str = "watch"
         (Activity(("db",)), f"it has lost web of {SHOP}"),
         (Activity(("db", "web"), crashed=("worker",)), f"it has lost worker of {SHOP}"),
         (Activity(completed=("db", "web")), f"it has lost {SHOP}"),
+        (Activity(completed=("db", "web"), finished=("db",)), f"it has lost {SHOP}"),
+        (Activity(("web",), completed=("db",), crashed=("db",)), f"it has lost db of {SHOP}"),
     ],
 )
 def test_end_of_a_hold_is_a_failure_also_for_the_next_lrm(activity: Activity, failure: str) -> None:
@@ -47,8 +50,10 @@ def test_end_of_a_hold_is_a_failure_also_for_the_next_lrm(activity: Activity, fa
         [Activity(("web",), completed=("db",)), Activity(("web",))],
         [Activity(completed=("db", "web"), is_pending=True), Activity(("app",))],
         [SILENT, BOTH],
+        [Activity(("web",), finished=("db",)), Activity(("web",))],
+        [Activity(finished=("db", "web")), Activity(), BOTH],
     ],
-    ids=["one-shot", "server after one-shot", "silent engine"],
+    ids=["one-shot", "server after one-shot", "silent engine", "removed one-shot", "only one-shots"],
 )
 def test_service_is_left_alone(activities: list[Activity | Unknown]) -> None:
     node = launch(BOTH)
@@ -92,10 +97,46 @@ def test_proposed_hold_has_no_effect() -> None:
     assert node.answer("relocate", target="n2", proposed_holds=(SHOP,)) == "success"
 
 
-def test_job_of_a_timer_has_its_holds_only_while_it_runs() -> None:
-    node = launch(BOTH, "disk", "backup.timer")
-    outcome = check(node, Activity())
-    assert (outcome.code, node.changes, outcome.holds.states) == ("success", "", {SHOP: HoldState.INTERMITTENT})
+def test_one_shot_that_has_finished_before_the_first_probe_was_seen() -> None:
+    node = launch(Activity(completed=("job",), finished=("job",)))
+    assert check(node, Activity()).holds.states == {SHOP: HoldState.INTERMITTENT}
+    assert (check(node, Activity(), "relocate", "n2").code, node.changes) == ("success", "stop db")
+
+
+class TimerNode(ScriptedNode):
+    """Its group has the members app and backup.timer."""
+
+    def __init__(self, activity: Activity, *, is_job_running: bool = False) -> None:
+        super().__init__("app", "backup.timer")
+        self.side_effects.activities[SHOP] = activity
+        self.set_job(is_running=is_job_running)
+        self.launch(holds=(SHOP,))
+
+    def set_job(self, *, is_running: bool) -> None:
+        self.side_effects.held = {"unit:backup.service": Leftover("it runs")} if is_running else {}
+
+    def list_exclusive_uses(self, sid: str, _: Config) -> list[str]:
+        return [sid, "backup.timer", "backup.service"] if sid.endswith(".timer") else [sid]
+
+
+@pytest.mark.parametrize("is_job_running", [False, True])
+def test_job_of_a_timer_has_its_holds_only_while_it_runs(is_job_running: bool) -> None:
+    node = TimerNode(BOTH if is_job_running else Activity(), is_job_running=is_job_running)
+    node.set_job(is_running=False)
+    for activity in (Activity(), BOTH, Activity(crashed=("db",))):  # a job may leave its container running for a while
+        outcome = check(node, activity)
+        assert (outcome.code, node.changes, outcome.holds.states) == ("success", "", {SHOP: HoldState.INTERMITTENT})
+
+
+def test_lasting_hold_is_monitored_between_the_runs_of_a_timer() -> None:
+    node = TimerNode(BOTH)
+    node.set_job(is_running=True)
+    assert check(node, BOTH).holds.states == {SHOP: HoldState.ACTIVE}
+    assert (check(node, Activity(("web",))).code, node.changes) == ("success", "")  # a backup stops the database
+    node.set_job(is_running=False)
+    check(node, Activity(("web",)))
+    assert node.problems == [f"ocf:app: it has lost db of {SHOP}"]
+    assert "stop app" in node.changes
 
 
 @pytest.mark.parametrize(
