@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
+from typing import IO
 
 from msgspec import Struct
 
@@ -26,6 +27,7 @@ from hacore.linux import cgroup_exec, process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.priority import ordinary_priority_prefix
 from hacore.linux.procfs import Process, TreeKill, open_pidfd
+from hacore.linux.tasks import Task
 from hacore.services.execution import CancelledError, current_operation, is_start_aborted, raise_if_cancelled
 
 SIGNAL_WAIT_S = 0.3
@@ -225,6 +227,8 @@ def run(
             raise
         if kills_rest:
             _signal_group(child.pid, signal.SIGKILL)
+        if leaves_daemons:
+            helper.keep_pipes_open()
         return ProcessResult(child.wait(), *helper.decode_output())
 
 
@@ -243,12 +247,25 @@ def _signal_group(group: int, number: int) -> None:
         os.killpg(group, number)
 
 
+def _discard_in_background(pipe: IO[bytes]) -> None:
+    """Read the pipe until its writers have ended, and close it."""
+
+    def discard() -> None:
+        os.set_blocking(pipe.fileno(), True)
+        while pipe.read(procfs.READ_BYTES):
+            pass
+        pipe.close()
+
+    Task("output of a daemon", discard, lambda _: pipe.close()).start()
+
+
 class _Helper:
     """A helper that was started. It is not reaped while it is awaited, so its number cannot be reused."""
 
     def __init__(self, child: subprocess.Popen[bytes]) -> None:
         self._child, self._pidfd = child, open_pidfd(child.pid)
         self._received = {pipe: b"" for pipe in (child.stdout, child.stderr) if pipe}
+        self._ended: set[IO[bytes]] = set()
         self._events = select.poll()
         self._events.register(self._pidfd, select.POLLIN)
         for pipe in self._received:
@@ -278,6 +295,11 @@ class _Helper:
             _signal_group(self._child.pid, number)
             self._read_until_exit(now_s() + wait_s)
 
+    def keep_pipes_open(self) -> None:
+        """Discard what the helper's daemons still write. vblade's first line has killed it with SIGPIPE."""
+        for pipe in self._received.keys() - self._ended:
+            _discard_in_background(os.fdopen(os.dup(pipe.fileno()), "rb", buffering=0))
+
     def close(self) -> None:
         self._child.poll()
         for pipe in self._received:
@@ -294,6 +316,7 @@ class _Helper:
                 with suppress(BlockingIOError, KeyError):  # the pipe is empty, or has ended earlier
                     if not (more := os.read(pipe.fileno(), OUTPUT_CAP_BYTES)):
                         self._events.unregister(pipe)
+                        self._ended.add(pipe)
                     self._received[pipe] = (data + more)[-OUTPUT_CAP_BYTES:]
             if self._pidfd in ready or now_s() >= until_s:
                 return self._pidfd in ready

@@ -326,3 +326,11 @@ def test_process_of_another_user_does_not_pass_for_a_start(agent: FakeAgent, tmp
 def test_invalid_meta_data_is_reported(agent: FakeAgent, meta_data: str) -> None:
     with fails(r"^ocf:it: cannot parse the meta-data of test:it"):
         check_parameters(SID, agent.write(f"printf '{meta_data}'").config)
+
+
+def test_daemon_survives_a_write_to_the_output_of_its_finished_agent(agent: FakeAgent, tmp_path: Path) -> None:
+    """The agent AoEtarget starts vblade like this."""
+    daemon = f"until test -e {tmp_path}/may_write; do sleep 0.05; done; echo a; echo b >&2; touch {tmp_path}/alive"
+    agent.write(f'test "$1" != start || ({daemon}) &').start()
+    (tmp_path / "may_write").touch()
+    wait_until((tmp_path / "alive").exists, 20)
