@@ -25,8 +25,18 @@ def find_fault(sid: str, home: Path, device: str, timeout_s: float, point: str =
     ``home`` is the directory for lock files. Raises :class:`HelperTimeoutError` if the disk does not answer.
     """
     lock = home / f"disk-{read_number(device)}.lock"
+    if not point and _can_read(sid, lock, device, timeout_s):
+        return ""
     command = (sys.executable, "-I", "-S", disk_probe.__file__, str(lock), device, point)
     return run(sid, command, timeout_s).require_success(f"the test of {device}", sid)
+
+
+def _can_read(sid: str, lock: Path, device: str, timeout_s: float) -> bool:
+    """Whether dd can read the device past the cache. Only :mod:`disk_probe` tells a fault from other errors."""
+    # Each standby reads each disk every 10 s, and the start of Python costs several times as much as that of dd.
+    command = ("flock", str(lock), "dd", f"if={device}", "iflag=direct", "bs=4096", "count=1", "status=none")
+    result = run(sid, command, timeout_s)
+    return result.code == 0 and bool(result.output)
 
 
 def find_user(sid: str, device: str) -> str | None:
