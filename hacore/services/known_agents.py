@@ -39,6 +39,8 @@ class KnownAgent(Struct, frozen=True):
     """How to spell each parameter that names what no other service may use."""
     hold: Callable[[Parameters], Hold] | None = None
     """Returns the address or the storage that it manages."""
+    joint_holds: Callable[[Parameters], list[str]] | None = None
+    """Returns :attr:`Uses.joint_holds`."""
     container: Callable[[Parameters], str] | None = None
     """Returns the name of its container or Compose project. The parameter ``name`` defaults to the instance's."""
     array_starters: Callable[[Parameters], Starters] | None = None
@@ -78,12 +80,20 @@ def _make_volume_group(parameters: Parameters) -> Hold:
     return volume_group.VolumeGroup(group, parameters.get("lvname", ""))
 
 
+def _list_thin_pools(parameters: Parameters) -> list[str]:
+    """Return the thin pools of the group, if the agent stops only one of its volumes, and no lock protects them."""
+    # Release 0.3.0 has moved such a service while other volumes were active, and that is harmless without a pool.
+    if parameters.get("lvname") and parameters.get("vg_access_mode") != "lvmlockd":
+        return [volume_group.ThinPools(parameters.get("vgname", "")).name]
+    return []
+
+
 def _make_pool(parameters: Parameters) -> Hold:
     return zfs_pool.ZfsPool(parameters.get("pool", ""))
 
 
 def _make_luks_mapping(parameters: Parameters) -> Hold:
-    return LuksMapping(parameters.get("crypt_dev", ""))
+    return LuksMapping(parameters.get("crypt_dev", ""), parameters.get("encrypted_dev", ""))
 
 
 def _make_lun(parameters: Parameters) -> Hold:
@@ -110,7 +120,7 @@ AGENTS: Mapping[str, KnownAgent] = {
     # It made each standby look like a second copy: findings/ipv6addr-monitor-sees-other-machines.sh.
     "IPv6addr": replace(_describe_address_agent("ipv6addr"), monitor="pings"),
     "LVM": KnownAgent(hold=_make_volume_group),
-    "LVM-activate": KnownAgent(hold=_make_volume_group),
+    "LVM-activate": KnownAgent(hold=_make_volume_group, joint_holds=_list_thin_pools),
     "Raid1": _describe_array_agent("raiddev", "raidconf"),
     "VirtualDomain": KnownAgent({"config": name_path}, monitor="asks an engine"),
     "Xen": KnownAgent({"xmfile": name_path}),

@@ -58,6 +58,7 @@ from hacore.linux import process_search
 from hacore.linux.process_search import command_line
 from hacore.services import daemon_clients, engines, holds, known_agents
 from hacore.services.agent_log import log_action
+from hacore.services.disk.file_system import FileSystem
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, describe_timeout, run
 from hacore.services.holds.agent_address import AgentAddress, has_link
@@ -79,6 +80,8 @@ LEFTOVER_S = 3.0
 POLL_INTERVAL_S = 0.2
 TERMINATE_S = 10.0
 """Time from SIGTERM to SIGKILL for processes that the agent has left behind."""
+FORCING_VALUES = {"", "1", "true", "yes", "on", "safe"}
+"""The values of ``force_unmount`` with which the agent Filesystem ends the users of its mount."""
 AGENT_UMASK = 0o026
 """That of Pacemaker. With the daemons' own, other users could not enter the directories above a new mount point."""
 
@@ -152,9 +155,11 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
         if f"ocf:{instance}" != sid:  # a service with that id or that instance would share the agent's state files
             exclusive.append(f"ocf:{instance}")
         # Two services may mount one share on the same directory, and the agent cannot tell which of them has.
-        if make_hold := find_agent(agent).hold:
-            hold = make_hold(parameters).name
-            return Uses(exclusive, [sid, *exclusive, hold], [hold])
+        row = find_agent(agent)
+        if row.hold:
+            hold = row.hold(parameters).name
+            joint_holds = row.joint_holds(parameters) if row.joint_holds else []
+            return Uses(exclusive, [sid, *exclusive, hold], [hold], joint_holds)
         return Uses(exclusive, holds=list_containers(agent, instance, parameters))
 
     def check_containment(self, sid: str, config: Config) -> Containment:
@@ -272,11 +277,13 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
                 return [survivors]
             failure = resource.try_action("stop", stop_s)  # removes what the processes needed, such as mounts
         hold = resource.make_hold()
+        if isinstance(hold, MountHold) and hold.is_disk and resource.unmount_lost_disk():
+            failure = None
         if failure:
             # The error of the agent Filesystem names no process.
             cause = isinstance(hold, MountHold) and hold.explain_failed_unmount()
             raise ServiceError(cause, sid) if cause else failure
-        # A mount needs no such help: its agent has killed and unmounted what can be, and the rest belongs to others.
+        # Other mounts need no help: the agent has killed and unmounted what can be, and the rest belongs to others.
         if isinstance(hold, AgentAddress):
             hold.release(sid)
         wait_until(lambda: not holds.find_held(resource.list_workloads()), LEFTOVER_S, POLL_INTERVAL_S)
@@ -425,10 +432,25 @@ class _Resource:
         """Run ``start`` or ``stop``; return why it has failed, or None."""
         try:
             with as_service_error(self.sid):
+                if action == "stop" and (hold := self.make_hold()):
+                    hold.require_releasable(self.sid)
                 result = self.run_action(action, timeout_s)
         except ServiceError as problem:
             return problem
         return self.make_error(f"{self.name} failed to {action} it", result, ServiceError) if result.code else None
+
+    def unmount_lost_disk(self) -> bool:
+        """Unmount the disk of the agent Filesystem if that has failed, and is still mounted. Returns whether it was."""
+        # Without the device, the agent takes the mount for that of another disk, and reports a successful stop.
+        parameters = self.read_parameters()
+        layer = FileSystem(self.sid, self.processes.home, parameters["device"], parameters.get("directory", "/"))
+        if not layer.is_lost():
+            return False
+        if parameters.get("force_unmount", "").lower() in FORCING_VALUES:
+            layer.stop(TERMINATE_S)
+        else:
+            layer.release(TERMINATE_S)
+        return True
 
     def make_error(self, text: str, result: ProcessResult, kind: type[ServiceError]) -> ServiceError:
         """Return an error of this kind, unless the agent has reported that it lacks something."""

@@ -40,13 +40,31 @@ def name_disk(text: str) -> str:
 
 
 def find_path(name: str) -> str:
-    """Return the path for the name of a disk: that of udev's link for a UUID or a label, /dev/VG/LV for a volume."""
-    if tag := _parse_tag(name):
-        name = f"/dev/disk/by-{tag[0]}/{tag[1]}"
-    path = name_path(name)
+    """Return :func:`find_link`, but /dev/VG/LV for a name in /dev/mapper that may be that of a volume."""
+    path = find_link(name)
     if volume := _MAPPED_VOLUME.fullmatch(path):
         return f"/dev/{volume[1]}/{volume[2]}".replace("--", "-")
     return path
+
+
+def find_link(name: str) -> str:
+    """Return the path that leads to the disk with this name: for a UUID or a label, that of udev's link."""
+    if tag := _parse_tag(name):
+        name = f"/dev/disk/by-{tag[0]}/{tag[1]}"
+    return name_path(name)
+
+
+def spell_as_mapped(path: str) -> str:
+    """Return the name in /dev/mapper for /dev/VG/LV. Other maps look like volumes, too, such as mpatha-part1."""
+    words = path.removeprefix("/dev/").replace("-", "--").split("/")
+    return "/dev/mapper/" + "-".join(words)
+
+
+def is_same_disk(first: str, second: str) -> bool:
+    """Whether the names mean one disk, by their spelling or by udev's links."""
+    number = read_number(find_link(first))
+    is_same_device = bool(number) and number == read_number(find_link(second))
+    return is_same_device or name_disk(first) == name_disk(second)
 
 
 def _parse_tag(name: str) -> tuple[str, str] | None:
@@ -74,7 +92,7 @@ def list_devices(sid: str, name: str) -> list[str]:
     if not link:
         return [name] if read_number(name) else []
     tag = link[1].upper()
-    value = os.fsdecode(re.sub(rb"\\x([0-9a-f]{2})", _decode_byte, os.fsencode(link[2])))
+    value = os.fsdecode(re.sub(rb"\\x([0-9a-f]{2})", decode_byte, os.fsencode(link[2])))
     # A search of all disks comes last, because it waits for each disk that hangs.
     known = _ask_udev(sid, tag, value)
     confirmed = _search_disks(sid, tag, value, known) if known else []
@@ -91,13 +109,14 @@ def find_device(sid: str, name: str) -> str:
     if len(devices) > 1:
         advice = "name the DRBD, LVM or RAID device on top of them, or else one in /dev/disk/by-id"
         raise NotProvisionedError(f"{' and '.join(devices)} have the same name {name}", sid, advice=advice)
-    if holders := _list_holders(_locate_in_sysfs(devices[0])):
+    if holders := _list_holders(locate_in_sysfs(devices[0])):
         advice = f"name the device on top of it; see `lsblk {devices[0]}`"
         raise NotProvisionedError(f"the disk {name} belongs to /dev/{holders[0].name}", sid, advice=advice)
     return devices[0]
 
 
-def _decode_byte(escape: re.Match[bytes]) -> bytes:
+def decode_byte(escape: re.Match[bytes]) -> bytes:
+    """Return the byte whose two hexadecimal digits are the first group, as in the names of udev and systemd."""
     return bytes([int(escape[1], 16)])
 
 
@@ -116,10 +135,11 @@ def _search_disks(sid: str, tag: str, value: str, paths: Collection[str]) -> lis
 
 
 def _is_path_of_map(path: str) -> bool:
-    return any(map(_is_multipath, _list_holders(_locate_in_sysfs(path))))
+    return any(map(_is_multipath, _list_holders(locate_in_sysfs(path))))
 
 
-def _locate_in_sysfs(path: str) -> Path:
+def locate_in_sysfs(path: str) -> Path:
+    """Return the directory of a block device that exists."""
     return (shared_storage.SYSFS / "dev/block" / read_number(path)).resolve()
 
 
@@ -127,7 +147,7 @@ def read_sequence_number(path: str) -> str:
     """Return the number of the device's disk, which no other disk gets in this boot; "" if there is none."""
     if not read_number(path):
         return ""
-    device = _locate_in_sysfs(path)
+    device = locate_in_sysfs(path)
     disk = device.parent if (device / "partition").exists() else device
     return read_attribute(disk / "diskseq")
 

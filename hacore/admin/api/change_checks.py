@@ -54,6 +54,7 @@ from hacore.core.manager.dry_run import (
 from hacore.core.manager.queries import list_managed
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.service import Service
+from hacore.core.protocol.reasons import Reason
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import timing_of
 from hacore.node.config.machine import load_config, state_path
@@ -173,6 +174,7 @@ class ChangeChecks:
         self._metadata: dict[str, AgentMetadata] = {}
         self._reserved_addresses: dict[str, str] | None = None
         self._couplings: Mapping[str, dict[str, str]] | None = None
+        self._overlaps: Mapping[str, Reason] | None = None
 
     @cached_property
     def _node(self) -> str:
@@ -199,6 +201,7 @@ class ChangeChecks:
             with self._mistakes.at():
                 raise RefusedError(f"{conflict}; {DISK_ADVICE}")
         self._couplings = None  # after a conflict, there may be other services
+        self._overlaps = None
         for sid, resource in draft.services.items():
             if sid in redefined or old.services[sid].holds != resource.holds:
                 key = repr((sid, resource.config, resource.holds))
@@ -236,7 +239,11 @@ class ChangeChecks:
                     raise RefusedError(f"{sid} is refused, because {address} is {role}; {ADVICE}")
         if is_new and self._node in {"", new.node}:
             yield from _warn_of_old_instance(self._find_home(new.node), sid, new)
-        if self._node and (is_new or (old and _manages_more(sid, old, new))):
+        has_gained = is_new or (old and _manages_more(sid, old, new))
+        if has_gained:
+            with self._mistakes.at("services", sid):
+                self._refuse_overlap(draft, sid)
+        if self._node and has_gained:
             home = self._find_home(self._node)
             if self._couplings is None:
                 self._couplings = _find_couplings(draft.services, home, self._node)
@@ -246,6 +253,15 @@ class ChangeChecks:
                     raise RefusedError(f"{sid} could run twice, because {reason}; {advice}")
             with self._mistakes.at("services", sid):
                 yield from check_new_service(home, self._node, sid, new, node_names_of(draft.snapshot))
+
+    def _refuse_overlap(self, draft: Draft, sid: str) -> None:
+        from hacore.services.disk_overlaps import find_overlaps
+
+        if self._overlaps is None:
+            managed = list_managed(draft.services)
+            self._overlaps = find_overlaps({other: resource.config for other, resource in managed.items()})
+        if overlap := self._overlaps.get(sid):
+            raise RefusedError(f"{sid} is refused, because {overlap.text}; {overlap.advice}")
 
     def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:
         from hacore.admin.machine.fence_devices import validate_device

@@ -242,7 +242,7 @@ class WarningCode(StrEnum):
     BLOCKS_MAINTENANCE = "blocks_maintenance", "service", "obstacle"
     """The service has not left a node that is being drained."""
     BOOT_STARTER = "boot_starter", "service", "warning"
-    """A node [activates the service's disk at boot](reference/service-types.md#other-starters), wherever it runs."""
+    """A node may activate the disk [at boot](reference/service-types.md#other-starters), or for another service."""
     UNSTABLE_DISK_NAME = "unstable_disk_name", "service", "warning"
     """The service has a name such as /dev/sdb, which can be another disk on another node, or after a boot."""
     NO_STANDBY = "no_standby", "service", "warning"

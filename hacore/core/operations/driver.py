@@ -214,6 +214,9 @@ class Uses(Struct, frozen=True):
     services that share such a name."""
     holds: Sequence[str] = ()
     """What it manages, as an operator would declare that, such as ``mount:/srv``. No other service may declare it."""
+    joint_holds: Sequence[str] = ()
+    """The holds that its own stop may leave, because other parts of its service may use them, such as the volume group
+    of a volume. They must have ended when all parts have, and must not be active on another node."""
 
 
 class ServiceDriver(ABC):

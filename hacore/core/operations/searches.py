@@ -27,7 +27,7 @@ from hacore.core.operations.driver import (
     possible_configs,
 )
 from hacore.core.operations.host import ServiceHost, StartRecords
-from hacore.core.operations.service import Service, collect, list_probed_names
+from hacore.core.operations.service import Service, collect, list_joint_holds, list_probed_names
 from hacore.core.operations.write_barrier import pass_full_barrier
 from hacore.core.protocol.requests import Job
 
@@ -184,10 +184,10 @@ class CopySearch:
             raise ServiceError(f"{held[0]} is still active after its stop", job.sid)
 
     def _list_held(self, job: Job, own: Sequence[Job]) -> list[str]:
-        """Return the declared holds that are active here, unless this node may have them."""
+        """Return the declared and the joint holds that are active here, unless this node may have them."""
         machine = self.host.side_effects
         held = []
-        for name in job.holds:
+        for name in (*job.holds, *self._list_joint_holds(job)):
             if name == NOTHING or name in job.unseen_holds:
                 continue
             with suppress(ServiceError):  # an error shows no copy
@@ -196,6 +196,12 @@ class CopySearch:
                     held.append(name)
         self._held[job.sid] = held
         return held
+
+    def _list_joint_holds(self, job: Job) -> list[str]:
+        with suppress(ServiceError):  # the declared holds of an invalid service count all the same
+            names = list_joint_holds(self.host, self.host.list_parts(job.sid, job.config))
+            return [name for name in names if name not in job.holds]
+        return []
 
     def _is_own_hold(self, name: str, own: Sequence[Job]) -> bool:
         """Whether a service of this node declares or manages the same. Earlier releases have allowed that."""

@@ -77,6 +77,16 @@ def list_probed_names(driver: ServiceDriver, part: Part) -> Sequence[str]:
     return uses.probed_names or [part.sid, *uses.exclusive]
 
 
+def list_joint_holds(host: ServiceHost, parts: Sequence[Part]) -> list[str]:
+    """Return the :attr:`Uses.joint_holds` of the parts, without duplicates."""
+    names: set[str] = set()
+    for part in parts:
+        # Neither an invalid configuration nor a bug in a plug-in may prevent a stop. The master reports both.
+        with suppress(Exception):
+            names.update(host.get_driver(part.sid).describe_uses(part.sid, part.config).joint_holds)
+    return sorted(names)
+
+
 def require_end(sid: str, observations: Observations) -> None:
     """Raise :class:`ServiceError` unless the observations show that all of the service has ended."""
     if (judgement := judge(sid, observations)).ended.answer is not YES:
@@ -289,15 +299,12 @@ class Service:
             self.footprints.record_end(part)
             if self.is_group:
                 self.host.started.remove_part(part)
-        self.require_inactive_volume_groups()
+        self.require_end_of_joint_holds()
 
-    def require_inactive_volume_groups(self) -> None:
-        """Raise :class:`ServiceError` if any volume is active in the groups of its disks. All parts must have ended."""
-        # A disk leaves other volumes alone, because they may be parts, too. But a thin snapshot keeps the pool active.
-        disks = (part for part in self.parts if part.sid.startswith("disk:"))
-        holds = (name for part in disks for name in self._drivers[part.sid].describe_uses(part.sid, part.config).holds)
-        groups = [name for name in holds if name.startswith("vg:")]
-        if groups and (held := self.host.side_effects.find_held(groups)):
+    def require_end_of_joint_holds(self) -> None:
+        """Raise :class:`ServiceError` if one of :attr:`Uses.joint_holds` is left. All parts must have ended."""
+        names = list_joint_holds(self.host, self.parts)
+        if names and (held := self.host.side_effects.find_held(names)):
             require_end(self.sid, [*held.values()])
 
     def stop_alone(self, part: Part, timeout_s: float | None) -> None:
@@ -363,10 +370,18 @@ class Service:
             for part, found in zip(changed.parts, changed.observe(), strict=True):
                 if part.sid in self._drivers:
                     position = max(position, [other.sid for other in self.parts].index(part.sid) + 1)
-                elif found.state == "running":  # after the parts that precede it now, because it may use them
-                    self.parts.insert(position, part)
+                elif found.state == "running" or changed.is_recorded(part):  # the record is that of a failed stop
+                    self._become_group()
+                    self.parts.insert(position, part)  # after the parts that precede it now, because it may use them
                     self._drivers[part.sid] = changed._drivers[part.sid]
                     position += 1
+
+    def _become_group(self) -> None:
+        """Give the only part of a plain service a record of its own, before the service gets another part."""
+        if not self.is_group and self.is_recorded(self.parts[0]):
+            with suppress(ServiceError):  # a full disk must not prevent a stop
+                self.host.started.write_part(self.parts[0])
+        self.is_group = True
 
     def _emit(self, event: str, part: Part) -> None:
         if self.is_group:

@@ -523,7 +523,7 @@ class Supervisor:
             service.require_absence(later)
         if held := service.await_release(until_s):
             require_end(service.sid, held)
-        service.require_inactive_volume_groups()
+        service.require_end_of_joint_holds()
 
     def is_start_due(self) -> bool:
         """Whether a part has ended that waits for no earlier one, or whose later parts run without it."""

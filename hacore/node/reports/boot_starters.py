@@ -1,4 +1,4 @@
-"""Report what would activate the storage of a service when this node boots, such as an entry in fstab."""
+"""Report what would activate the storage of a service on this node: an entry in fstab, say, or another service."""
 
 from __future__ import annotations
 
@@ -13,16 +13,19 @@ from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.service import Service
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.node.reports.collectors import Collector
+from hacore.services.disk_overlaps import find_overlaps
 from hacore.services.local_host import LocalHost
 
 
 def find_boot_starters(home: Path, node: str, resources: Mapping[str, Resource]) -> dict[str, Reason]:
     """Return the node's report as it is now."""
     host = LocalHost(home, node)
+    managed = {sid: resource.config for sid, resource in resources.items() if resource.state != "ignored"}
+    overlaps = find_overlaps(managed)
     found = {}
     for sid, resource in resources.items():
         with suppress(ServiceError):  # an invalid service has a warning of its own
-            if starter := _explain_starters(Service(host, sid, resource.config, resource.holds)):
+            if starter := overlaps.get(sid) or _explain_starters(Service(host, sid, resource.config, resource.holds)):
                 found[sid] = host.make_public(starter)
     return found
 

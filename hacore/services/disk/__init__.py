@@ -79,6 +79,7 @@ class DiskDriver(Inspectable, Killable):
         device, directory = _parse(sid, config)
         exclusive = []
         holds = []
+        joint_holds = []
         if pool := _POOL.fullmatch(device):
             exclusive.append(zfs_pool.name_use(pool[1]))
             holds.append(f"pool:{pool[1]}")
@@ -86,18 +87,22 @@ class DiskDriver(Inspectable, Killable):
             group = volume_group.name_use(volume[0])
             exclusive += [group, f"{volume[1]} in {group}"]
             holds.append(f"vg:{volume[0]}")
+            joint_holds.append(f"vg:{volume[0]}")
         if directory:
             exclusive.append(name_disk(device))
             holds.append(f"mount:{directory}")
-        return Uses(exclusive, [sid, *exclusive, *holds], holds)
+        return Uses(exclusive, [sid, *exclusive, *holds], holds, joint_holds)
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         return Containment(True, "the kernel shows whether its disk is released")
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
-        """Raise :class:`NotProvisionedError` unless this node can read the disk."""
+        """Raise :class:`NotProvisionedError` unless this node can read the disk, and could mount it."""
         with as_service_error(sid):
-            self._list_layers(sid, config)[0].hold.check_prerequisites(sid, self.home)
+            layers = self._list_layers(sid, config)
+            layers[0].hold.check_prerequisites(sid, self.home)
+            if isinstance(layers[-1], FileSystem):
+                layers[-1].check_directory()
 
     def check_recovery(self, sid: str, config: Config) -> str:
         with as_service_error(sid):

@@ -6,7 +6,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from os import O_APPEND, O_WRONLY, fdopen
+from os import O_APPEND, O_WRONLY, fdopen, getpid
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 
@@ -68,6 +68,8 @@ class Layer(ABC):
 
     def unmount(self, mounts: Sequence[Mount], timeout_s: float) -> None:
         """Unmount these mounts in reverse order, each after those below it, and never lazily."""
+        for branch in _list_branches(mounts, procfs.read_own_mounts()):
+            self._isolate(branch, max(timeout_s, MIN_COMMAND_S))
         for top in reversed(mounts):
             for mount in reversed(_list_tree(top, procfs.read_own_mounts())):
                 # Without --no-canonicalize, umount examines the path first, which fails or hangs with the disk.
@@ -76,6 +78,24 @@ class Layer(ABC):
                     users = process_search.describe_mount_users(mount.point)
                     cause = f", which is in use by {users}" if users else f": {result.reason}"
                     raise ServiceError(f"cannot unmount {mount.point}{cause}", self.sid)
+
+    def _isolate(self, branch: Mount, timeout_s: float) -> None:
+        """Keep the unmounts below another file system's mount from reaching its other mounts.
+
+        After ``mount --rbind /dev`` for a chroot, a stop has unmounted /dev/pts, too.
+        """
+        isolate = ("mount", "--no-canonicalize", "--make-rprivate", branch.point)
+        # Units with PrivateTmp= have copies of the branch. These would keep the disk mounted, as they follow no more.
+        for pid, table in _list_other_namespaces():
+            copies = [mount for mount in table if _locate(mount) == _locate(branch)]
+            below = [mount for copy in copies for mount in _list_tree(copy, table)[1:]]
+            namespace = ("--namespace", str(pid))
+            with suppress(ServiceError):  # the check after the stop names a namespace that still has the disk
+                if below:
+                    self.run((*isolate, *namespace), timeout_s)
+                for mount in reversed(below):
+                    self.run(("umount", "--no-canonicalize", mount.point, *namespace), timeout_s)
+        self.run(isolate, timeout_s)
 
     def list_mounts(self, is_own: Callable[[Mount], bool]) -> list[Mount]:
         """Return the layer's mounts in this namespace. Raises :class:`ServiceError` if the system needs one of them."""
@@ -122,6 +142,25 @@ def find_users(is_own: Callable[[Mount], bool], number: str = "") -> list[Proces
     mount_ids = {mount.id for top in everywhere for mount in (top, *_list_tree(top, table))}
     numbers = {number, *(mount.device for mount in everywhere)} - {""}
     return process_search.find_file_system_users(numbers, mount_ids)
+
+
+def _list_branches(own: Sequence[Mount], table: Sequence[Mount]) -> list[Mount]:
+    """Return the mounts of other file systems on these mounts that have further mounts below them."""
+    own_ids = {mount.id for mount in own}
+    parent_ids = {mount.parent_id for mount in table}
+    return [mount for mount in table if mount.parent_id in own_ids and mount.id in parent_ids - own_ids]
+
+
+def _locate(mount: Mount) -> tuple[str, str, str]:
+    """Return what a mount has in common with its copies in other namespaces."""
+    return mount.device, mount.root, mount.point
+
+
+def _list_other_namespaces() -> list[tuple[int, list[Mount]]]:
+    """Return a process and the mounts of each other namespace, except those that users control."""
+    own_users = procfs.read_link("/proc/self/ns/user")
+    others = ((pid, table) for pid, table in procfs.read_mount_tables() if pid != getpid())
+    return [(pid, table) for pid, table in others if procfs.read_link(f"/proc/{pid}/ns/user") == own_users]
 
 
 def _list_tree(top: Mount, table: Sequence[Mount]) -> list[Mount]:

@@ -45,11 +45,8 @@ class PoolImport(Layer):
             self.repeat(lambda: self._export(timeout_s), timeout_s, lambda: find_users(self.hold.has_mount))
 
     def _export(self, timeout_s: float) -> None:
-        pool = self.hold.pool
-        if self.hold.read_state() == "SUSPENDED":  # an export would hang in the kernel until the disks are back
-            advice = f"reconnect its disks and run `zpool clear {pool}`, or else fence this node"
-            raise ServiceError(f"ZFS cannot export the suspended pool {pool}", self.sid, advice=advice)
-        command = ("zpool", "export", pool)
+        self.hold.require_releasable(self.sid)
+        command = ("zpool", "export", self.hold.pool)
         try:
             self.run(command, max(timeout_s, MIN_COMMAND_S))
         except ServiceError:

@@ -14,7 +14,7 @@ from hacore.services.holds.luks_mapping import LuksMapping
 from hacore.services.holds.mount import MountKind
 from hacore.services.holds.other_units import UnitKind
 from hacore.services.holds.running_guests import GuestKind
-from hacore.services.holds.volume_group import VolumeGroup
+from hacore.services.holds.volume_group import ThinPools, VolumeGroup
 from hacore.services.holds.zfs_pool import ZfsPool
 
 KINDS: Mapping[str, HoldKind] = {
@@ -24,6 +24,7 @@ KINDS: Mapping[str, HoldKind] = {
     "luks": StorageKind(LuksMapping),
     "mount": MountKind(),
     "pool": StorageKind(ZfsPool),
+    "thinpool": StorageKind(ThinPools),  # only as a joint hold of an agent
     "unit": UnitKind(),
     "vg": StorageKind(VolumeGroup),
 }

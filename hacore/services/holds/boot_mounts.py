@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,11 +12,14 @@ from msgspec import Struct
 from hacore.core.operations.driver import Starters
 from hacore.linux import procfs
 from hacore.linux.file_access import read_head
+from hacore.services.stable_names import decode_byte
 
 FSTAB = Path("/etc/fstab")
 UNIT_DIRECTORIES = (Path("/etc/systemd/system"), Path("/usr/lib/systemd/system"))
 _STARTING_OPTIONS = ("x-systemd.automount", "x-systemd.wanted-by=", "x-systemd.required-by=")
 """The options with which systemd mounts an entry in spite of ``noauto``."""
+_REQUIRING_OPTIONS = ("x-systemd.requires", "x-systemd.wants")
+"""The options that name another mount, also with the ending ``-mounts-for``."""
 
 
 class BootMount(Struct, frozen=True):
@@ -27,35 +31,74 @@ class BootMount(Struct, frozen=True):
     starter: Starters
 
 
+class _Entry(Struct, frozen=True):
+    """A line of fstab."""
+
+    source: str
+    point: str
+    filesystem: str
+    options: list[str]
+
+    @property
+    def is_automatic(self) -> bool:
+        return "noauto" not in self.options or any(option.startswith(_STARTING_OPTIONS) for option in self.options)
+
+    def requires(self, other: _Entry) -> bool:
+        """Whether systemd mounts the other entry first, because this one is below it, binds it, or names it."""
+        named = (option.partition("=")[2] for option in self.options if option.startswith(_REQUIRING_OPTIONS))
+        return any(Path(path).is_relative_to(other.point) for path in (self.point, self.source, *named))
+
+
 def list_boot_mounts() -> list[BootMount]:
     """Return them by the files of this machine, without asking systemd. Raises OSError."""
     return [*_read_fstab(), *_read_enabled_units()]
 
 
 def _read_fstab() -> Iterator[BootMount]:
+    entries = _list_entries()
+    automatic = [entry for entry in entries if entry.is_automatic]
+    for entry in automatic:  # the list grows by the entries that systemd pulls in, in spite of their noauto
+        automatic.extend(other for other in entries if other not in automatic and entry.requires(other))
+    for entry in automatic:
+        advice = f"on every node, remove the line for {entry.point} from {FSTAB}"
+        starter = Starters((f"{FSTAB} mounts {entry.source} on {entry.point}",), advice=(advice,))
+        yield BootMount(entry.source, entry.point, entry.filesystem, starter)
+
+
+def _list_entries() -> list[_Entry]:
+    entries = []
     for line in procfs.read_text(FSTAB).splitlines():
         match list(map(procfs.unescape_mount_field, line.split())):
             case [source, point, *rest] if not source.startswith("#"):
-                options = "".join(rest[1:2]).split(",")
-                if "noauto" not in options or any(option.startswith(_STARTING_OPTIONS) for option in options):
-                    advice = f"on every node, remove the line for {point} from {FSTAB}"
-                    starter = Starters((f"{FSTAB} mounts {source} on {point}",), advice=(advice,))
-                    yield BootMount(source, point, "".join(rest[:1]), starter)
+                entries.append(_Entry(source, point, "".join(rest[:1]), "".join(rest[1:2]).split(",")))
+    return entries
 
 
 def _read_enabled_units() -> Iterator[BootMount]:
     patterns = [f"*.{relation}/*mount" for relation in ("wants", "requires", "upholds")]
     links = (link for directory in UNIT_DIRECTORIES for pattern in patterns for link in directory.glob(pattern))
     for unit in sorted({link.name for link in links}):
-        # An automount unit has the directory, and the mount unit with its name has the source.
-        settings = _read_unit(str(Path(unit).with_suffix(".mount"))) | _read_unit(unit)
-        if point := settings.get("Where"):
+        if _read_file(unit):
+            settings = _read_settings(str(Path(unit).with_suffix(".mount")))  # also for an automount unit
+            point = _find_point(unit)
             starter = Starters((f"{unit} is enabled, and mounts {point}",), commands=(f"systemctl disable '{unit}'",))
             yield BootMount(settings.get("What", ""), point, settings.get("Type", ""), starter)
 
 
-def _read_unit(name: str) -> dict[str, str]:
-    """Return the settings in the unit's file; none if it is masked."""
+def _find_point(unit: str) -> str:
+    """Return the directory in the unit's name. ``Where=`` may be missing, and otherwise must be the same."""
+    escaped = os.fsencode(Path(unit).stem.replace("-", "/"))
+    return "/" + os.fsdecode(re.sub(rb"\\x([0-9a-f]{2})", decode_byte, escaped)).lstrip("/")
+
+
+def _read_file(name: str) -> str:
+    """Return the text of the unit's file; "" if it is missing or masked."""
     files = [directory / name for directory in UNIT_DIRECTORIES if (directory / name).exists()]
-    text = read_head(files[0]) if files else ""
+    return read_head(files[0]) if files else ""
+
+
+def _read_settings(name: str) -> dict[str, str]:
+    """Return the settings in the unit's file and its drop-ins."""
+    drop_ins = {file.name: file for directory in UNIT_DIRECTORIES[::-1] for file in directory.glob(f"{name}.d/*.conf")}
+    text = "\n".join([_read_file(name), *(read_head(drop_ins[key]) for key in sorted(drop_ins))])
     return dict(re.findall(r"(?m)^\s*(\w+)\s*=\s*(.*\S)", text))

@@ -80,6 +80,9 @@ class Hold(ABC):
         """Return what the kernel shows to be wrong with it, while its agent reports that it runs; else ""."""
         return ""
 
+    def require_releasable(self, _sid: str, /) -> None:  # noqa: B027 - most holds can always be released
+        """Raise :class:`ServiceError` if an attempt to release it would hang in the kernel."""
+
     def find_risk(self, _sid: str, /) -> str:
         """Return how its configuration endangers its data; else "". Only operators' commands call this."""
         return ""

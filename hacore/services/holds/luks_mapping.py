@@ -8,15 +8,18 @@ from hacore.core.operations.driver import Starters
 from hacore.linux.device_mapper import list_mapped_devices
 from hacore.linux.file_access import read_head
 from hacore.services.holds.kind import Hold
+from hacore.services.holds.lower_layers import check_layers_below
+from hacore.services.stable_names import is_same_disk
 
 CRYPTTAB = Path("/etc/crypttab")
 
 
 class LuksMapping(Hold):
-    """The device /dev/mapper/``mapping``."""
+    """The device /dev/mapper/``mapping``. ``disk`` names the encrypted device, if that is known."""
 
-    def __init__(self, mapping: str) -> None:
+    def __init__(self, mapping: str, disk: str = "") -> None:
         self._mapping = mapping
+        self._disk = disk
 
     @property
     def name(self) -> str:
@@ -26,10 +29,16 @@ class LuksMapping(Hold):
         is_open = any(device.name == self._mapping for device in list_mapped_devices("CRYPT-"))
         return f"/dev/mapper/{self._mapping} is open" if is_open else ""
 
-    def check_boot_starters(self, _sid: str, /) -> Starters:
+    def check_boot_starters(self, sid: str, /) -> Starters:
+        below = check_layers_below(sid, self._disk) if self._disk else Starters(())
+        return Starters.join([self._check_crypttab(), below])
+
+    def _check_crypttab(self) -> Starters:
         for line in read_head(CRYPTTAB).splitlines():
-            fields = line.split()
-            if fields[:1] == [self._mapping] and "noauto" not in "".join(fields[3:4]).split(","):
-                advice = f"on every node, add the option noauto to that line of {CRYPTTAB}"
-                return Starters((f"{CRYPTTAB} opens {self._mapping} at boot",), advice=(advice,))
+            match line.split():
+                case [mapping, disk, *rest] if not mapping.startswith("#"):
+                    is_own = mapping == self._mapping or is_same_disk(disk, self._disk)
+                    if is_own and "noauto" not in "".join(rest[1:2]).split(","):
+                        advice = f"on every node, add the option noauto to that line of {CRYPTTAB}"
+                        return Starters((f"{CRYPTTAB} opens {mapping} at boot",), advice=(advice,))
         return Starters(())

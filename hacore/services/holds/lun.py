@@ -10,6 +10,7 @@ from hacore.core.operations.driver import ServiceError, Starters
 from hacore.linux import procfs
 from hacore.linux.file_access import read_attribute
 from hacore.services.holds.kind import Hold
+from hacore.services.holds.lower_layers import check_layers_below
 
 BACKSTORES = Path("/sys/kernel/config/target/core")
 SAVED_CONFIGURATIONS = (Path("/etc/rtslib-fb-target/saveconfig.json"), Path("/etc/target/saveconfig.json"))
@@ -33,6 +34,10 @@ class Lun(Hold):
         return ""
 
     def check_boot_starters(self, sid: str, /) -> Starters:
+        below = check_layers_below(sid, self._path) if self._path.startswith("/dev/") else Starters(())
+        return Starters.join([self._check_saved_configurations(sid), below])
+
+    def _check_saved_configurations(self, sid: str) -> Starters:
         for file in SAVED_CONFIGURATIONS:
             try:
                 backstores = json.loads(procfs.read_text(file) or "{}").get("storage_objects", ())

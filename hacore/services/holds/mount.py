@@ -17,9 +17,8 @@ from hacore.services import block_devices
 from hacore.services.block_devices import list_all_mounts
 from hacore.services.holds.boot_mounts import list_boot_mounts
 from hacore.services.holds.kind import Hold, HoldKind, select_present
-from hacore.services.holds.raid_array import check_arrays_below
-from hacore.services.holds.volume_group import VolumeGroup, find_active_volume, parse_volume_path
-from hacore.services.stable_names import find_device, find_path, name_disk, read_number
+from hacore.services.holds.lower_layers import check_layers_below, find_volume
+from hacore.services.stable_names import find_device, is_same_disk, name_disk
 from hacore.services.workloads import printable
 
 _BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
@@ -73,7 +72,7 @@ class MountHold(Hold):
         return f"mount:{os.path.normpath(self._directory)}"
 
     @property
-    def _is_disk(self) -> bool:
+    def is_disk(self) -> bool:
         return self._source.startswith(("/dev/", "PARTUUID=", "PARTLABEL=")) or bool(_BY_ID.fullmatch(self._source))
 
     def find_holder(self, sid: str, /) -> str:
@@ -84,13 +83,13 @@ class MountHold(Hold):
             # findings/filesystem-reports-stopped-while-a-container-writes.sh.
             user = block_devices.find_user(sid, str(device))
             return _find_mounted_disk(self._directory) if user is None else user
-        if self._is_disk:
+        if self.is_disk:
             return _find_mounted_disk(self._directory)
         return _find_mount(self._source, self._directory)
 
     def check_prerequisites(self, sid: str, home: Path, /) -> None:
         """Raise :class:`NotProvisionedError` unless exactly one device has the disk's name, and can be read."""
-        if not self._is_disk or Path(self._source).is_dir():  # such as /dev/shm, for a bind mount
+        if not self.is_disk or Path(self._source).is_dir():  # such as /dev/shm, for a bind mount
             return
         device = find_device(sid, self._source)
         if os.path.realpath(device).startswith("/dev/drbd"):  # a secondary refuses each read
@@ -107,24 +106,17 @@ class MountHold(Hold):
             if os.path.normpath(mount.point) == directory or self._has_disk(mount.source)
         ]
         searches = [mount.starter for mount in mounts]
-        if self._is_disk:
-            searches += [check_arrays_below(find_path(self._source)), self._check_volume_below(sid)]
+        if self.is_disk:
+            searches.append(self._check_layers_below(sid))
         return Starters.join(searches)
 
     def _has_disk(self, name: str) -> bool:
-        """Whether the name is that of the disk, by its spelling or by udev's links."""
-        if not self._is_disk:
-            return False
-        number = read_number(find_path(name))
-        is_same_device = bool(number) and number == read_number(find_path(self._source))
-        return is_same_device or name_disk(name) == name_disk(self._source)
+        return self.is_disk and is_same_disk(name, self._source)
 
-    def _check_volume_below(self, sid: str) -> Starters:
-        path = find_path(self._source)
-        if active := find_active_volume(path):
-            path = f"/dev/{active.group}/{active.name}"
-        volume = parse_volume_path(path)
-        starters = VolumeGroup(*volume).check_boot_starters(sid) if volume else Starters(())
+    def _check_layers_below(self, sid: str) -> Starters:
+        starters = check_layers_below(sid, self._source)
+        volume = find_volume(self._source)
+        path = f"/dev/{volume[0]}/{volume[1]}" if volume else self._source
         if not starters.found or path == self._source:
             return starters
         advice = f"name the disk {path}, so that the type disk activates it"

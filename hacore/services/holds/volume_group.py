@@ -161,6 +161,21 @@ class VolumeGroup(Hold):
         return is_listed and is_enabled and volume.skip_activation == "0"
 
 
+class ThinPools(Hold):
+    """The thin pools of a group. Any active volume or snapshot of a pool keeps that pool's metadata in use."""
+
+    def __init__(self, group: str) -> None:
+        self._group = VolumeGroup(group)
+
+    @property
+    def name(self) -> str:
+        return f"thinpool:{self._group.group}"
+
+    def find_holder(self, _sid: str, /) -> str:
+        pools = [volume.name for volume in self._group.list_active() if volume.name.endswith("_tmeta")]
+        return f"another volume keeps {self._group.group}/{pools[0].removesuffix('_tmeta')} active" if pools else ""
+
+
 def read_own_system_id(sid: str) -> str:
     """Return the name with which LVM marks the volume groups of this node; "" if it has none."""
     return _ask_lvm(sid, "systemid").partition(":")[2].strip()

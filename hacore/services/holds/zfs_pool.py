@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from hacore.core.operations.driver import MissingDeviceError, NotProvisionedError, Starters
+from hacore.core.operations.driver import MissingDeviceError, NotProvisionedError, ServiceError, Starters
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id
 from hacore.linux.file_access import replace_private
@@ -120,6 +120,12 @@ class ZfsPool(Hold):
             text = f"several pools are named {self.pool}: {', '.join(sorted(guids))}"
             raise NotProvisionedError(text, sid, advice=f"name one as the disk zfs:{self.pool}:GUID")
         return guids.pop()
+
+    def require_releasable(self, sid: str, /) -> None:
+        if self.read_state() == "SUSPENDED":
+            text = f"ZFS cannot export the suspended pool {self.pool}, which has lost its disks"
+            advice = f"reconnect them and run `zpool clear {self.pool}`; to fail over, run `hacore node fence NODE`"
+            raise ServiceError(text, sid, advice=advice)
 
     def find_risk(self, sid: str, /) -> str:
         """Return a warning if the pool is imported here without ``multihost``. Elsewhere that cannot be read."""

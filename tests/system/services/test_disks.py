@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
@@ -32,6 +33,11 @@ mknod -m 666 /dev/null c 1 3; mkdir -p /dev/disk/by-id /run/hacore /run/other /r
 mount -t overlay overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/work /etc
 umask 027; exec "$@"
 """
+FIND_OVERLAPS = """
+import json, sys
+from hacore.services.disk_overlaps import find_overlaps
+print(json.dumps(list(find_overlaps(json.loads(sys.argv[1])))))
+"""
 
 
 class Node(DriverProcess):
@@ -57,6 +63,12 @@ class Node(DriverProcess):
 
     def list_points(self, device: str) -> list[str]:
         return [mount.point for mount in procfs.read_mounts(self.process.pid) if mount.source == device]
+
+    def find_overlaps(self, *configs: dict[str, object]) -> Any:
+        """Return the overlaps of services with these configurations."""
+        types = ["ocf" if "agent" in config else "disk" for config in configs]
+        services = {f"{types[number]}:s{number}": config for number, config in enumerate(configs)}
+        return json.loads(read_output(*self.enter, *PYTHON, "-c", FIND_OVERLAPS, json.dumps(services)))
 
     def keep_running(self, script: str) -> Any:
         """Return a context with a process that has run the script, and then sleeps."""
@@ -165,6 +177,36 @@ def test_other_disk_on_the_directory_is_left_alone(node: Node, image: Path, othe
     assert node.list_points(other) == [POINT]
 
 
+@pytest.mark.parametrize("name", [f"UUID={UUID}", "/dev/files/shop"])
+def test_other_disk_on_the_directory_of_an_absent_one_prevents_no_stop(
+    node: Node, other_image: Path, name: str
+) -> None:
+    other = node.connect(other_image, "/dev/other")
+    node.run(f"mkdir -p {POINT}; mount {other} {POINT}")
+    node.open(name).stop(0)
+    assert node.list_points(other) == [POINT]
+
+
+def test_mount_that_may_be_the_disk_prevents_the_stop(node: Node, image: Path) -> None:
+    device = node.connect(image)
+    node.run(f"mkdir -p {POINT}; mount {device} {POINT}; rm {LINK}")
+    with fails(f"{device} is mounted on {POINT}, and may be {LINK}"):
+        node.open(LINK).stop(0)
+
+
+@pytest.mark.parametrize("point", [POINT, f"{POINT}/below"])
+def test_node_with_another_mount_on_the_directory_is_not_provisioned(node: Node, image: Path, point: str) -> None:
+    node.connect(image)
+    service = node.open()
+    node.run(f"mkdir -p {point}; mount -t tmpfs other {point}")
+    with fails(f"other is mounted on {point}; run `umount {point}`"):
+        service("check_prerequisites")
+    node.run(f"umount {point}")
+    service.start()
+    node.run(f"mkdir {POINT}/below; mount -t tmpfs other {POINT}/below")
+    service("check_prerequisites")
+
+
 def test_other_disk_that_has_got_the_name_of_the_device_is_left_alone(
     node: Node, image: Path, other_image: Path
 ) -> None:
@@ -186,15 +228,76 @@ def test_disk_with_the_state_of_the_node_is_never_unmounted(node: Node, image: P
     assert node.list_points(device) == ["/run/hacore"]
 
 
-def test_mount_on_another_directory_is_a_copy_and_is_stopped(node: Node, image: Path) -> None:
+@pytest.mark.parametrize("name", [f"UUID={UUID}", "/dev/mapper/mpatha-part1"])
+def test_mount_on_another_directory_is_a_copy_and_is_stopped(node: Node, image: Path, name: str) -> None:
     device = node.connect(image)
-    node.run(f"mount {device} /run/other")
-    service = node.open()
+    node.run(f"mount {device} /run/other; mkdir /dev/mapper; ln -s {device} /dev/mapper/mpatha-part1")
+    service = node.open(name)
     assert service("probe_copy")
     with fails(f"is not mounted on {POINT}"):
         service.probe()
     service.stop()
     assert node.list_points(device) == []
+
+
+@needs("mkfs.btrfs")
+def test_btrfs_is_one_disk_by_each_of_its_devices(node: Node, tmp_path: Path) -> None:
+    images = [tmp_path / "first", tmp_path / "second"]
+    run_command("truncate", "--size", "300M", *images)
+    run_command("mkfs.btrfs", "-q", *images, stdout=subprocess.DEVNULL)
+    first = node.connect(images[0], "/dev/first")
+    second = node.connect(images[1])
+    assert node.find_overlaps(describe_disk("/dev/first"), describe_disk(LINK))
+    node.run(f"mount -o device={second} {first} /run/other")
+    service = node.open(LINK)
+    assert service("probe_copy")
+    service.stop()
+    assert node.list_points(first) == []
+
+
+def describe_disk(name: str) -> dict[str, object]:
+    return {"disk": f"{name}:{POINT}"}
+
+
+def describe_agent(agent: str, **parameters: str) -> dict[str, object]:
+    return {"agent": f"heartbeat:{agent}", "parameters": parameters}
+
+
+@pytest.mark.parametrize(
+    ("other", "is_same"),
+    [
+        (describe_disk("LABEL=my shop"), True),
+        (describe_disk(LINK), True),
+        (describe_disk("/dev/mapper/mpatha-part1"), True),
+        (describe_agent("Filesystem", device="-L my shop", directory="/srv"), True),
+        (describe_agent("iSCSILogicalUnit", path=LINK), True),
+        (describe_disk("/dev/other"), False),
+        (describe_disk("LABEL=absent"), False),
+    ],
+)
+def test_disk_is_recognized_by_any_name(
+    node: Node, image: Path, other_image: Path, other: dict[str, object], is_same: bool
+) -> None:
+    device = node.connect(image)
+    node.connect(other_image, "/dev/other")
+    node.run(f"mkdir /dev/mapper; ln -s {device} /dev/mapper/mpatha-part1")
+    assert bool(node.find_overlaps(describe_disk(f"UUID={UUID}"), other)) == is_same
+
+
+@needs("addpart")
+def test_partition_overlaps_its_disk_but_no_other_partition(node: Node, image: Path) -> None:
+    device = node.connect(image)
+    node.run(f"""
+        for number in 1 2; do
+            addpart {device} $number $((number * 2048)) 2048
+            mknod /dev/part$number b $(tr : ' ' < /sys/class/block/{Path(device).name}p$number/dev)
+        done
+    """)
+    try:
+        assert node.find_overlaps(describe_disk("/dev/part1"), describe_agent("iSCSILogicalUnit", path=LINK))
+        assert not node.find_overlaps(describe_disk("/dev/part1"), describe_disk("/dev/part2"))
+    finally:
+        node.run(f"delpart {device} 1; delpart {device} 2")
 
 
 def test_blocks_that_a_standby_has_cached_are_dropped(make_node: Callable[[], Node], image: Path) -> None:
@@ -218,6 +321,8 @@ printf '[Mount]\\nWhat={LINK}\\nWhere=/run/other\\n' > run-other.mount
 printf '[Automount]\\nWhere=/run/other\\n' > run-other.automount
 ln -s ../run-other.$kind local-fs.target.wants/
 """
+MOVE_TO_DROP_IN = "mkdir run-other.mount.d; mv run-other.mount run-other.mount.d/a.conf; echo > run-other.mount"
+MANUAL_ENTRY = f"echo {LINK} {POINT} ext4 noauto > /etc/fstab;"
 STARTERS = {
     f"echo UUID={UUID} {POINT}/ ext4 defaults > /etc/fstab": True,
     f"echo /dev/alias /run/other ext4 nofail > /etc/fstab; ln -s {LINK} /dev/alias": True,
@@ -227,6 +332,13 @@ STARTERS = {
     "echo LABEL=other /run/other ext4 defaults > /etc/fstab": False,
     f"kind=mount; {ENABLE_UNIT}": True,
     f"kind=automount; {ENABLE_UNIT}": True,
+    f"kind=mount; {ENABLE_UNIT} sed -i /Where/d run-other.mount": True,
+    f"kind=mount; {ENABLE_UNIT} {MOVE_TO_DROP_IN}": True,
+    f"{MANUAL_ENTRY} echo {POINT}/files /run/other none bind >> /etc/fstab": True,
+    f"{MANUAL_ENTRY} echo tmpfs {POINT}/cache tmpfs defaults >> /etc/fstab": True,
+    f"{MANUAL_ENTRY} echo tmpfs /run/other tmpfs x-systemd.requires-mounts-for={POINT} >> /etc/fstab": True,
+    f"{MANUAL_ENTRY} echo {POINT}/files /run/other none bind,noauto >> /etc/fstab": False,
+    f"{MANUAL_ENTRY} echo tmpfs {POINT}2 tmpfs defaults >> /etc/fstab": False,
 }
 
 
@@ -294,6 +406,15 @@ def test_disk_that_answers_no_read_is_a_failure(node: Node, image: Path) -> None
     service.stop()
 
 
+def test_unreadable_disk_that_was_mounted_by_hand_is_unmounted_without_its_link(node: Node, image: Path) -> None:
+    device = node.connect(image)
+    node.run(f"mkdir -p {POINT}; mount {device} {POINT}; rm {LINK}")
+    os.truncate(image, 0)
+    run_command("losetup", "--set-capacity", device)
+    node.open(LINK).stop(0)
+    assert node.list_points(device) == []
+
+
 def test_read_only_file_system_is_a_failure(node: Node, image: Path) -> None:
     node.connect(image)
     service = node.open().start()
@@ -326,6 +447,21 @@ def test_stop_ends_only_the_users_and_unmounts_all(node: Node, image: Path, use:
         assert bystander.poll() is None
     assert node.list_points(device) == []
     assert f"{user.pid} (sleep)" in node.run("cat /run/hacore/services/*.log")
+
+
+def test_stop_leaves_the_originals_of_a_recursive_bind_mount(node: Node, image: Path) -> None:
+    device = node.connect(image)
+    node.run("mount --make-shared /run; mkdir -p /run/other/pts; mount -t tmpfs original /run/other/pts")
+    service = node.open().start()
+    node.run(f"mkdir {POINT}/dev; mount --rbind /run/other {POINT}/dev")
+    like_a_unit = ("unshare", "--mount", "--propagation", "slave", "sh", "-c", "echo; exec sleep 1000")
+    with run_process(*node.enter, *like_a_unit) as unit:
+        service.stop(0)
+        assert [mount.point for mount in procfs.read_mounts(unit.pid) if mount.source == "original"] == [
+            "/run/other/pts"
+        ]
+    assert node.list_points("original") == ["/run/other/pts"]
+    assert node.list_points(device) == []
 
 
 @pytest.mark.parametrize("fault", ["true", "rm -r /dev/disk /dev/loop*"])

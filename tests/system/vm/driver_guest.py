@@ -53,6 +53,10 @@ class DriverGuest:
         """Return the name if a service that declares this hold would not count as stopped."""
         return self._evaluate("hacore.services.holds", f"find_held([{name!r}])").split()
 
+    def list_overlaps(self, configs: object) -> list[str]:
+        """Return those of the services that share storage with another one."""
+        return self._evaluate("hacore.services.disk_overlaps", f"find_overlaps({configs!r})").split()
+
     def list_pending_writes(self) -> str:
         """Return what keeps the barrier for late writes from passing."""
         return self._evaluate("hacore.services.pending_writes", "observe_storage('disk:data')")

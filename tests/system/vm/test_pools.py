@@ -126,5 +126,6 @@ def test_lost_disk_is_a_failure_but_zfs_keeps_the_pool(guest: DriverGuest) -> No
     assert service("check_recovery") == ""
     guest.machine.disconnect_disk()
     wait_until(lambda: service("observe")[0]["state"] == "failed", 120)
-    with fails("ZFS cannot export the suspended pool tank"):
-        service.stop(0)
+    for stopped in (service, guest.open_agent("ZFS", pool="tank")):
+        with fails("ZFS cannot export the suspended pool tank, .*`zpool clear tank`.*`hacore node fence NODE`"):
+            stopped.stop(0)

@@ -97,6 +97,9 @@ def test_disk_that_hangs_is_silent_and_leaves_one_reader(guest: DriverGuest) -> 
     try:
         assert [service("observe")[0]["state"] for _ in range(2)] == ["silent", "silent"]
         assert guest.run("pgrep -cf disk_probe").strip() == "1"
+        with fails("timed out"):
+            guest.open_disk("/dev/mapper/my--files-data--1:/srv/data")("check_prerequisites")
+        assert not guest.machine.has("pgrep -x dd")
     finally:
         guest.run("dmsetup resume SHARED")
     assert service.with_settings(monitor_timeout_s=60).probe()
@@ -177,6 +180,34 @@ def test_agent_activates_what_the_kernel_shows(guest: DriverGuest, volume: dict[
         service("check_prerequisites")
 
 
+def test_agent_with_one_volume_leaves_another_active_unless_that_keeps_a_thin_pool(guest: DriverGuest) -> None:
+    service = guest.open_agent("LVM-activate", **ACTIVATION, lvname="thin").start()
+    guest.run("lvcreate -y -s -kn -n copy my-files/thin; lvchange -ay my-files/raw")
+    with fails("another volume keeps my-files/pool active"):
+        service.stop()
+    guest.run("lvremove -y my-files/copy; lvchange -an my-files/pool")
+    service.stop()
+    assert list_active(guest) == ["my--files-raw"]
+
+
+@pytest.mark.parametrize("fault", ["rm /dev/lost", "rm $(realpath /dev/lost) /dev/lost"], ids=["link", "device"])
+def test_disk_that_the_agent_has_lost_is_unmounted(guest: DriverGuest, fault: str) -> None:
+    guest.run("mkfs.ext4 -qF /var/lost 8M; ln -s $(losetup --find --show /var/lost) /dev/lost")
+    service = guest.open_agent("Filesystem", device="/dev/lost", directory="/srv/lost", fstype="ext4").start()
+    guest.run("systemd-run -p WorkingDirectory=/srv/lost sleep 1000")
+    guest.run(f"ln /dev/$(basename $(realpath /dev/lost)) /dev/kept; : > /var/lost; losetup -c /dev/kept; {fault}")
+    with fails("/srv/lost"):
+        service.with_settings(parameters={**service.config["parameters"], "force_unmount": "false"}).stop()
+    service.stop()
+    assert not guest.machine.has("findmnt /srv/lost")
+    guest.run("losetup --detach /dev/kept; mv /dev/kept /dev/loop$(stat --format %Lr /dev/kept) || rm /dev/kept")
+
+
+def test_volume_is_recognized_by_its_label(guest: DriverGuest) -> None:
+    guest.run("lvchange -ay my-files/data-1; udevadm settle")
+    assert guest.list_overlaps({"disk:a": {"disk": "/dev/my-files/raw"}, "disk:b": {"disk": "LABEL=data:/srv"}})
+
+
 def test_open_luks_device_is_a_hold_and_crypttab_a_starter(guest: DriverGuest) -> None:
     guest.run("""
         lvchange -ay my-files/raw; echo key > /etc/key
@@ -184,8 +215,8 @@ def test_open_luks_device_is_a_hold_and_crypttab_a_starter(guest: DriverGuest) -
     """)
     parameters = {"encrypted_dev": "/dev/my-files/raw", "key_file": "/etc/key", "crypt_type": "luks1"}
     service = guest.open_agent("crypt", crypt_dev="plain", **parameters)
-    for options, is_starter in (("luks", True), ("luks,noauto", False)):
-        guest.run(f"echo plain /dev/my-files/raw /etc/key {options} > /etc/crypttab")
+    for mapping, options, is_starter in (("plain", "luks", True), ("other", "luks", True), ("plain", "noauto", False)):
+        guest.run(f"echo {mapping} /dev/mapper/my--files-raw /etc/key {options} > /etc/crypttab")
         assert bool(service("check_starters").found) == is_starter
     service.start()
     assert guest.list_held("luks:plain") == ["luks:plain"]
@@ -285,6 +316,18 @@ def test_starter_below_a_file_system_is_found(udev_guest: DriverGuest, device: s
     agent = udev_guest.open_agent("Filesystem", device=device, directory="/srv/auto")
     assert agent("check_starters").found == udev_guest.open_disk(f"{device}:/srv/auto")("check_starters").found
     assert agent("check_starters").found == [starter]
+
+
+def test_starter_below_encryption_or_a_lun_is_found(udev_guest: DriverGuest) -> None:
+    udev_guest.run("cryptsetup open -q --type plain --key-file /etc/shared.conf /dev/md0 my-clear")
+    services = (
+        udev_guest.open_disk("/dev/mapper/my-clear:/srv/auto"),
+        udev_guest.open_agent("crypt", crypt_dev="my-clear", encrypted_dev="/dev/md0"),
+        udev_guest.open_agent("iSCSILogicalUnit", path="/dev/mapper/my-clear"),
+    )
+    found = [service("check_starters").found for service in services]
+    udev_guest.run("cryptsetup close my-clear")
+    assert found == [["udev assembles the array /dev/md0"]] * len(services)
 
 
 def test_array_below_a_volume_is_found_by_its_uuid(udev_guest: DriverGuest) -> None:

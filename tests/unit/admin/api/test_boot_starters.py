@@ -59,3 +59,44 @@ def test_stored_service_has_a_warning_until_the_entry_is_removed(cluster: FakeCl
     cluster.run_ok("set ocf:a --max-restart 3")
     fstab.unlink()
     assert not report()
+
+
+def add_agent(name: str, agent: str, **parameters: str) -> str:
+    options = [f"--set parameters.{key}={value}" for key, value in parameters.items()]
+    return " ".join([f"add ocf:{name} --set agent=heartbeat:{agent}", *options])
+
+
+ACTIVATION = add_agent("a", "LVM-activate", vgname="files")
+MOUNT = add_agent("b", "Filesystem", device="/dev/files/b", directory="/srv/b")
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("add disk:a --disk /dev/files/a", "add proc:b --command db --disk /dev/mapper/files-b:/srv/b"),
+        ("add disk:a --disk /dev/files/a", MOUNT),
+        (ACTIVATION, "add disk:b --disk /dev/mapper/files-b:/srv/b"),
+        ("add disk:a --disk zfs:tank", "add disk:b --disk /dev/zvol/tank/b:/srv/b"),
+    ],
+)
+def test_add_refuses_a_volume_of_another_service(cluster: FakeCluster, first: str, second: str) -> None:
+    cluster.mark_updated()
+    cluster.run_ok(first)
+    assert "are on the same storage; give each service its own" in cluster.run_refused(second)
+
+
+def test_agent_may_mount_the_volume_of_another_agent(cluster: FakeCluster) -> None:
+    cluster.run_ok(ACTIVATION)
+    cluster.run_ok(MOUNT)
+
+
+def test_stored_services_on_the_same_storage_have_a_warning(cluster: FakeCluster) -> None:
+    disks = {"disk:a": "/dev/files/a", "disk:b": "/dev/mapper/files-b:/srv/b"}
+    cluster.mark_updated()
+    cluster.put(RESOURCES, {sid: {"node": "node2", "config": {"disk": disk}} for sid, disk in disks.items()})
+    cluster.settle()
+    starters = find_boot_starters(cluster.directory, "node3", resources_of(cluster.snapshot()))
+    cluster.put(BOOT_STARTERS_REPORT.key("node3"), dump(starters))
+    warnings = cluster.list_warnings("boot_starter")
+    assert [sid for sid, warning in warnings.items() if "on the same storage" in warning] == list(disks)
+    cluster.run_ok("set disk:a --max-restart 3")

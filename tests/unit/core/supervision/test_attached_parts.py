@@ -9,8 +9,10 @@ import pytest
 from hacore.core.documents.attachments import drop_attachments, order_parts
 from hacore.core.evidence.observations import Leftover
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, Uses
+from hacore.core.operations.searches import CopySearch
 from hacore.core.operations.service import kill_service
-from tests.unit.core.supervision.scripted_node import ABSENT, BROKEN, WHOLE_CHECK, ScriptedNode
+from hacore.core.protocol.requests import Job
+from tests.unit.core.supervision.scripted_node import ABSENT, BROKEN, ERROR, RUNS, WHOLE_CHECK, ScriptedNode
 
 
 class AddressDriver:
@@ -40,7 +42,7 @@ class AttachedNode(ScriptedNode):
         return AddressDriver(self) if sid.startswith("ip:") else self
 
     def describe_uses(self, sid: str, _: Config) -> Uses:
-        return Uses(holds=["vg:files", "mount:/d"] if sid == "disk:d" else [])
+        return Uses(joint_holds=["vg:files"] if sid == "disk:d" else [])
 
 
 in_both_orders = pytest.mark.parametrize("is_ip_last", [False, True])
@@ -90,6 +92,62 @@ def test_stop_and_kill_are_incomplete_while_another_volume_of_the_group_is_activ
         kill_service(node, node.sid, node.config)
     node.side_effects.held.clear()
     assert node.answer("request_stop") == "success"
+
+
+def test_active_volume_group_is_a_second_copy_until_its_last_volume_has_ended() -> None:
+    node: Any = AttachedNode()
+    node.glance = node.observe
+    node.shown["disk:d"] = RUNS
+    node.side_effects.is_evident = node.side_effects.held.__contains__
+    node.side_effects.stop_copy = bool
+    node.side_effects.held["vg:files"] = Leftover("it still holds vg:files")
+    search = CopySearch(node)
+    job = Job("1", node.sid, "started", node.config)
+    with pytest.raises(ServiceError, match="vg:files is still active"):
+        search.stop_copies(job, ())
+    assert (node.changes, search.has_copy(job, ())) == ("stop disk:d", True)
+    node.side_effects.held.clear()
+    assert not search.has_copy(job, ())
+
+
+def give_disk_to_running_service(**more: Any) -> AttachedNode:
+    """Return a node whose plain service has got a disk that an operator has mounted."""
+    node = AttachedNode()
+    node.config = {"directory": "/d"}
+    node.launch(**more)
+    node.config["+disk"] = ["device:/d"]
+    node.shown["disk:d"] = RUNS
+    assert node.work("watch", **more) == ("success", "")
+    return node
+
+
+def test_new_disk_of_a_running_service_waits_for_what_that_has_declared() -> None:
+    node = give_disk_to_running_service(holds=("guest:db",))
+    node.side_effects.held["guest:db"] = Leftover("it still holds guest:db")
+    began_s = node.now_s
+    stopped_s = []
+    node.effects["stop disk:d"] = lambda: stopped_s.append(node.now_s)
+    node.run("request_stop", holds=("guest:db",))
+    assert stopped_s[0] - began_s >= node.stop_timeout_s
+
+
+def test_service_that_has_got_a_disk_is_stopped_first_even_after_its_crash() -> None:
+    node = give_disk_to_running_service()
+    node.shown["db"] = ABSENT
+    assert node.work("request_stop") == ("success", "stop db, stop disk:d")
+    assert not node.started.parts
+
+
+def test_new_disk_that_cannot_be_stopped_keeps_the_service_on_its_node() -> None:
+    node = give_disk_to_running_service()
+    node.make_fail("stop disk:d")
+    assert node.answer("request_stop") == "stuck"
+    node.shown["disk:d"] = ERROR
+    assert node.answer("request_stop") == "stuck"
+    node.effects.clear()
+    assert node.answer("request_stop") == "success"
+    assert "stop disk:d" in node.changes
+    assert not node.started.parts
 
 
 def test_crash_together_with_the_loss_of_the_address_is_a_new_run() -> None:
