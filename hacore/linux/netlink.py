@@ -5,11 +5,13 @@ The kernel is asked directly, because a ``proc`` service must not need iproute2.
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import struct
 import sys
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from ipaddress import ip_address
 
 from msgspec import Struct
@@ -28,6 +30,8 @@ _SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0,
 _IFA_F_SECONDARY, _IFA_F_DADFAILED, _IFA_F_TENTATIVE = 0x01, 0x08, 0x40
 _RTM_GETLINK, _IFLA_ADDRESS, _IFLA_IFNAME, _IFF_LOWER_UP = 18, 1, 3, 0x10000
 _ADDRESS_BYTES = {socket.AF_INET: 4, socket.AF_INET6: 16}
+_NLM_F_DUMP_INTR = 0x10
+_DUMP_TRIES = 10
 
 
 class InterfaceAddress(Struct, frozen=True):
@@ -91,33 +95,42 @@ class TcpSocket(Struct, frozen=True):
 def list_all_addresses() -> list[InterfaceAddress]:
     """Return the addresses of all interfaces, in the order of these."""
     addresses = []
-    for message in ask_kernel(socket.NETLINK_ROUTE, _RTM_GETADDR, bytes(8)):
-        family, prefix_length, flags, scope, interface = struct.unpack_from("BBBBI", message)
-        if family in _ADDRESS_BYTES:
-            attributes = parse_attributes(message[8:])
-            ip = socket.inet_ntop(family, attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
-            can_expire = not flags & _IFA_F_PERMANENT
-            is_static = not can_expire and scope < _RT_SCOPE_LINK
-            created = int.from_bytes(attributes.get(_IFA_CACHEINFO, b"")[8:12], sys.byteorder)
-            address = InterfaceAddress(
-                ip,
-                prefix_length,
-                interface,
-                is_static,
-                can_expire,
-                created,
-                is_primary=family == socket.AF_INET and not flags & _IFA_F_SECONDARY,
-                is_tentative=bool(flags & _IFA_F_TENTATIVE),
-                is_duplicate=bool(flags & _IFA_F_DADFAILED),
-            )
-            addresses.append(address)
-    return sorted(addresses, key=lambda it: it.interface)
+    for family in _ADDRESS_BYTES:  # in one dump of both, the kernel would not report a change at the end of the first
+        messages = _read_consistent_dump(_RTM_GETADDR, struct.pack("B7x", family))
+        # A kernel without IPv6 answers that request with all other families.
+        addresses += [_parse_address(message) for message in messages if message[0] == family]
+    return sorted(addresses, key=lambda address: address.interface)
+
+
+def _parse_address(message: bytes) -> InterfaceAddress:
+    family, prefix_length, flags, scope, interface = struct.unpack_from("BBBBI", message)
+    attributes = parse_attributes(message[8:])
+    can_expire = not flags & _IFA_F_PERMANENT
+    return InterfaceAddress(
+        socket.inet_ntop(family, attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS]),
+        prefix_length,
+        interface,
+        is_static=not can_expire and scope < _RT_SCOPE_LINK,
+        can_expire=can_expire,
+        created=int.from_bytes(attributes.get(_IFA_CACHEINFO, b"")[8:12], sys.byteorder),
+        is_primary=family == socket.AF_INET and not flags & _IFA_F_SECONDARY,
+        is_tentative=bool(flags & _IFA_F_TENTATIVE),
+        is_duplicate=bool(flags & _IFA_F_DADFAILED),
+    )
+
+
+def _read_consistent_dump(request_type: int, request: bytes) -> list[bytes]:
+    """Return the messages of a dump of rtnetlink, which is repeated if its subject has changed meanwhile."""
+    for _ in range(_DUMP_TRIES - 1):
+        with suppress(InterruptedError):
+            return list(ask_kernel(socket.NETLINK_ROUTE, request_type, request))
+    return list(ask_kernel(socket.NETLINK_ROUTE, request_type, request))
 
 
 def read_links() -> dict[int, Link]:
     """Return all interfaces by their indexes."""
     links = {}
-    for message in ask_kernel(socket.NETLINK_ROUTE, _RTM_GETLINK, bytes(16)):
+    for message in _read_consistent_dump(_RTM_GETLINK, bytes(16)):
         hardware_type, index, flags = struct.unpack_from("2xHiI", message)
         attributes = parse_attributes(message[16:])
         name = os.fsdecode(attributes[_IFLA_IFNAME].rstrip(b"\0"))
@@ -163,13 +176,18 @@ def abort_connection(connection: TcpConnection) -> None:
 
 
 def ask_kernel(protocol: int, request_type: int, request: bytes, flags: int = _DUMP_REQUEST) -> Iterator[bytes]:
-    """Send a request, and yield the messages of the answer without their headers."""
+    """Send a request, and yield the messages of the answer without their headers.
+
+    Raises InterruptedError if a change between the portions of a long dump may have hidden other entries.
+    """
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(request), request_type, flags, 0, 0) + request)
         data = b""
         while True:
             data = data or kernel.recv(65536)
-            size, answer_type, *_ = _HEADER.unpack_from(data)
+            size, answer_type, answer_flags, *_ = _HEADER.unpack_from(data)
+            if answer_flags & _NLM_F_DUMP_INTR:
+                raise InterruptedError(errno.EINTR, "netlink: the list has changed while it was read")
             message, data = data[_HEADER.size : size], data[_align(size) :]
             if answer_type in {_NLMSG_ERROR, _NLMSG_DONE}:
                 if number := -struct.unpack_from("i", message)[0]:
