@@ -42,12 +42,14 @@ from hacore.services.settings import TypeSettings
 VirtualAddress: TypeAlias = IPv4Interface | IPv6Interface
 
 CALL_TIMEOUT_S = 10.0
-SUBNET_WAIT_S = 3.0
-"""How long a start waits for an interface in the subnet. A network manager that has removed the virtual address may
-just be renewing the node's own."""
+LINK_WAIT_S = 3.0
+"""How long a start waits for an interface in the subnet, with a link. The virtual address may have been lost because a
+network manager is just renewing the node's own, or because the carrier is gone for a moment."""
 DETECTION_WAIT_S = 10.0
 """How long a start waits for IPv6's duplicate address detection, which takes up to 2 s by default."""
 POLL_INTERVAL_S = 0.05
+TRIES = 3
+"""How often a start or a stop runs the program ip, while other programs change the node's addresses, too."""
 ANNOUNCEMENTS = 3
 ANNOUNCEMENT_PAUSE_S = 0.2
 _FORMAT = "ADDRESS/PREFIX, such as 10.0.0.50/24"
@@ -87,13 +89,17 @@ class IpDriver(Inspectable, Killable):
         IpSettings.parse(sid, config)
         address = _parse_address(sid, config)
         network = address.network
+        if network.prefixlen == 0:
+            advice = "give the prefix length of the nodes' subnet; see `ip -brief address`"
+            raise ServiceError(f"{address} is in no subnet", sid, advice=advice)
         has_reserved_addresses = network.prefixlen < network.max_prefixlen - 1
         if has_reserved_addresses and address.ip in {network.network_address, network.broadcast_address}:
             advice = "choose a free address of that network"
             raise ServiceError(f"{address.ip} is reserved in {network}", sid, advice=advice)
-        if address.ip.is_multicast or address.ip.is_unspecified or address.ip.is_link_local:
+        if address.ip.is_loopback or address.ip.is_multicast or address.ip.is_unspecified or address.ip.is_link_local:
             advice = "choose a free address in a subnet of the nodes"
-            raise ServiceError(f"{address.ip} is a multicast, link-local or unspecified address", sid, advice=advice)
+            text = f"{address.ip} is a loopback, multicast, link-local or unspecified address"
+            raise ServiceError(text, sid, advice=advice)
 
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
@@ -135,27 +141,30 @@ class IpDriver(Inspectable, Killable):
     def start(self, sid: str, config: Config) -> None:
         """Add the address, wait until it is usable, and announce it."""
         address = _parse_address(sid, config)
-        wait_until(lambda: bool(_list_subnet_links(address)), SUBNET_WAIT_S, POLL_INTERVAL_S)
-        try:
-            link = _select_link(sid, address)
-        except NotProvisionedError as problem:
-            raise StartRefusedError(problem.reason) from problem
-        if not _find_instances(address):
-            # A later IPv4 address of a subnet is secondary, and so no source. In IPv6, only a deprecated one is none.
-            options = ("broadcast", "+") if isinstance(address, IPv4Interface) else ("preferred_lft", "0")
-            _run_ip(sid, "add", str(address), *options, "dev", link.name)
-        _await_detection(sid, address, link)
-        announce(address.ip, link)
-        for _ in range(ANNOUNCEMENTS - 1):
-            pause(ANNOUNCEMENT_PAUSE_S)
-            announce(address.ip, link)
+        # A network manager may still be at work, and a failure to put the address back restarts its whole service.
+        for _ in range(TRIES):
+            try:
+                _add_and_announce(sid, address)
+            except OSError:  # an IPv6 address that is gone cannot be announced
+                if _find_instances(address):
+                    raise
+            if _find_instances(address):
+                return
+        advice = "see the log of the node's network manager"
+        raise ServiceError(f"another program keeps removing {address.ip}", sid, advice=advice)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Remove the address from all interfaces, whatever its prefix is there."""
-        for instance, link in _find_instances(_parse_address(sid, config)).items():
-            if instance.is_primary:
-                _keep_secondaries(link.name)
-            _run_ip(sid, "delete", f"{instance.ip}/{instance.prefix_length}", "dev", link.name)
+        address = _parse_address(sid, config)
+        for _ in range(TRIES):  # `flush` may miss an address while others are being removed
+            held = _find_instances(address)
+            if not held:
+                break
+            for instance, link in held.items():
+                if instance.is_primary:
+                    _keep_secondaries(link.name)
+            # Unlike `delete`, this succeeds if a network manager has just removed the address, or its interface.
+            _run_ip(sid, "flush", "to", str(address.ip))
         return self.observe(sid, config)
 
     def kill(self, sid: str, config: Config) -> Observations:
@@ -171,17 +180,30 @@ def _find_instances(address: VirtualAddress) -> dict[InterfaceAddress, Link]:
 
 
 def _list_subnet_links(address: VirtualAddress) -> set[int]:
-    """Return the indexes of the interfaces that have another address in the narrowest subnet around this one."""
+    """Return the indexes of the interfaces that have another address in the subnet of this one.
+
+    The subnet of a single address, such as 10.0.0.50/32, is the narrowest one around it.
+    """
     by_prefix: dict[int, set[int]] = {}
     for found in netlink.list_all_addresses():
         other = ip_interface((found.ip, found.prefix_length))
         if other.ip == address.ip:
             continue
-        if address.ip in other.network:
+        # With any other prefix, the kernel would add a route, and send some of the node's traffic from this address.
+        if other.network == address.network or (_is_single(address) and address.ip in other.network):
             by_prefix.setdefault(found.prefix_length, set()).add(found.interface)
-        elif other.ip in address.network:  # DHCPv6 assigns single addresses, without their prefix
+        elif _is_single(other) and other.ip in address.network:  # DHCPv6 assigns addresses without their prefix
             by_prefix.setdefault(0, set()).add(found.interface)
     return by_prefix[max(by_prefix)] if by_prefix else set()
+
+
+def _is_single(address: VirtualAddress) -> bool:
+    return address.network.num_addresses == 1
+
+
+def _has_subnet_carrier(address: VirtualAddress) -> bool:
+    indexes = _list_subnet_links(address)
+    return any(link.has_carrier for link in netlink.read_links().values() if link.index in indexes)
 
 
 def _select_link(sid: str, address: VirtualAddress) -> Link:
@@ -189,7 +211,7 @@ def _select_link(sid: str, address: VirtualAddress) -> Link:
     indexes = _list_subnet_links(address)
     links = [link for link in netlink.read_links().values() if link.index in indexes]
     if not links:
-        advice = "give the node an address in that subnet, or correct the virtual one; see `ip -brief address`"
+        advice = "compare the address and its prefix length with those of the node; see `ip -brief address`"
         raise NotProvisionedError(f"no interface is in the subnet of {address}", sid, advice=advice)
     if len(links) > 1:
         names = " and ".join(link.name for link in links)
@@ -213,6 +235,24 @@ def _find_failure(instance: InterfaceAddress, link: Link, subnet_links: set[int]
     if subnet_links and link.index not in subnet_links:
         return Report("failed", f"{instance.ip} is on {link.name}, which is not in its subnet")
     return _check_carrier(link)
+
+
+def _add_and_announce(sid: str, address: VirtualAddress) -> None:
+    """Make one attempt of a start. Raises :class:`ServiceError` and OSError."""
+    wait_until(lambda: _has_subnet_carrier(address), LINK_WAIT_S, POLL_INTERVAL_S)
+    try:
+        link = _select_link(sid, address)
+    except NotProvisionedError as problem:
+        raise StartRefusedError(problem.reason) from problem
+    if not _find_instances(address):
+        # A later IPv4 address of a subnet is secondary, and so no source. In IPv6, only a deprecated one is none.
+        options = ("broadcast", "+") if isinstance(address, IPv4Interface) else ("preferred_lft", "0")
+        _run_ip(sid, "add", str(address), *options, "dev", link.name)
+    _await_detection(sid, address, link)
+    announce(address.ip, link)
+    for _ in range(ANNOUNCEMENTS - 1):
+        pause(ANNOUNCEMENT_PAUSE_S)
+        announce(address.ip, link)
 
 
 def _await_detection(sid: str, address: VirtualAddress, link: Link) -> None:

@@ -31,7 +31,7 @@ EXAMPLES: dict[str, tuple[str, Config]] = {
             "parameters": {"binfile": "/bin/sleep", "cmdline_options": "1000", "pidfile": "/run/it.pid"},
         },
     ),
-    "ip": ("ip:it", {"ip": "127.0.0.50/8"}),
+    "ip": ("ip:it", {"ip": "192.0.2.50/24"}),
     "group": ("group:it", {"members": ["unit:it", "proc:app"], "app": {"command": "exec sleep 1000"}}),
     "vm": ("vm:100", {}),
     "ct": ("ct:101", {}),
@@ -50,6 +50,8 @@ def machine() -> Iterator[SystemdMachine]:
     with closing(SystemdMachine()) as machine:
         machine.wait_until_up()
         machine.write_unit("it.service", "ExecStart=/bin/sleep 1000")
+        machine.run_shell("ip link add name front up type veth peer name back && ip link set back up")
+        machine.run_shell("ip address add 192.0.2.1/24 dev front")
         yield machine
 
 
@@ -70,8 +72,8 @@ class TestBuiltInTypes(DriverContract):
             return ExampleService(
                 sid,
                 config,
-                lambda: get("machine").run("ip", "-oneline", "address", "show", "to", "127.0.0.50").stdout,
-                lambda: get("machine").run("ip", "address", "delete", config["ip"], "dev", "lo"),
+                lambda: get("machine").run("ip", "-oneline", "address", "show", "to", "192.0.2.50").stdout,
+                lambda: get("machine").run("ip", "address", "delete", config["ip"], "dev", "front"),
             )
         return ExampleService(
             sid,

@@ -1,12 +1,18 @@
 """The type ``ip`` in a real network namespace, whose two interfaces ``front`` and ``spare`` have different subnets."""
 
 import json
+import os
+import subprocess
+from contextlib import suppress
 from ipaddress import ip_interface
 from pathlib import Path
+from threading import Timer
 
 import pytest
 
+from hacore.core.evidence.observations import Report
 from hacore.core.operations.driver import NotProvisionedError, ServiceError, StartRefusedError
+from hacore.services.ip import IpDriver
 from hacore.services.registry import list_exclusive_uses
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 from tests.support.own_namespaces import in_own_namespaces, run_shell
@@ -45,6 +51,15 @@ def list_interfaces(address: str) -> list[str]:
     return [line.split()[1] for line in output.splitlines()]
 
 
+def wrap_next_call(directory: Path, script: str) -> Path:
+    """Run the script in place of the next call of the program ip. Return a file that exists until then."""
+    wrapper = directory / "ip"
+    wrapper.write_text(f'#!/bin/sh -e\nrm "$0"\n{script}\n')
+    wrapper.chmod(0o755)
+    os.environ["PATH"] = f"{directory}:{os.environ['PATH']}"
+    return wrapper
+
+
 @both_families
 @in_own_namespaces
 def test_neighbor_cache_of_a_client_follows_the_move(tmp_path: Path, address: str) -> None:
@@ -81,6 +96,57 @@ def test_stop_keeps_the_own_address_that_has_become_a_secondary(tmp_path: Path) 
     assert (list_interfaces(V4), list_interfaces("192.0.2.1")) == ([], ["front"])
 
 
+@both_families
+@in_own_namespaces
+def test_stop_succeeds_if_a_network_manager_removes_the_address_first(tmp_path: Path, address: str) -> None:
+    calls = connect(tmp_path)
+    calls.start(SID, {"ip": address})
+    wrapper = wrap_next_call(tmp_path, f'ip address delete {address} dev front; ip "$@"')
+    calls.stop(SID, {"ip": address}, None)
+    assert not wrapper.exists()
+
+
+@both_families
+@in_own_namespaces
+def test_start_succeeds_if_a_network_manager_removes_the_address_meanwhile(tmp_path: Path, address: str) -> None:
+    calls = connect(tmp_path)
+    wrapper = wrap_next_call(tmp_path, f'ip "$@"; ip address delete {address} dev front')
+    calls.start(SID, {"ip": address})
+    assert not wrapper.exists()
+    assert list_interfaces(address) == ["front"]
+
+
+@pytest.mark.parametrize("copy", ["192.0.2.50 peer 203.0.113.1 dev spare", "192.0.2.50/25 dev front label front:1"])
+@in_own_namespaces
+def test_stop_removes_each_form_of_the_address_and_no_other_address(tmp_path: Path, copy: str) -> None:
+    calls = connect(tmp_path)
+    neighbor = {"ip": "192.0.2.5/24"}
+    calls.start(SID, {"ip": V4})
+    calls.start("ip:neighbor", neighbor)
+    run_shell(f"ip address add {copy}")
+    calls.stop(SID, {"ip": V4}, None)
+    assert (list_interfaces(V4), list_interfaces("192.0.2.1")) == ([], ["front"])
+    assert calls.probe("ip:neighbor", neighbor)
+
+
+@in_own_namespaces
+def test_address_is_not_missed_while_others_are_removed(tmp_path: Path) -> None:
+    """The kernel lists many addresses in portions, and continues each at a position that a removal shifts."""
+    connect(tmp_path)
+    others = [f"10.1.{number // 250}.{number % 250 + 1}/32 dev front" for number in range(600)]
+    removals = tmp_path / "removals"
+    removals.write_text("".join(f"address delete {other}\n" for other in others))
+    (tmp_path / "additions").write_text("".join(f"address add {other}\n" for other in others))
+    config = {"ip": "192.0.2.50/32"}
+    for _ in range(20):
+        run_shell(f"ip -batch {tmp_path}/additions; ip address add 192.0.2.50 dev front")
+        with subprocess.Popen(["ip", "-batch", removals]) as remover:
+            while remover.poll() is None:
+                with suppress(InterruptedError):  # the answer is unknown
+                    assert IpDriver(tmp_path, "node1").glance(SID, config) != [Report("stopped")]
+        run_shell("ip address flush to 192.0.2.50")
+
+
 @in_own_namespaces
 def test_ipv6_address_of_another_machine_is_not_taken(tmp_path: Path) -> None:
     calls = connect(tmp_path)
@@ -107,6 +173,55 @@ def test_link_without_carrier_is_a_failure_but_hides_no_copy(tmp_path: Path) -> 
     with pytest.raises(StartRefusedError, match="front has no link"):
         calls.start(SID, {"ip": V4})
     assert list_interfaces(V4) == []
+
+
+@pytest.mark.timed
+@in_own_namespaces
+def test_start_waits_for_a_link_that_is_lost_briefly(tmp_path: Path) -> None:
+    calls = connect(tmp_path)
+    run_shell("ip -n client link set eth0 down")
+    Timer(1, run_shell, ["ip -n client link set eth0 up"]).start()
+    calls.start(SID, {"ip": V4})
+    assert calls.probe(SID, {"ip": V4})
+
+
+@pytest.mark.parametrize("address", ["192.0.2.50/16", "192.0.2.50/28", "192.0.3.50/16", "2001:db8:0:1::50/48"])
+@in_own_namespaces
+def test_prefix_that_would_change_the_routes_is_refused(tmp_path: Path, address: str) -> None:
+    with pytest.raises(StartRefusedError, match="no interface is in the subnet"):
+        connect(tmp_path).start(SID, {"ip": address})
+
+
+@in_own_namespaces
+def test_overlapping_subnet_of_another_interface_neither_disturbs_nor_gets_the_address(tmp_path: Path) -> None:
+    calls = connect(tmp_path)
+    calls.start(SID, {"ip": V4})
+    run_shell("ip address add 192.0.2.2/25 dev spare; ip address add 192.0.0.1/16 dev spare")
+    assert calls.probe(SID, {"ip": V4})
+    run_shell("ip -4 address flush front")
+    with pytest.raises(StartRefusedError, match="no interface is in the subnet"):
+        calls.start(SID, {"ip": V4})
+
+
+@both_families
+@in_own_namespaces
+def test_address_follows_its_interface_into_a_bridge_that_is_renamed(tmp_path: Path, address: str) -> None:
+    calls = connect(tmp_path)
+    calls.start(SID, {"ip": address})
+    run_shell("ip link add br0 up type bridge; ip link set front master br0")
+    run_shell("echo 1 > /proc/sys/net/ipv4/conf/front/promote_secondaries")
+    for own in ("192.0.2.1/24", "2001:db8::1/64"):
+        run_shell(f"ip address delete {own} dev front; ip address add {own} dev br0")
+    with pytest.raises(ServiceBrokenError, match="is on front"):
+        calls.probe(SID, {"ip": address})
+    calls.stop(SID, {"ip": address}, None)
+    calls.start(SID, {"ip": address})
+    assert list_interfaces(address) == ["br0"]
+    run_shell("echo 1 > /proc/sys/net/ipv6/conf/br0/keep_addr_on_down; ip link set br0 down; ip link set br0 name br1")
+    with pytest.raises(ServiceBrokenError, match="br1 has no link"):
+        calls.probe(SID, {"ip": address})
+    calls.stop(SID, {"ip": address}, None)
+    assert not calls.probe_copy(SID, {"ip": address})
 
 
 @both_families

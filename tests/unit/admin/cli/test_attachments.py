@@ -91,6 +91,22 @@ def test_file_has_the_keys_of_the_options(cluster: FakeCluster) -> None:
     assert "is not ADDRESS/PREFIX" in cluster.apply_refused('[services."unit:a"]\nip = "203.0.113.51"', "--dry-run")
 
 
+@pytest.mark.parametrize(
+    "address",
+    [
+        *("127.0.0.5/8", "::1/128", "224.0.0.5/24", "ff02::5/64", "169.254.0.5/16", "fe80::5/64", "0.0.0.0/32"),
+        *("203.0.113.0/24", "203.0.113.255/24", "203.0.113.50/0", "2001:db8::5/0"),
+    ],
+)
+def test_address_that_clients_could_not_use_is_refused(cluster: FakeCluster, address: str) -> None:
+    assert address.partition("/")[0] in cluster.run_refused(f"add unit:a --ip {address} --node node1")
+
+
+@pytest.mark.parametrize("words", [f"ip:a {IP} {IP}", "unit:a --ip 2001:db8::5/64 --ip 2001:DB8:0::5/64"])
+def test_one_address_cannot_be_given_twice(cluster: FakeCluster, words: str) -> None:
+    cluster.run_refused(f"add {words} --node node1")
+
+
 def test_set_replaces_and_removes_the_values(cluster: FakeCluster) -> None:
     add(cluster, f"unit:db {IP} {DISK}")
     cluster.run_ok("set unit:db --ip 203.0.113.51/24 --ip 2001:db8::51/64")

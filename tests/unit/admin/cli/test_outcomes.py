@@ -80,14 +80,14 @@ def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
             )
             shell.run_refused(
                 "add",
-                "unit:a --ip 127.0.0.50",
+                "unit:a --ip 203.0.113.50",
                 "unit:a --ip host/24",
-                "unit:a --ip 127.0.1.0/24",
+                "unit:a --ip 203.0.113.0/24",
                 "unit:a --disk /dev/sdz",
                 "unit:a --disk /dev/sdz://",
-                "unit:a --ip 127.0.0.50/8 --ip 127.0.0.50/24",
+                "unit:a --ip 203.0.113.50/8 --ip 203.0.113.50/24",
                 "unit:a --ip-last",
-                "vm:100 --ip 127.0.0.50/8",
+                "vm:100 --ip 203.0.113.50/8",
             )
         with cluster.run_master({"started": "failed"}, problems=make_problem("proc:bad", "./ngnix: not found")):
             shell.run("add proc:bad --command 'exec ./ngnix'")
