@@ -8,6 +8,7 @@
 #   tools/build-debian-root.sh drbd         Debian 12 with User-mode Linux, DRBD and PostgreSQL, for `make test-vm`; 700 MB
 #   tools/build-debian-root.sh pacemaker    Debian 13 with Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
 #   tools/build-debian-root.sh switch       Debian 13 with systemd, Pacemaker and PostgreSQL, for `make test-deploy`; 900 MB
+#   tools/build-debian-root.sh network      Debian 13 with systemd-networkd and NetworkManager, for `make test-deploy`; 500 MB
 #   tools/build-debian-root.sh sites        Debian 13 with PostgreSQL, HAProxy, Docker and Podman, for `make sites`; 1.2 GB
 #   tools/build-debian-root.sh nfs          Debian 13 with User-mode Linux, LVM and the NFS server, for `make sites`; 600 MB
 #   tools/build-debian-root.sh agents       Debian 13 with User-mode Linux and the programs of OCF agents, for `make test-vm`; 1.2 GB
@@ -46,6 +47,9 @@ switch)
     packages="systemd systemd-sysv dbus iproute2 procps psmisc kmod gawk e2fsprogs openssh-server python3
 pacemaker pacemaker-cli-utils corosync sbd resource-agents postgresql"
     downloads="etcd-server etcd-client" ;;
+network)
+    packages="systemd systemd-sysv dbus iproute2 procps kmod openssh-server python3 nftables network-manager"
+    downloads="etcd-server etcd-client" ;;
 nfs)
     packages="systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs openssh-server curl python3
 etcd-server etcd-client resource-agents lvm2 nfs-kernel-server"
@@ -61,7 +65,7 @@ zfs)
     packages="user-mode-linux systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs resource-agents
 lvm2 zfsutils-linux zfs-dkms linux-source gcc libc6-dev bc bison flex libelf-dev xz-utils
 python3 python3-click python3-cryptography python3-msgspec python3-tomli-w python3-transitions" ;;
-*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|sites|nfs|agents|zfs" >&2 && exit 2 ;;
+*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|network|sites|nfs|agents|zfs" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0

@@ -12,7 +12,7 @@
 set -eu
 case ${1:-} in deploy | engines | servers | pacemaker | sites)
     apt-get install -y --no-install-recommends mmdebstrap debian-archive-keyring
-    for root in $(echo "$1" | sed 's/deploy/debian12 debian13 switch/; s/sites/sites nfs/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
+    for root in $(echo "$1" | sed 's/deploy/debian12 debian13 switch network/; s/sites/sites nfs/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
     exit
 esac
 basic="
