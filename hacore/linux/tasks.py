@@ -190,6 +190,12 @@ class BackgroundTask:
         if now_s() - self._started_s >= interval_s:
             self.start()
 
+    def report_if_overdue(self, limit_s: float) -> None:
+        """Count a run that has not ended after ``limit_s`` as a failure, until a run succeeds."""
+        with self._lock:
+            if self._task.is_alive() and now_s() - self._started_s > limit_s:
+                self._log.add(TimeoutError(f"it has not ended after {limit_s:g} s"))
+
     def finish(self, until_s: float) -> bool:
         """Start the function unless it is running, and return whether it has ended by ``until_s``.
 

@@ -181,7 +181,7 @@ def _check_safety_tasks(snapshot: Snapshot, name: str) -> Conditions:
                 name,
                 f"{name} fails to {purpose}",
                 "run `journalctl -u hacore -p warning` there",
-                cause=f"that task has ended with {error}",
+                cause=f"that task has failed with {error}",
             )
 
 

@@ -45,6 +45,20 @@ def test_exception_is_raised_in_the_caller_and_the_next_call_runs_again() -> Non
         task.finish(now_s() + 30)
 
 
+def test_overdue_run_is_a_failure_until_it_succeeds() -> None:
+    may_end = threading.Event()
+    task = BackgroundTask(may_end.wait)
+    task.start()
+    task.report_if_overdue(1000)
+    assert task.failure == ""
+    task.report_if_overdue(-1)
+    assert task.failure == "TimeoutError"
+    may_end.set()
+    assert task.finish(now_s() + 30)
+    task.report_if_overdue(-1)
+    assert task.failure == ""
+
+
 def test_parallel_calls_keep_their_order_and_raise_the_first_error() -> None:
     together = threading.Barrier(3, timeout=60)
 
