@@ -22,7 +22,7 @@ SCOPE = {
     "settings of the cluster, with its timing": 18,
     "codes": 118,
     "methods that a driver must have": 6,
-    "methods of all drivers": 24,
+    "methods of all drivers": 25,
 }
 
 

@@ -311,6 +311,9 @@ class ServiceDriver(ABC):
     def record_loss(self, sid: str, config: Config, loss: ServiceLoss) -> None:  # noqa: B027 - optional
         """Note what the running service has lost, because its stop command may fail without that."""
 
+    def set_permission(self, sid: str, config: Config, *, is_granted: bool) -> None:  # noqa: B027 - optional
+        """Let the earlier members of its group start the service, or end that, if the type prevents other starts."""
+
 
 def find_stop_timeout_s(driver: ServiceDriver | type[ServiceDriver], config: Config) -> float:
     """Return how long a service may take to stop before it is killed, unless a request sets another timeout."""

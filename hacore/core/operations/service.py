@@ -235,6 +235,7 @@ class Service:
         if refusal:
             raise StartRefusedError(refusal)
         with as_service_error(part.sid):
+            self._set_later_permissions(part, is_granted=True)
             driver.start(part.sid, part.config)
         # A starter may show only now, such as the restart policy of a container that a program has created.
         with suppress(ServiceError):  # the start has succeeded, even if the second search fails
@@ -245,6 +246,12 @@ class Service:
             except ServiceError as problem:
                 refusal = replace(refusal, text=f"{refusal.text}; {problem}")
             raise ServiceError(refusal)
+
+    def _set_later_permissions(self, part: Part, *, is_granted: bool) -> None:
+        """Let a part start the parts after it, as a unit with ``Requires=`` does, or end that. Raises OSError."""
+        if self._drivers[part.sid].runs_commands:
+            for later in self.parts[self.parts.index(part) + 1 :]:
+                self._drivers[later.sid].set_permission(later.sid, later.config, is_granted=is_granted)
 
     def check_starters_of(self, part: Part) -> Starters:
         """Search for what else would start the part, or the containers and guests that the service has declared."""
@@ -291,6 +298,7 @@ class Service:
                         if isinstance(driver, Killable)
                         else driver.stop(part.sid, part.config, 0)
                     )
+                    self._set_later_permissions(part, is_granted=False)
                 require_end(part.sid, remains)
             except NotInstalledError as problem:
                 if self.is_group:  # callers would take it for "no part can run here"
@@ -313,7 +321,9 @@ class Service:
         if timeout_s is None:
             timeout_s = find_stop_timeout_s(driver, part.config)
         with as_service_error(part.sid):
-            require_end(part.sid, driver.stop(part.sid, part.config, timeout_s))
+            remains = driver.stop(part.sid, part.config, timeout_s)
+            self._set_later_permissions(part, is_granted=False)
+        require_end(part.sid, remains)
         self.footprints.record_end(part)
 
     def stop_part(self, part: Part, timeout_s: float | None = None, until_s: float | None = None) -> None:

@@ -21,6 +21,7 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -284,6 +285,15 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     def record_loss(self, sid: str, config: Config, loss: ServiceLoss) -> None:
         reader = self._open(sid, config)
         reader.remember(reader.read(), record_lost_hold if loss is ServiceLoss.HOLD else record_lost_disk)
+
+    def set_permission(self, sid: str, config: Config, *, is_granted: bool) -> None:
+        """Grant or revoke the permission of the unit and its parts."""
+        with suppress(ServiceError):  # an invalid name must not prevent the stop of another member
+            name = unit_name(sid, config)
+            if not is_granted:
+                start_condition.revoke(name)
+            elif start_condition.PERMISSIONS.is_dir():
+                start_condition.grant(name)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Stop the units with systemd, and kill their remaining processes after the timeout."""
