@@ -26,6 +26,9 @@ from hacore.services.unit import SystemdDriver, drop_ins, open_reader, start_con
 INTERVAL_S = 5.0
 RETRY_S = 30.0
 """The pause after a failure to update the drop-ins."""
+OVERDUE_S = 30.0
+"""After this time, plus OVERDUE_PER_UNIT_S for each unit, an update of the drop-ins counts as hanging."""
+OVERDUE_PER_UNIT_S = 1.0
 REREAD_S = 300.0
 """How often the parts of the units are read again, if nothing suggests a change."""
 _CHANGING_DIRECTORIES = (start_condition.UNIT_DIRECTORY, Path("/run/systemd/generator"))
@@ -40,7 +43,7 @@ class _ManagedUnit(Struct, frozen=True):
     is_member: bool
     """Whether the service has a start record for each part."""
     holds: tuple[str, ...]
-    """What the service declares, and what its parts manage."""
+    """What the service declares, and the mounts of its parts."""
 
 
 class _ManagedUnits(Struct):
@@ -80,6 +83,7 @@ class ConditionKeeper:
         """Begin the updates that are due. Does not wait."""
         is_followed = self._get_duties() is self._followed
         self._permissions.start_if_due(INTERVAL_S if is_followed else 0.0)
+        self._drop_ins.report_if_overdue(OVERDUE_S + OVERDUE_PER_UNIT_S * len(self._managed.by_owner))
 
     # ------------------------------------------------------------------------------------------------- permissions
 
@@ -134,8 +138,8 @@ class ConditionKeeper:
             service = Service(self._workers, sid, config)
             for driver, part in service.select(SystemdDriver):
                 driver.validate(part.sid, part.config)
-                holds = (*resource.holds, *describe_service(sid, config).holds)
-                yield _ManagedUnit(sid, part, service.is_group, holds)
+                mounts = [hold for hold in describe_service(sid, config).holds if hold.startswith("mount:")]
+                yield _ManagedUnit(sid, part, service.is_group, (*resource.holds, *mounts))
 
     # ---------------------------------------------------------------------------------------------------- drop-ins
 
@@ -204,10 +208,15 @@ class ConditionKeeper:
 
     def _remove(self, obsolete: Mapping[str, str], problems: list[Exception]) -> None:
         """Delete these drop-ins. The units of a removed service are disabled first, unless it was left running here."""
-        for owner, units in drop_ins.group_by_owner(obsolete).items():
+        groups = drop_ins.group_by_owner(obsolete)
+        removed = groups.keys() - self._managed.by_owner.keys() - start_condition.list_granted()
+        for owner in removed:  # all of them first, because one member of a group may start another
             with _collect_error(problems):
-                if owner not in self._managed.by_owner and not start_condition.is_granted(owner):
-                    drop_ins.disable(owner, units)
+                drop_ins.disable(owner, groups[owner])
+        for owner, units in groups.items():
+            with _collect_error(problems):
+                if owner in removed:
+                    drop_ins.require_no_starter(owner, units)
                 for unit in units:
                     start_condition.delete(unit)
                     self._needs_reload = True

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from hacore.core.evidence.units import is_service, is_trigger
+from hacore.core.evidence.units import MACHINE_TARGET, follow, is_service, is_trigger
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.unit_starters import find_starters
 from hacore.linux.file_access import sync_directory
@@ -22,6 +22,7 @@ from hacore.services.unit.unit_reader import UnitReader, read_start_links, split
 
 _SUBJECT = "the start conditions of units"
 _TRIGGER_TYPES = ("socket", "timer", "path")
+_REQUIREMENTS = ("Requires", "BindsTo")
 
 
 def list_covered(
@@ -29,8 +30,8 @@ def list_covered(
 ) -> list[str]:
     """Return the units that need the permission of the reader's unit: its ``parts``, their triggers, and their holds.
 
-    ``earlier`` are the units that need it now. Of the dependencies, only those among the service's ``holds`` are
-    covered. They need that because systemd starts the dependencies of a unit even if it skips the unit itself.
+    ``earlier`` are the units that need it now. The units and mounts among the service's ``holds`` are covered because
+    systemd starts the dependencies of a unit, and theirs, even if it skips the unit itself.
     """
     if reader.named["LoadState"] != "loaded":  # its package may be installed next, or is being replaced
         return sorted({*parts, *earlier})
@@ -41,19 +42,50 @@ def list_covered(
     for properties in shown:
         candidates.update(split_names(properties, "TriggeredBy"))
     others = systemctl.show(reader.sid, sorted(candidates.difference(parts)), ("Id", "PartOf", "Triggers"))
-    covered = {properties["Id"] for properties in shown if _is_permanent_part(properties)}
+    covered = {properties["Id"] for properties in shown if not _is_transient(properties)}
     covered.update(other["Id"] for other in others if _belongs_to(other, parts))
-    covered.update(unit for hold, unit in list_exclusive_mounts(reader.sid, parts).items() if hold in holds)
-    for properties in shown:
-        pulled_in = filter(is_service, split_names(properties, "Requires", "Wants", "BindsTo"))
-        covered.update(name for name in pulled_in if f"unit:{name}" in holds)
+    if held := _list_held(reader.sid, holds):
+        covered.update(_add_dependents(held, _read_pulled_in(reader.sid, parts)))
     return sorted(covered)
 
 
-def _is_permanent_part(properties: UnitProperties) -> bool:
-    name = properties["Id"]
-    is_transient = properties["FragmentPath"].startswith("/run/systemd/transient/")
-    return (is_service(name) or is_trigger(name)) and not is_transient
+def _list_held(sid: str, holds: Collection[str]) -> list[str]:
+    """Return the installed units that are among the holds, or that mount one."""
+    declared = systemctl.show(sid, _select_names(holds, "unit:"), ("Id", "FragmentPath"))
+    installed = [properties["Id"] for properties in declared if _is_installed(properties)]
+    return [*installed, *list_exclusive_mounts(sid, _select_names(holds, "mount:"))]
+
+
+def _read_pulled_in(sid: str, parts: Collection[str]) -> list[UnitProperties]:
+    """Return the parts and the units that they pull in, also through others, except for the machine's targets."""
+    shown: dict[str, UnitProperties] = {}
+    names = sorted(parts)
+    while names:
+        newest = systemctl.show(sid, names, ("Id", "FragmentPath", "Wants", *_REQUIREMENTS))
+        shown.update(zip(names, newest, strict=True))
+        pulled_in = {name for properties in newest for name in split_names(properties, "Wants", *_REQUIREMENTS)}
+        names = sorted(name for name in pulled_in.difference(shown) if not MACHINE_TARGET.match(name))
+    return [*shown.values()]
+
+
+def _add_dependents(held: Collection[str], candidates: Collection[UnitProperties]) -> list[str]:
+    """Return the held units, and the candidates that require any of them, also through others."""
+    # A skipped start would leave such a unit active without what it requires. The real start would then find nothing
+    # to do for that unit, and the service would run without its mount.
+    required = {unit["Id"]: split_names(unit, *_REQUIREMENTS) for unit in candidates if _is_installed(unit)}
+    return follow(held, lambda name: (other for other in required if name in required[other]))
+
+
+def _select_names(holds: Collection[str], prefix: str) -> list[str]:
+    return [hold.removeprefix(prefix) for hold in holds if hold.startswith(prefix)]
+
+
+def _is_installed(properties: UnitProperties) -> bool:
+    return bool(properties["FragmentPath"]) and not _is_transient(properties)
+
+
+def _is_transient(properties: UnitProperties) -> bool:
+    return properties["FragmentPath"].startswith("/run/systemd/transient/")
 
 
 def _belongs_to(properties: UnitProperties, parts: Collection[str]) -> bool:
@@ -83,14 +115,14 @@ def group_by_owner(owners: Mapping[str, str]) -> dict[str, list[str]]:
 
 
 def disable(owner: str, units: Sequence[str]) -> None:
-    """Disable the units, so that their drop-ins can go. Raises :class:`ServiceError` if systemd would still start any.
+    """Disable the units, so that their drop-ins can go.
 
     Links between the units stay. Without the permission, the triggers are stopped, too.
     """
     links = read_start_links(owner, units)
     enabled = [unit for unit in units if not {*links[unit].enabled_for}.issubset(units)]
     for unit in enabled:
-        with suppress(ServiceError):  # the search below names what is left
+        with suppress(ServiceError):  # require_no_starter names what is left
             systemctl.call(owner, "disable", "--", unit)
     if not start_condition.is_granted(owner):
         systemctl.queue_stops(owner, [unit for unit in units if is_trigger(unit) and links[unit].is_active])
@@ -98,7 +130,11 @@ def disable(owner: str, units: Sequence[str]) -> None:
         # Otherwise a loss of power could bring a link back without the drop-in.
         for directory in start_condition.UNIT_DIRECTORY.glob("*.*.*/"):
             sync_directory(directory)
-        links = read_start_links(owner, units)
+
+
+def require_no_starter(owner: str, units: Sequence[str]) -> None:
+    """Raise :class:`ServiceError` if systemd would start any of the units without their drop-ins."""
+    links = read_start_links(owner, units)
     unguarded = {name: replace(link, has_start_condition=False) for name, link in links.items()}
     if found := find_starters(units, unguarded).found:
         paths = " ".join(str(start_condition.locate(unit)) for unit in units)
@@ -116,10 +152,13 @@ def remove_all() -> list[ServiceError]:
     """
     start_condition.SUSPENSION.touch()
     groups = group_by_owner(start_condition.read_owners())
+    for owner, units in groups.items():  # all of them first, because one member of a group may start another
+        with suppress(ServiceError):  # the search below names what is left
+            disable(owner, units)
     problems = {}
     for owner, units in groups.items():
         try:
-            disable(owner, units)
+            require_no_starter(owner, units)
         except ServiceError as problem:
             problems[owner] = problem
             continue

@@ -20,23 +20,19 @@ def list_pulled_in_mounts(sid: str, units: Collection[str]) -> dict[str, str]:
 
     Raises :class:`ServiceError`.
     """
-    return {_name_hold(mount): mount["Id"] for mount in _show_mounts(sid, units)}
-
-
-def list_exclusive_mounts(sid: str, units: Collection[str]) -> dict[str, str]:
-    """Return the same without the network file systems, which other units may need on any node."""
-    mounts = _show_mounts(sid, units)
-    return {_name_hold(mount): mount["Id"] for mount in mounts if mount["Type"] not in NETWORK_FILESYSTEMS}
-
-
-def _show_mounts(sid: str, units: Collection[str]) -> list[UnitProperties]:
     pulled_in = {name for unit in systemctl.show(sid, units, _DEPENDENCIES) for name in split_names(unit, *unit)}
     names = sorted(name for name in pulled_in.difference(units) if name.endswith(".mount"))
+    return {f"mount:{mount['Where']}": mount["Id"] for mount in _show_mounts(sid, names)}
+
+
+def list_exclusive_mounts(sid: str, points: Collection[str]) -> list[str]:
+    """Return the units for these mount points, except for network file systems, which any node may need."""
+    return [mount["Id"] for mount in _show_mounts(sid, points) if mount["Type"] not in NETWORK_FILESYSTEMS]
+
+
+def _show_mounts(sid: str, names: Collection[str]) -> list[UnitProperties]:
+    """Return the mounts that need a declaration. systemctl takes a mount point for the name of its unit."""
     return [mount for mount in systemctl.show(sid, names, _PROPERTIES) if _needs_declaration(mount)]
-
-
-def _name_hold(mount: UnitProperties) -> str:
-    return f"mount:{mount['Where']}"
 
 
 def _needs_declaration(mount: UnitProperties) -> bool:

@@ -17,6 +17,7 @@ WRITE_DROP_INS = """
 import sys
 from pathlib import Path
 from hacore.services.unit import drop_ins, open_reader, start_condition
+start_condition.prepare()
 reader = open_reader(Path("/run/hacore"), "unit:it", {"unit": sys.argv[1]})
 covered = drop_ins.list_covered(reader, [unit.name for unit in reader.read()], (), sys.argv[2:])
 for unit in covered:
@@ -42,6 +43,13 @@ class ConditionMachine(UnitMachine):
 
     def is_active(self, unit: str) -> bool:
         return self.run("systemctl", "is-active", unit, check=False).returncode == 0
+
+
+def write_mount(machine: ConditionMachine, name: str, dependency: str = "") -> None:
+    """Write the unit that mounts /tmp/NAME."""
+    machine.run("mkdir", f"/run/{name}")
+    mount = f"[Mount]\nWhat=/run/{name}\nOptions=bind\nWhere=/tmp/{name}"
+    machine.write_file(f"{UNITS}/tmp-{name}.mount", f"[Unit]\nDefaultDependencies=no\n{dependency}\n{mount}")
 
 
 @pytest.fixture(scope="module")
@@ -98,9 +106,7 @@ def test_timer_and_its_job_are_covered(machine: ConditionMachine) -> None:
 
 def test_declared_mount_is_not_pulled_in_by_a_skipped_start(machine: ConditionMachine) -> None:
     for name in ("data", "other"):
-        machine.run("mkdir", f"/run/{name}")
-        mount = f"[Unit]\nDefaultDependencies=no\n[Mount]\nWhat=/run/{name}\nOptions=bind\nWhere=/tmp/{name}"
-        machine.write_file(f"{UNITS}/tmp-{name}.mount", mount)
+        write_mount(machine, name)
     machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/tmp/data/files /tmp/other")
     assert machine.write_drop_ins("it.service", "mount:/tmp/data") == {"it.service", "tmp-data.mount"}
     assert not machine.can_start()
@@ -125,6 +131,92 @@ def test_declared_unit_is_not_pulled_in_by_a_skipped_start(machine: ConditionMac
     assert not machine.is_active("it-db.service")
     machine.start_service()
     assert machine.is_active("it-db.service")
+
+
+def test_declared_unit_and_mount_are_covered_behind_other_units(machine: ConditionMachine) -> None:
+    write_mount(machine, "deep")
+    machine.write_unit("it-db.service", "ExecStart=/bin/sleep 1001")
+    machine.write_unit("it-engine.service", "ExecStart=/bin/sleep 1002", "[Unit]\nWants=it-db.service")
+    needs = "Requires=it-db.service\nAfter=it-db.service\nRequiresMountsFor=/tmp/deep"
+    machine.write_file(f"{UNITS}/it-all.target", f"[Unit]\n{needs}")
+    machine.write_unit("it.service", SLEEP, "[Unit]\nWants=it-all.target it-engine.service\nAfter=it-all.target")
+    covered = machine.write_drop_ins("it.service", "unit:it-db.service", "unit:it-absent.service", "mount:/tmp/deep")
+    assert covered == {"it.service", "it-all.target", "it-db.service", "tmp-deep.mount"}
+    assert not machine.can_start()
+    assert not any(map(machine.is_active, covered))
+    machine.start_service()
+    assert all(map(machine.is_active, covered))
+
+
+def test_target_and_mount_that_are_parts_are_covered(machine: ConditionMachine) -> None:
+    write_mount(machine, "part", "PartOf=it.service")
+    machine.write_unit("it-worker.service", "ExecStart=/bin/sleep 1001", "[Unit]\nPartOf=it-all.target")
+    machine.write_file(f"{UNITS}/it-all.target", "[Unit]\nWants=it-worker.service\nPartOf=it.service")
+    machine.write_unit("it.service", SLEEP, "[Unit]\nWants=it-all.target\nRequiresMountsFor=/tmp/part")
+    parts = {"it.service", "it-all.target", "it-worker.service", "tmp-part.mount"}
+    machine.write_drop_ins()
+    assert not machine.can_start()
+    assert [*filter(machine.is_active, parts)] == []
+    machine.start_service()
+    assert all(map(machine.is_active, parts))
+    machine.stop_service()
+
+
+@pytest.mark.parametrize(
+    "starter",
+    [
+        "systemctl start it-alias",
+        "systemctl start it-all.target",
+        "systemctl start it-client",
+        "systemctl start it-failing || true",
+        "systemctl start it-other.timer",
+        "systemctl start it-other.path",
+        "systemd-run --property Wants=it.service true",
+    ],
+)
+def test_starter_that_is_installed_later_starts_nothing(machine: ConditionMachine, starter: str) -> None:
+    machine.write_unit("it.service", SLEEP)
+    machine.write_drop_ins()
+    machine.run_shell(f"ln -s it.service {UNITS}/it-alias.service")
+    files = {
+        "it-all.target": "[Unit]\nUpholds=it.service",
+        "it-client.service": "[Unit]\nRequires=it.service\n[Service]\nExecStart=true",
+        "it-failing.service": "[Unit]\nOnFailure=it.service\n[Service]\nExecStart=false",
+        "it-other.timer": "[Timer]\nOnActiveSec=0\nAccuracySec=1ms\nUnit=it.service",
+        "it-other.path": "[Path]\nPathExists=/run\nUnit=it.service",
+        "it-keeper.target": "[Unit]\nAfter=it.service",
+    }
+    for name, text in files.items():
+        machine.write_file(f"{UNITS}/{name}", text)
+    # systemd would unload the skipped unit, and forget the attempt, unless an active unit refers to it.
+    machine.run_shell(f"systemctl start it-keeper.target; {starter}")
+    machine.wait_until("systemctl show it -P ConditionTimestamp | grep -q .")
+    assert machine.run_shell("systemctl show it -P ConditionResult") == "no\n"
+    assert not machine.has_process("/bin/sleep 1000")
+
+
+@pytest.mark.parametrize("dependency", ["Requires", "Wants", "BindsTo"])
+def test_member_starts_with_the_later_member_that_it_pulls_in(machine: ConditionMachine, dependency: str) -> None:
+    check = "ExecStartPre=systemctl is-active it-db"
+    machine.write_unit("it-db.service", "ExecStart=/bin/sleep 1001")
+    machine.write_unit("it.service", f"{check}\n{SLEEP}", f"[Unit]\n{dependency}=it-db.service\nAfter=it-db.service")
+    for unit in ("it.service", "it-db.service"):
+        machine.write_drop_ins(unit)
+    group = machine.open("group:it", {"members": ["unit:it", "unit:it-db"]})
+    assert group.start().probe()
+    group.stop()
+    assert not any(map(machine.can_start, ("it.service", "it-db.service")))
+
+
+@pytest.mark.parametrize("first", ["unit:it", "proc:it"])
+def test_failed_start_leaves_no_permission_of_a_later_member(machine: ConditionMachine, first: str) -> None:
+    machine.write_unit("it.service", "ExecStart=false")
+    machine.write_unit("it-db.service", SLEEP)
+    machine.write_drop_ins("it-db.service")
+    settings = {"command": "false"} if first == "proc:it" else {}
+    with fails("exited"):
+        machine.open("group:it", {"members": [first, "unit:it-db"], "it": settings}).start()
+    assert not machine.can_start("it-db.service")
 
 
 def test_enabling_a_unit_for_its_engine_does_not_make_that_its_part(machine: ConditionMachine) -> None:
@@ -234,3 +326,13 @@ def test_cleanup_disables_units_and_keeps_the_condition_of_one_that_would_start(
     assert not machine.is_active("it.timer")
     assert machine.can_start()
     assert not machine.can_start("it-fixed.service")
+
+
+def test_cleanup_frees_a_unit_that_an_enabled_member_requires(machine: ConditionMachine) -> None:
+    machine.write_unit("it-db.service", SLEEP)
+    machine.write_unit("it-web.service", SLEEP, f"[Unit]\nRequires=it-db.service\n{INSTALL}")
+    for unit in ("it-db.service", "it-web.service"):
+        machine.write_drop_ins(unit)
+    machine.run_shell("systemctl enable it-web; systemctl start multi-user.target")
+    machine.run(*PYTHON, "-m", "hacore", "daemon", "cleanup")
+    assert machine.can_start("it-db.service")
