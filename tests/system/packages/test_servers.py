@@ -9,11 +9,13 @@ import pytest
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.checks import HEALTHY
+from hacore.services.unit.start_condition import PERMISSIONS
 from tests.support.cluster_operator import CommandError, ServiceOptions, expect_error, quote, select_subjects
 from tests.system.packages.servers import (
     SERVER_MARKS,
     Cluster,
     Programs,
+    ServerMachine,
     cluster,
     forbid_double_runs,
     wait_until_running,
@@ -56,6 +58,12 @@ echo 0 > $group/cgroup.freeze || true
 wait
 """
 """Moves a service whose daemon is frozen for the first seconds of its stop. systemd would undo SIGSTOP."""
+POSTGRESQL_STARTERS = (
+    "pg_ctlcluster 15 main start",
+    "systemctl restart postgresql",
+    "systemctl start postgresql@15-main",
+    "/etc/init.d/postgresql start",
+)
 FREQUENT_BACKUPS = "[Timer]\nOnCalendar=\nOnCalendar=*:*:0/5\nRandomizedDelaySec=0\nAccuracySec=1s"
 SLOW_BACKUP = "[Service]\nExecStartPost=env --ignore-signal=TERM /usr/local/bin/slow-dump 1000\nTimeoutStopSec=3"
 
@@ -81,6 +89,19 @@ def move_slowly(cluster: Cluster, programs: Programs) -> None:
     scripts = [SLOW_STOP.format(sid=sid, unit=sid[5:], daemon=names[0]) for sid, names in programs.items()]
     with ThreadPoolExecutor(len(scripts)) as threads:
         list(threads.map(cluster.b.run_ok, scripts))
+
+
+def check_postgresql_is_skipped(cluster: Cluster, standby: ServerMachine) -> None:
+    cluster.wait_for_success(standby, "systemctl show -P DropInPaths postgresql@15-main | grep -q hacore")
+    for command in POSTGRESQL_STARTERS:
+        standby.run_ok(command)
+        assert "postgres" not in standby.list_programs(), command
+
+
+def start_second_postgresql(standby: ServerMachine) -> None:
+    """Start a copy with a permission that is made by hand. hacore may revoke that before systemd has checked it."""
+    start = f"touch {PERMISSIONS}/postgresql.service; pg_ctlcluster 15 main start"
+    standby.run_ok(f"{start}; until systemctl is-active postgresql@15-main; do {start}; done")
 
 
 @pytest.mark.parametrize("servers", [SERVERS, INSTANCES], ids=["servers", "instances"])
@@ -115,7 +136,8 @@ def test_units_around_a_service(cluster: Cluster) -> None:
     with expect_error(ErrorKind.REFUSED, "systemctl list-unit-files"):
         b.operator.add("unit:nosuch")
 
-    a.run_ok("pg_ctlcluster 15 main start")
+    check_postgresql_is_skipped(cluster, a)
+    start_second_postgresql(a)
     cluster.wait_for_warning(b, WarningCode.SECOND_COPY_ENDED, "unit:postgresql")
     cluster.wait_for("the end of the second copy", lambda: "postgres" not in a.list_programs())
 
@@ -153,7 +175,8 @@ def test_backup_timer_of_postgresql_moves_with_the_server(cluster: Cluster, is_e
         assert not b.has(f"systemctl is-active {timer}")
         assert a.has(f"systemctl is-active {timer}") == is_enabled_first
 
-    b.run_ok("pg_ctlcluster 15 main start")
+    check_postgresql_is_skipped(cluster, b)
+    start_second_postgresql(b)
     cluster.wait_for("the end of the second copy", lambda: not b.list_running(programs))
     assert not b.has(f"systemctl is-active {timer}")
 
