@@ -1,4 +1,4 @@
-"""Updates machines with the package of 0.3.0 node by node, as docs/howto/deploy.md describes."""
+"""Updates machines with the package of 0.3.0 node by node, as docs/howto/deploy.md describes, and goes back."""
 
 import json
 import shutil
@@ -10,6 +10,7 @@ from benchmarks.builds import export_build
 from hacore import __version__
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.linux.systemd_units import run_program
+from hacore.services.unit.start_condition import FILE_NAME, UNIT_DIRECTORY
 from tests.support.needs import require
 from tests.support.systemd_machine import ROOT
 from tests.system.deploy.machines import (
@@ -24,10 +25,24 @@ PREVIOUS_RELEASE = "4a59b715"
 HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", PREVIOUS_RELEASE)
 pytestmark = [*DEPLOY_MARKS, require("the git history with release 0.3.0", is_met=HAS_HISTORY)]
 
+UNITS = r"""
+cd /etc/systemd/system
+install='[Install]\nWantedBy=multi-user.target\n'
+printf "[Service]\nExecStart=sleep 86399\n$install" > job.service
+printf "[Socket]\nListenStream=/run/job.socket\n$install" > job.socket
+printf "[Timer]\nOnActiveSec=1\n$install" > job.timer
+printf "[Service]\nExecStart=sleep 86398\n$install" > db.service
+printf '[Unit]\nRequires=db.service\nAfter=db.service\n' > shop.service
+printf "[Service]\nExecStartPre=systemctl is-active db\nExecStart=sleep 86397\n$install" >> shop.service
+systemctl daemon-reload
+"""
+"""shop.service starts only with db.service, which is a later member of its group."""
+UNIT_NAMES = ("job.service", "job.socket", "job.timer", "db.service", "shop.service")
 OLD_SERVICES = """
 hacore add proc:web --node beta --if-isolated reset --comment 'the shop' \\
     --command 'exec python3 -m http.server 8000 --bind 127.0.0.1'
 hacore add unit:job --node gamma
+hacore add group:shop --node gamma --members unit:shop,unit:db
 hacore add proc:off --node alpha --command 'exec sleep 86400' --state stopped
 hacore set proc:web --apart unit:job
 /usr/lib/hacore/bin/python -c "
@@ -42,7 +57,7 @@ def old_package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build_package(export_build(PREVIOUS_RELEASE, tmp_path_factory.mktemp("old")))
 
 
-def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) -> None:
+def test_way_from_the_last_release_and_back(cluster: DeployedCluster, old_package: Path) -> None:
     set_up_old_cluster(cluster, old_package)
     processes = find_processes(cluster)
     assert [name for name, pid in processes.items() if pid] == ["beta", "gamma"]
@@ -60,13 +75,59 @@ def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) 
 
     cluster.operate("alpha").move("proc:web", "alpha")
     assert [*cluster.find_web_service()] == ["alpha"], "the new version can stop what the old one has started"
+    cluster.operate("alpha").move("group:shop", "beta")
+    enable_units(cluster)
+    check_removal(cluster)
+    check_downgrade(cluster)
     assert not cluster.reset_machines()
+
+
+def enable_units(cluster: DeployedCluster) -> None:
+    """Enable and start all units on all machines, as a configuration tool would."""
+    processes = find_processes(cluster)
+    for machine in cluster.machines.values():
+        for unit in UNIT_NAMES:
+            cluster.wait_for_success(machine, f"systemctl show -P DropInPaths {unit} | grep -q {FILE_NAME}")
+    cluster.run_on_all(f"systemctl enable {' '.join(UNIT_NAMES)}; systemctl start job job.timer db shop")
+    assert find_processes(cluster) == processes
+
+
+def check_units_are_released(cluster: DeployedCluster, name: str) -> None:
+    """Check that the units are disabled on this machine, and have no start condition."""
+    enabled = cluster.run(name, f"systemctl is-enabled {' '.join(UNIT_NAMES)}").stdout.split()
+    assert enabled == ["disabled"] * len(UNIT_NAMES)
+    assert FILE_NAME not in cluster.run_ok(name, f"systemctl show -P DropInPaths {' '.join(UNIT_NAMES)}")
+    assert cluster.run_ok(name, f"find {UNIT_DIRECTORY} -name {FILE_NAME}") == ""
+
+
+def check_removal(cluster: DeployedCluster) -> None:
+    """Remove the package from alpha, which has no unit, and install 0.3.0 there after a boot."""
+    cluster.operate("alpha").stop("proc:web")
+    cluster.run_ok("alpha", "apt-get remove -y hacore")
+    check_units_are_released(cluster, "alpha")
+    cluster.take_down("alpha", "systemctl reboot")
+    cluster.machines["alpha"].boot()
+    assert not cluster.machines["alpha"].has(f"systemctl is-active {' '.join(UNIT_NAMES)}")
+    cluster.run_ok("alpha", "apt-get install -y /srv/shared/old.deb; systemctl enable --now hacore")
+    cluster.operate("beta").start("proc:web")
+    cluster.settle()
+
+
+def check_downgrade(cluster: DeployedCluster) -> None:
+    """Downgrade the machines on which the units run. Each is the standby of the other one's units."""
+    processes = find_processes(cluster)
+    for name in ("beta", "gamma"):
+        cluster.run_ok(name, "apt-get install -y --allow-downgrades /srv/shared/old.deb")
+        check_units_are_released(cluster, name)
+        assert find_processes(cluster) == processes
+    assert cluster.running_versions() == dict.fromkeys(processes, "0.3.0")
+    cluster.run_ok("alpha", "hacore move group:shop gamma")
+    assert [name for name, machine in cluster.machines.items() if machine.has_process("^sleep 86397")] == ["gamma"]
 
 
 def set_up_old_cluster(cluster: DeployedCluster, package: Path) -> None:
     shutil.copy(package, cluster.shared / "old.deb")
-    unit = r"printf '[Service]\nExecStart=sleep 86399\n' > /etc/systemd/system/job.service; systemctl daemon-reload"
-    cluster.run_on_all(f"apt-get install -y /srv/shared/old.deb etcd-server etcd-client\n{unit}")
+    cluster.run_on_all(f"apt-get install -y /srv/shared/old.deb etcd-server etcd-client\n{UNITS}")
     cluster.run_ok("alpha", "hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3")
     for name in ("beta", "gamma"):
         cluster.run_ok(name, "hacore node join root@alpha")
@@ -75,7 +136,7 @@ def set_up_old_cluster(cluster: DeployedCluster, package: Path) -> None:
 
 def find_processes(cluster: DeployedCluster) -> dict[str, str]:
     """Return the pids of the services, by machine."""
-    find = "pgrep -xf 'python3 -m http.server .*|sleep 86399' || true"
+    find = "pgrep -xf 'python3 -m http.server .*|sleep 8639.' || true"
     return {name: machine.run_ok(find) for name, machine in cluster.machines.items()}
 
 
@@ -83,6 +144,7 @@ def check_documents(cluster: DeployedCluster) -> None:
     beta = cluster.operate("beta")
     status = beta.status()
     assert {sid: (status.service_states[sid], service.node) for sid, service in status.services.items()} == {
+        "group:shop": (ServiceState.RUNNING, "gamma"),
         "proc:off": (ServiceState.STOPPED, "alpha"),
         "proc:web": (ServiceState.RUNNING, "beta"),
         "unit:job": (ServiceState.RUNNING, "gamma"),
