@@ -1,7 +1,8 @@
 """Only hacore can start a managed unit: the start conditions in a cluster of machines with a real systemd."""
 
-from collections.abc import Iterator
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -11,7 +12,9 @@ from tests.support.cluster_operator import CommandError
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
-from tests.support.machine import HostMachine, needs_machines
+from tests.support.machine import HostMachine, freeze_file_system, needs_machines
+from tests.support.needs import needs
+from tests.support.processes import attach_loop, mount, run_command
 
 pytestmark = [needs_etcd, needs_namespaces, *needs_machines, pytest.mark.timed, pytest.mark.timeout(600)]
 
@@ -181,6 +184,63 @@ def test_refusal_and_search_stay_if_the_drop_in_cannot_be_written(cluster: Clust
     cluster.wait_for("the end of the warning", lambda: not a.operator.warnings(WarningCode.SAFETY_TASK_FAILED))
     assert cluster.list_starts("mail") == "ab"
     a.operator.remove("unit:mail", stop=True)
+
+
+@contextmanager
+def move_units_to_disk(cluster: Cluster, path: Path) -> Iterator[Path]:
+    """Put the directories of units of both nodes on one small disk. Yield where this computer has mounted that."""
+    image = path / "image"
+    point = path / "disk"
+    point.mkdir()
+    run_command("mkfs.ext4", "-q", "-m", "0", image, "8M")
+    with attach_loop(image) as device, mount(point, device), ExitStack() as cleanup:
+        numbers = Path("/sys/block", Path(device).name, "dev").read_text().strip().replace(":", " ")
+        for machine in cluster.both:
+            move = f"""
+                mknod /dev/units b {numbers}
+                mount --mkdir /dev/units /run/disk
+                cp -a {UNIT_DIRECTORY} /run/disk/{machine.name}
+                mount --bind /run/disk/{machine.name} {UNIT_DIRECTORY}
+            """
+            cleanup.enter_context(machine.change(move, f"umount --lazy {UNIT_DIRECTORY} /run/disk; rm /dev/units"))
+        yield point
+
+
+@contextmanager
+def fill_file_system(point: Path) -> Iterator[None]:
+    run_command(
+        "sh", "-c", 'for size in 64k 1k; do dd if=/dev/zero of="$0/filler-$size" bs=$size; sync -f "$0"; done', point
+    )
+    yield
+    for filler in point.glob("filler-*"):
+        filler.unlink()
+
+
+@needs("mkfs.ext4", "fsfreeze", "losetup", "/dev/loop-control")
+@pytest.mark.parametrize(("name", "fault"), [("full", fill_file_system), ("frozen", freeze_file_system)])
+def test_fault_of_etc_on_all_nodes_is_a_warning_and_disturbs_no_service(
+    cluster: Cluster, tmp_path: Path, name: str, fault: Callable[[Path], AbstractContextManager[None]]
+) -> None:
+    a, b = cluster.both
+    healthy = f"beside-{name}"
+    cluster.install(healthy)
+    cluster.install(name)
+    cluster.add_unit(healthy)
+    with move_units_to_disk(cluster, tmp_path) as point:
+        with fault(point):
+            cluster.add(f"unit:{name}")
+            cluster.wait_until_running(name, a)
+            for machine in cluster.both:
+                cluster.wait_for_warning(a, WarningCode.SAFETY_TASK_FAILED, machine.name)
+            assert not can_start(b, healthy)
+            a.operator.move(f"unit:{healthy}", "b")
+            assert not can_start(a, healthy)
+        for machine in cluster.both:
+            cluster.wait_for_condition(machine, name)
+        cluster.wait_for("the end of the warning", lambda: not a.operator.warnings(WarningCode.SAFETY_TASK_FAILED))
+        assert (cluster.list_starts(healthy), cluster.list_starts(name)) == ("ab", "a")
+    for unit in (healthy, name):
+        a.operator.remove(f"unit:{unit}", stop=True)
 
 
 def test_downgrade_disables_the_unit_and_removes_its_condition(cluster: Cluster) -> None:
