@@ -7,6 +7,7 @@ from pathlib import Path
 from hacore.core.operations.driver import ServiceError
 from hacore.services import block_devices
 from hacore.services.disk.layer import MIN_COMMAND_S, Layer
+from hacore.services.holds.lun import Lun
 from hacore.services.holds.volume_group import VolumeGroup, read_own_system_id
 
 
@@ -62,7 +63,8 @@ class LogicalVolume(Layer):
     def _remove_devices(self, timeout_s: float) -> None:
         """Remove the volume's devices from the top down."""
         while tops := [volume.device for volume in self.hold.list_active() if not volume.device.has_holders]:
-            if user := block_devices.find_user(self.sid, tops[0].path):
+            path = tops[0].path
+            if user := Lun(path).find_holder(self.sid) or block_devices.find_user(self.sid, path):
                 raise ServiceError(f"cannot deactivate {self._name}: {user}", self.sid)
             self.run(("dmsetup", "remove", tops[0].name), timeout_s)
 

@@ -38,6 +38,9 @@ class PoolImport(Layer):
             self.run(("zfs", "mount", dataset), timeout_s)
         if fault := self.find_fault(timeout_s):
             raise ServiceError(fault, self.sid, advice=f"see `zpool status {self.hold.pool}`")
+        # udev names the volumes after the import has returned. LIO would skip a LUN whose name is still missing.
+        if self.run(("zfs", "list", "-H", "-r", "-t", "volume", self.hold.pool), timeout_s):
+            self.run(("zvol_wait",), timeout_s)
 
     def stop(self, timeout_s: float) -> None:
         if self.is_active():

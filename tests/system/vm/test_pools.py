@@ -96,6 +96,19 @@ def test_datasets_may_come_and_go(guest: DriverGuest) -> None:
     service.stop()
 
 
+def test_start_waits_for_the_names_of_volumes(guest: DriverGuest) -> None:
+    service = guest.open_disk("zfs:tank").start()
+    guest.run("zfs create -s -V 1M tank/lun; zfs create -s -V 1M -o volmode=none tank/hidden; udevadm settle")
+    service.stop()
+    rule = "/run/udev/rules.d/10-slow.rules"
+    delay = f"""udevadm settle; echo 'KERNEL=="zd*", PROGRAM="/bin/sleep 15"' > {rule}; udevadm control --reload"""
+    with guest.machine.change(delay, f"rm {rule}; udevadm control --reload; udevadm settle"):
+        service.start()
+        assert guest.machine.has("test -b /dev/zvol/tank/lun")
+    guest.run("zfs destroy tank/lun; zfs destroy tank/hidden")
+    service.stop()
+
+
 def test_guid_tells_pools_of_one_name_apart(guest: DriverGuest) -> None:
     guid = guest.run("blkid -o value -s UUID /dev/mapper/SHARED").strip()
     guest.run("truncate --size 70M /var/local.img; ln -s $(losetup --find --show /var/local.img) /dev/local")

@@ -140,6 +140,15 @@ def test_volume_in_use_fails_the_stop(guest: DriverGuest) -> None:
     service.stop()
 
 
+def test_lun_that_is_left_fails_the_stop(guest: DriverGuest) -> None:
+    service = guest.open_disk("/dev/my-files/raw").start()
+    with guest.machine.change("targetcli /backstores/block create left /dev/my-files/raw", "targetctl clear"):
+        with fails("cannot deactivate my-files/raw: .* is the backstore left of LIO"):
+            service.stop(0)
+        assert service("probe_copy")
+    service.stop()
+
+
 def test_missing_volume_is_named(guest: DriverGuest) -> None:
     with fails("the volume group my-files has no volume other"):
         guest.open_disk("/dev/my-files/other")("check_prerequisites")
