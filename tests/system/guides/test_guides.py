@@ -181,6 +181,7 @@ def test_restore_of_postgresql(cluster: GuideCluster) -> None:
 def test_paused_postgresql_is_restarted_alone(cluster: GuideCluster) -> None:
     cluster.follow("postgresql.md")
     cluster.log_in("node1").set(GROUP, set={"shop-db.monitor_timeout": 5, "shop-db.stop_timeout": 15})
+    cluster.log_in("node1").restart(GROUP)  # a probe that is under way would keep the old timeouts
     paused = cluster.run_on("node2", "head -1 /srv/shop/data/postmaster.pid").strip()
     cluster.run_on("node2", f"kill -STOP {paused}")
     cluster.wait_for("the restart", lambda: +count_crashes(cluster) == {"group:shop": 1, "ocf:shop-db": 1})
