@@ -10,9 +10,9 @@
 #   tools/build-debian-root.sh switch       Debian 13 with systemd, Pacemaker and PostgreSQL, for `make test-deploy`; 900 MB
 #   tools/build-debian-root.sh network      Debian 13 with systemd-networkd and NetworkManager, for `make test-deploy`; 500 MB
 #   tools/build-debian-root.sh sites        Debian 13 with PostgreSQL, HAProxy, Docker and Podman, for `make sites`; 1.2 GB
-#   tools/build-debian-root.sh nfs          Debian 13 with User-mode Linux, LVM and the NFS server, for `make sites`; 600 MB
+#   tools/build-debian-root.sh nfs          Debian 13 with User-mode Linux, LVM, NFS, SMB and iSCSI, for `make sites`; 700 MB
 #   tools/build-debian-root.sh agents       Debian 13 with User-mode Linux and the programs of OCF agents, for `make test-vm`; 1.2 GB
-#   tools/build-debian-root.sh zfs          Debian 13 with User-mode Linux and OpenZFS, for `make test-vm`; 1 GB, and 15 minutes
+#   tools/build-debian-root.sh zfs          Debian 13 with User-mode Linux, OpenZFS and file servers, for `make test-vm`; 1 GB, and 15 minutes
 set -eu
 suite=trixie
 downloads="" # packages that apt can later install without a network
@@ -52,7 +52,7 @@ network)
     downloads="etcd-server etcd-client" ;;
 nfs)
     packages="systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs openssh-server curl python3
-etcd-server etcd-client resource-agents lvm2 nfs-kernel-server"
+etcd-server etcd-client resource-agents lvm2 nfs-kernel-server samba cifs-utils targetcli-fb open-iscsi"
     newer=user-mode-linux ;; # for its seccomp mode, in which programs start more than twice as fast
 agents)
     packages="systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs curl lsof net-tools iputils-ping
@@ -64,6 +64,7 @@ zfs)
     components=main,contrib
     packages="user-mode-linux systemd systemd-sysv dbus udev kmod iproute2 procps psmisc gawk e2fsprogs resource-agents
 lvm2 zfsutils-linux zfs-dkms linux-source gcc libc6-dev bc bison flex libelf-dev xz-utils
+nfs-kernel-server samba cifs-utils targetcli-fb open-iscsi
 python3 python3-click python3-cryptography python3-msgspec python3-tomli-w python3-transitions" ;;
 *) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|network|sites|nfs|agents|zfs" >&2 && exit 2 ;;
 esac

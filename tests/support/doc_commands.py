@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 
@@ -15,10 +15,13 @@ def read_sections(page: Path) -> Iterator[tuple[str, list[str]]]:
         yield heading, [re.sub(r"^    ", "", block, flags=re.MULTILINE).strip() for block in blocks]
 
 
-def read_steps(guide: str, names: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield the place, such as "on each machine", and the script of each numbered section, with ``names`` replaced."""
+def read_steps(guide: str, names: Mapping[str, str], skipped: Collection[str] = ()) -> Iterator[tuple[str, str]]:
+    """Yield the place, such as "on each machine", and the script of each numbered section, with ``names`` replaced.
+
+    Sections whose heading has one of the words ``skipped`` are left out.
+    """
     for heading, blocks in read_sections(Path(__file__).parents[2] / "docs/howto" / guide):
-        if heading[0].isdigit():
+        if heading[0].isdigit() and not any(word in heading for word in skipped):
             script = "\n".join(blocks)
             for name, own in names.items():
                 script = script.replace(name, own)

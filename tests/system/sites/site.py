@@ -71,6 +71,8 @@ class Site(ABC):
 
     guide: ClassVar[str]
     """The page in docs/howto whose numbered sections set the site up."""
+    skipped_steps: ClassVar[Sequence[str]] = ()
+    """Words in the headings of those that the site leaves out."""
     nodes: ClassVar[Sequence[str]] = THREE
     services: ClassVar[Sequence[str]]
     """Those that an operator moves, the most important one first. Others follow them by a rule."""
@@ -142,7 +144,7 @@ class Site(ABC):
         self.run_on(self.nodes, ENABLE_NOTIFICATIONS)
         self.copy_examples()
         places = {"on each machine": self.nodes, "on each node": self.nodes, "on alpha only": ["alpha"]}
-        for place, script in read_steps(self.guide, self.adapt_guide()):
+        for place, script in read_steps(self.guide, self.adapt_guide(), self.skipped_steps):
             if place != "on a client":
                 self.run_on(places[place], script)
         self.clients = self.create_clients()

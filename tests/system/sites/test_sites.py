@@ -23,9 +23,10 @@ from tests.system.sites import events
 from tests.system.sites.cells import gather_services, run_cell
 from tests.system.sites.container_site import ContainerSite
 from tests.system.sites.events import Event
+from tests.system.sites.file_server_site import GROUP, NFS_ROOT, FileServerSite, NfsSite
 from tests.system.sites.haproxy_site import HaproxySite
+from tests.system.sites.mount_client import MountClient
 from tests.system.sites.namespace_site import SITES_ROOT
-from tests.system.sites.nfs_site import GROUP, NFS_ROOT, NfsClient, NfsSite
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedSite
 from tests.system.sites.results import Failure, Result
 from tests.system.sites.site import ACTIVE, Site
@@ -80,9 +81,9 @@ class SiteKeeper:
 
 @pytest.fixture(scope="class", autouse=True)
 def _take_turn(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Wait until the site may run. The NFS site runs alone, and the others run side by side."""
+    """Wait until the site may run. A site with kernels of its own runs alone, and the others run side by side."""
     # While another site ran, the three NFS machines lacked CPU time, and requests to the store timed out.
-    mode = fcntl.LOCK_EX if request.cls is TestNfs else fcntl.LOCK_SH
+    mode = fcntl.LOCK_EX if request.cls in {TestFiles, TestNfs} else fcntl.LOCK_SH
     with request.path.open() as lock:
         fcntl.flock(lock, mode)
         yield
@@ -128,7 +129,7 @@ def plant_failures(site: Site, watch: Watch, repairs: ExitStack) -> None:
 
 
 # One class per site, because xdist gives each class to one worker. Its mark for groups does not work: see
-# findings/xdist-ignores-groups-with-pytest-9.2.sh. The longest sites are first, and the one that runs alone is last.
+# findings/xdist-ignores-groups-with-pytest-9.2.sh. The longest sites are first, and those that run alone are last.
 
 
 class TestPostgresql:
@@ -168,6 +169,17 @@ class TestUpdate:
         judge(ReleasedSite, partial(events.update, package))
 
 
+class TestFiles:
+    @each_event("files", [events.move, events.power_loss])
+    def test_cell(self, judge: Judge, keeper: SiteKeeper, event: Event) -> None:
+        site = keeper.provide(FileServerSite)
+        site.run_on([ACTIVE], "systemctl enable nfs-server smbd rtslib-fb-targetctl")  # a boot must not start them
+        judge(FileServerSite, event)
+        for client in site.clients:
+            assert isinstance(client, MountClient)
+            assert client.list_unexpected_errors() == [], client.name
+
+
 class TestNfs:
     @each_event("nfs")
     def test_cell(self, judge: Judge, event: Event) -> None:
@@ -180,6 +192,6 @@ class TestNfs:
             site.run_on(["beta"], "sed -i /scope/d /etc/nfs.conf.d/cluster.conf")
             site.operator.move(GROUP, "beta")
             (client,) = site.clients
-            assert isinstance(client, NfsClient)
+            assert isinstance(client, MountClient)
             site.cluster.wait_for("a refused write", client.has_lost_lock)
             assert not client.write_next()
