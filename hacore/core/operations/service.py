@@ -215,6 +215,9 @@ class Service:
         except ServiceError as problem:
             if has_begun and not isinstance(problem, NotInstalledError | StartRefusedError):
                 raise
+            # Neither a stop nor a kill follows for this part, so the permissions must end here.
+            with suppress(OSError):
+                self._set_later_permissions(part, is_granted=False)
             # An agent that rejects its configuration would also fail to stop, which would keep the service here.
             if self.is_group:
                 started.remove_part(part)

@@ -124,6 +124,29 @@ def test_refused_part_gets_no_stop(members: tuple[str, ...], call: str, kind: ty
     assert (node.started.parts, node.started.configs) == (set(), {})
 
 
+class PermittingNode(ScriptedNode):
+    """Its members may start the later ones."""
+
+    runs_commands = True
+
+    def __init__(self, *members: str) -> None:
+        super().__init__(*members)
+        self.permissions: dict[str, bool] = {}
+        machine: Any = self.side_effects
+        machine.take_baseline = lambda: None
+
+    def set_permission(self, sid: str, _: object, *, is_granted: bool) -> None:
+        self.permissions[sid] = is_granted
+
+
+@pytest.mark.parametrize("kind", [ServiceError, StartRefusedError, NotInstalledError])
+def test_member_that_has_not_started_leaves_no_permission_of_a_later_one(kind: type[Exception]) -> None:
+    node = PermittingNode("disk", "db")
+    node.make_fail("start disk", kind)
+    assert (node.answer("started"), node.problems) == ("failed", ["start disk fails"])
+    assert node.permissions == {"ocf:db": False}
+
+
 def test_start_that_no_monitor_confirms_has_failed() -> None:
     node = ScriptedNode()
     node.show_after("start db", db=ERROR)
