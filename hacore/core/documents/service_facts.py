@@ -33,7 +33,7 @@ def digest_uses(names: Iterable[str]) -> set[str]:
     """Return digests of uses and holds. Two services may use the same thing only if they have a digest in common."""
     digests = set()
     for name in names:
-        if name.startswith(STORAGE_HOLDS):  # a label, a UUID and a path may all name one disk
+        if name.startswith(("/dev/", *STORAGE_HOLDS)):  # a label, a UUID and a path may all name one disk
             digests.add(_ANY_STORAGE)
         elif name != NOTHING:
             digests.add(sha256(name.encode(errors="replace")).hexdigest()[:_DIGEST_LENGTH])

@@ -111,6 +111,10 @@ def test_malformed_disk_is_refused(disk: str) -> None:
         DiskDriver.validate("disk:a", {"disk": disk})
 
 
+def describe_export(agent: str, key: str) -> tuple[str, Config]:
+    return "ocf:export", {"agent": f"heartbeat:{agent}", "parameters": {key: "/dev/disk/by-id/wwn-1"}}
+
+
 @pytest.mark.parametrize(
     ("first", "second", "may_be_same"),
     [
@@ -118,6 +122,8 @@ def test_malformed_disk_is_refused(disk: str) -> None:
         (("unit:web", {"+ip": ["10.0.0.5/24"]}), ("ip:front", {"ip": "10.0.0.5/16"}), True),
         (("unit:web", {}), ("group:shop", {"members": ["unit:web"]}), True),
         (("disk:a", {"disk": "LABEL=data:/a"}), ("disk:b", {"disk": "/dev/vg/data:/b"}), True),
+        (("disk:a", {"disk": "LABEL=data:/a"}), describe_export("iSCSILogicalUnit", "path"), True),
+        (("disk:a", {"disk": "LABEL=data:/a"}), describe_export("nvmet-namespace", "backing_path"), True),
     ],
 )
 def test_digests_show_which_services_may_use_the_same(
