@@ -60,6 +60,11 @@ def find_overlaps(configs: Mapping[str, Config]) -> dict[str, Reason]:
     return overlaps
 
 
+def has_storage(sid: str, config: Config) -> bool:
+    """Whether the service names anything that :func:`find_overlaps` compares. That asks no device."""
+    return bool([*_list_storages(sid, config)])
+
+
 def _is_conflict(identity: str, owner: _Storage, user: _Storage) -> bool:
     if owner.sid == user.sid or owner.exclusive & user.exclusive:  # the master refuses equal names
         return False

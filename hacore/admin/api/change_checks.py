@@ -255,8 +255,10 @@ class ChangeChecks:
                 yield from check_new_service(home, self._node, sid, new, node_names_of(draft.snapshot))
 
     def _refuse_overlap(self, draft: Draft, sid: str) -> None:
-        from hacore.services.disk_overlaps import find_overlaps
+        from hacore.services.disk_overlaps import find_overlaps, has_storage
 
+        if not has_storage(sid, draft.services[sid].config):  # the disks of the other services may hang
+            return
         if self._overlaps is None:
             managed = list_managed(draft.services)
             self._overlaps = find_overlaps({other: resource.config for other, resource in managed.items()})

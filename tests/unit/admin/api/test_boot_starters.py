@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -88,6 +89,21 @@ def test_add_refuses_a_volume_of_another_service(cluster: FakeCluster, first: st
 def test_agent_may_mount_the_volume_of_another_agent(cluster: FakeCluster) -> None:
     cluster.run_ok(ACTIVATION)
     cluster.run_ok(MOUNT)
+
+
+def test_add_of_a_service_without_storage_asks_no_disk(
+    cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A disk that hangs would delay the command by several timeouts."""
+    cluster.mark_updated()
+    for name in ("b", "c"):
+        cluster.run_ok(f"add disk:{name} --disk LABEL={name}:/srv/{name}")
+    lsblk = tmp_path / "lsblk"
+    lsblk.write_text(f"#!/bin/sh\ntouch {tmp_path}/asked\n")
+    lsblk.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    cluster.run_ok("add proc:a --command db")
+    assert not (tmp_path / "asked").exists()
 
 
 def test_stored_services_on_the_same_storage_have_a_warning(cluster: FakeCluster) -> None:
