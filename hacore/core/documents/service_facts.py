@@ -27,6 +27,7 @@ Describer: TypeAlias = Callable[[str, Mapping[str, JSON]], ServiceDescription]
 _DIGEST_LENGTH = 4
 """So short that a digest does not reveal a secret in its name. A collision only makes a new service wait."""
 _ANY_STORAGE = "storage"
+_ANY_UNIT = "unit"
 
 
 def digest_uses(names: Iterable[str]) -> set[str]:
@@ -35,6 +36,8 @@ def digest_uses(names: Iterable[str]) -> set[str]:
     for name in names:
         if name.startswith(("/dev/", *STORAGE_HOLDS)):  # a label, a UUID and a path may all name one disk
             digests.add(_ANY_STORAGE)
+        elif name.startswith("unit:"):  # it may be an alias of another unit, or a wrapper that starts one
+            digests.add(_ANY_UNIT)
         elif name != NOTHING:
             digests.add(sha256(name.encode(errors="replace")).hexdigest()[:_DIGEST_LENGTH])
     return digests

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.core.documents.schema import RESOURCES, Resource, dump
-from hacore.core.documents.service_facts import collect_facts
+from hacore.core.documents.service_facts import collect_facts, digest_uses
 from hacore.core.operations.driver import Config
 from hacore.core.protocol.requests import Document, Snapshot
 from hacore.services.disk import DiskDriver
@@ -118,7 +118,9 @@ def describe_export(agent: str, key: str) -> tuple[str, Config]:
 @pytest.mark.parametrize(
     ("first", "second", "may_be_same"),
     [
-        (("unit:web", {"+ip": ["10.0.0.5/24"]}), ("unit:db", {"+ip": ["10.0.0.6/24"], "+disk": ["zfs:db"]}), False),
+        (("ip:web", {"ip": "10.0.0.5/24"}), ("unit:db", {"+ip": ["10.0.0.6/24"], "+disk": ["zfs:db"]}), False),
+        (("unit:postgresql", {}), ("unit:postgresql@17-main", {}), True),
+        (("unit:mysql", {}), ("group:db", {"members": ["unit:mariadb"]}), True),
         (("unit:web", {"+ip": ["10.0.0.5/24"]}), ("ip:front", {"ip": "10.0.0.5/16"}), True),
         (("unit:web", {}), ("group:shop", {"members": ["unit:web"]}), True),
         (("disk:a", {"disk": "LABEL=data:/a"}), ("disk:b", {"disk": "/dev/vg/data:/b"}), True),
@@ -131,7 +133,8 @@ def test_digests_show_which_services_may_use_the_same(
 ) -> None:
     resources = {sid: Resource("n1", config={**config}) for sid, config in (first, second)}
     snapshot = Snapshot({RESOURCES: Document(dump(resources), 1)}, 1)
-    left, new = (facts.use_digests for facts in collect_facts(snapshot, describe_service).values())
-    assert left
-    assert new
-    assert bool({*left} & {*new}) == may_be_same
+    digests = []
+    for sid, facts in collect_facts(snapshot, describe_service).items():
+        assert facts.use_digests
+        digests.append(digest_uses([sid]).union(facts.use_digests))
+    assert bool(digests[0] & digests[1]) == may_be_same
