@@ -177,7 +177,7 @@ def test_declared_side_effect_is_a_veto_unless_the_driver_has_found_one(node: Fa
 
 
 def test_type_that_cannot_be_killed_is_a_veto_and_is_stopped_at_once(node: Any) -> None:
-    driver = SimpleNamespace(stop=Mock(return_value=STOPPED))
+    driver = SimpleNamespace(stop=Mock(return_value=STOPPED), runs_commands=True)
     node.get_driver = lambda _: driver
     assert node.find_reasons(JOB) == "proc:a is not contained: hacore cannot kill services of its type"
     assert node.kill_all(JOB)
