@@ -158,7 +158,7 @@ class ImportedCluster:
             self._settle(SETTLE_S)
         if fault.kind == "broken":
             self.broken = f"ocf:{fault.target}"
-            self.sim.run(RETRIES_S)
+            self._settle(RETRIES_S)  # during an attempt, the earlier members of a group run
         return Outcome({part.partition(":")[2]: node for node, _, part in self._list_running()}, self.started)
 
 
