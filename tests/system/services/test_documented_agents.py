@@ -129,7 +129,7 @@ CASES = GUEST_CASES | ENGINE_CASES | POOL_CASES
 UNTESTED = {"heartbeat:nvmet-namespace", "heartbeat:scsi2reservation", "ceph:rbd"}
 """The test machines lack their module, program or server. The reference must say that they are untested."""
 BROKEN = {"heartbeat:nfsnotify"}
-OTHER_MEANINGS = {"LVM", "Stateful", "dovecot", "ids", "lxc", "named", "postfix", "slapd"}
+OTHER_MEANINGS = {"LVM", "Stateful", "dovecot", "ids", "iscsi", "lvmlockd", "lxc", "named", "postfix", "slapd"}
 """The names of agents that the docs use only as ordinary words, or for other software."""
 
 
