@@ -123,6 +123,8 @@ def _declared_table(settings: Mapping[str, SettingField]) -> Iterable[str]:
     for field in settings.values():
         default = str(field.show(field.default)).lower()
         shown = f"`{default}`" if default else ""
+        if field.setting.new_default is not None:
+            shown = f"`{str(field.setting.new_default).lower()}`<br>in a cluster created before 0.4: {shown}"
         rows.append((f"`{field.key}`", shown, _describe_values(field), field.setting.help))
     return markdown_table(("setting", "default", "values", "meaning"), rows)
 

@@ -126,8 +126,10 @@ def merge_settings(directory: Path, current: Settings, changes: Mapping[str, JSO
         name: store_defaults.get(name) if value is None else value for name, value in parse_timing(changes).items()
     }
     plain = {SETTINGS[name].name: parse_setting(name, value) for name, value in changes.items() if TIMING not in name}
+    defaults = current.make_defaults()
+    plain = {name: getattr(defaults, name) if value is None else value for name, value in plain.items()}
     merged = {**dump(current), **plain, "timing": _without_defaults({**current.timing, **timing})}
-    return msgspec.convert(_without_defaults(merged), Settings)
+    return msgspec.convert(merged, Settings)
 
 
 def _without_defaults(values: dict[str, JSON]) -> dict[str, JSON]:
@@ -135,12 +137,18 @@ def _without_defaults(values: dict[str, JSON]) -> dict[str, JSON]:
 
 
 def list_settings(settings: Settings) -> dict[str, JSON]:
-    """Return the settings that are stored, with the names and values that operators write."""
-    plain, found = dump(settings), {}
+    """Return the stored timing, and the other settings that differ from this cluster's defaults.
+
+    Names and values are those that operators write.
+    """
+    defaults = settings.make_defaults()
+    found = {}
     for name, field in SETTINGS.items():
-        value = (settings.timing if name.startswith(TIMING) else plain).get(field.name)
-        if value is not None:
-            found[name] = field.show(value)
+        if name.startswith(TIMING):
+            if settings.timing.get(field.name) is not None:
+                found[name] = field.show(settings.timing[field.name])
+        elif getattr(settings, field.name) != getattr(defaults, field.name):
+            found[name] = field.show(getattr(settings, field.name))
     return found
 
 

@@ -48,7 +48,13 @@ def _list_settings() -> str:
     lines = []
     for name, declared in SETTINGS.items():
         default = declared.show(declared.default)
-        lines.append(f"  {name}" if default in {None, ""} else f"  {name} (default: {format_value(default)})")
+        if declared.setting.new_default is not None:
+            new_default = format_value(declared.setting.new_default)
+            lines.append(f"  {name} (default: {new_default}; if created before 0.4: {format_value(default)})")
+        elif default in {None, ""}:
+            lines.append(f"  {name}")
+        else:
+            lines.append(f"  {name} (default: {format_value(default)})")
         lines += TextWrapper(76, " " * 6, " " * 6).wrap(declared.setting.help)
         for value, meaning in declared.setting.choices.items():
             lines += TextWrapper(76, f"      {value:15}", " " * 21).wrap(meaning)
@@ -59,7 +65,7 @@ SET_HELP = f"""Change settings of the cluster: all of those given, or none if on
 
 \b
 Examples:
-  hacore cluster set shutdown_policy=migrate
+  hacore cluster set shutdown_policy=conditional
   hacore cluster set timing.preset=switch-reboot
   hacore cluster set timing.outage=20s hang_limit=
 

@@ -8,7 +8,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from hacore.core.documents.schema import MEMBERS, SETTINGS, Settings, check_node, dump
+from hacore.core.documents.schema import MEMBERS, NEW_CLUSTER_SETTINGS, SETTINGS, Settings, check_node, dump
 from hacore.core.protocol.durations import SETTING_NAMES, TimingError
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.linux.clock import now_s
@@ -36,7 +36,7 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
     Raises TimingError, InvalidNameError, ConfigError or StoreError.
     """
     backend = load_config(directory).store
-    settings = Settings(timing={**backend.timing, **timing})
+    settings = Settings(timing={**backend.timing, **timing}, **NEW_CLUSTER_SETTINGS)
     check_timing_names(timing)
     timing_of(settings)
     for node in nodes:

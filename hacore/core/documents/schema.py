@@ -125,6 +125,11 @@ class Setting(Struct, frozen=True, eq=False):
     """Only together with ``minimum``. Infinity is never allowed."""
     level: int = 0
     """The :data:`SCHEMA_LEVEL` that has introduced it. A new setting gets the highest level so far, plus one."""
+    new_default: bool | str | None = None
+    """For a setting of the cluster: its default in clusters that were created since 0.4.0, if that is another one.
+
+    These clusters store the value, so the field's own default always is what an absent value means to a daemon.
+    """
 
     def check(self, name: str, value: Any) -> None:
         """Raise ValueError if the value is outside the limits."""
@@ -663,7 +668,12 @@ class Settings(Struct, omit_defaults=True):
     """The settings of the whole cluster."""
 
     shutdown_policy: Annotated[
-        str, Setting("What happens to the services of a node that is shut down.", choices=SHUTDOWN_POLICIES)
+        str,
+        Setting(
+            "What happens to the services of a node that is shut down.",
+            choices=SHUTDOWN_POLICIES,
+            new_default="migrate",
+        ),
     ] = "conditional"
     if_isolated: Annotated[
         str,
@@ -717,6 +727,8 @@ class Settings(Struct, omit_defaults=True):
     timing: dict[str, Any] = {}
     fencing: dict[str, list[list[FenceDevice]]] = {}
     """By node: its fencing devices, in levels that are tried in order. All devices of a level must report off."""
+    has_new_defaults: bool = False
+    """Whether a setting that an operator resets gets its ``Setting.new_default``. An update never changes this."""
 
     def __post_init__(self) -> None:
         if not all(devices for levels in self.fencing.values() for devices in (levels, *levels)):
@@ -728,12 +740,25 @@ class Settings(Struct, omit_defaults=True):
         if not all(point.startswith("/") for point in self.list_exempt_mounts()):
             raise ValueError("exempt_mounts must be absolute paths, separated by commas")
 
+    def make_defaults(self) -> "Settings":
+        """Return the settings that this cluster has if an operator has changed none, without a timing."""
+        return Settings(**NEW_CLUSTER_SETTINGS) if self.has_new_defaults else Settings()
+
     def list_exempt_mounts(self) -> list[str]:
         return [point.strip().rstrip("/") for point in self.exempt_mounts.split(",") if point]
 
 
 CLUSTER_SETTINGS = _find_settings(Settings)
 """The stored fields, except timing and fencing. Those that operators set: hacore.admin.api.cluster_settings."""
+NEW_CLUSTER_SETTINGS: Mapping[str, Any] = {
+    "has_new_defaults": True,
+    **{
+        name: field.setting.new_default
+        for name, field in CLUSTER_SETTINGS.items()
+        if field.setting.new_default is not None
+    },
+}
+"""What the document ``settings`` of a new cluster has, besides its timing."""
 
 TYPE_LEVELS: dict[str, int] = {"disk": 2, "ip": 2}
 """Like ``Setting.level``, for each type of service that 0.3.0 lacks."""

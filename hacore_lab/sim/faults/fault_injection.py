@@ -25,6 +25,7 @@ from hacore.core.protocol.requests import Request, RowFired, Transact
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS
 from hacore_lab.sim.faults.guest_faults import GuestFaults
 from hacore_lab.sim.faults.operation_checker import SETTLING_S, OperationChecker
+from hacore_lab.sim.faults.workload import draw_defaults
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator
@@ -411,7 +412,7 @@ class FaultRun:
         sim = self.sim
         if ALL_KINDS in self.injector.fault_kinds and len(sim.nodes) >= MIN_STORE_MEMBERS:
             sim.needs_majority = Random(f"{sim.seed} store").random() < OWN_STORE_PROBABILITY
-        sim.start_cluster(self.services)
+        sim.start_cluster(self.services, **draw_defaults(sim.seed))
         if sim.seed % DECLARATION_PERIOD != ALL_DECLARED:
             self._declare_some_services()
         sim.run(3.0)

@@ -21,7 +21,7 @@ from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK, 
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
 from hacore_lab.sim.faults.operation_checker import OperationChecker
 from hacore_lab.sim.faults.truth_checker import MAX_MONITOR_INTERVALS, SAMPLE_INTERVAL_S, list_warnings
-from hacore_lab.sim.faults.workload import GROUP_SID
+from hacore_lab.sim.faults.workload import GROUP_SID, draw_defaults
 from hacore_lab.sim.part_faults import ANY, OPERATIONS, Operation, Symptom
 
 DEFAULT_TIMING = Timing.from_settings(PRESETS["default"])
@@ -331,7 +331,7 @@ class LocalFaultRun(FaultRun):
         sim.needs_majority = len(sim.nodes) >= MIN_STORE_MEMBERS
         sim.boot_s = rng.choice(BOOT_TIMES_S)
         sim.clones.registering.update(sim.nodes)
-        sim.start_cluster(self.services)
+        sim.start_cluster(self.services, **draw_defaults(sim.seed))
         faults.prepare(self.kind, Random(rng.random()))
         faults.await_setup()
         faults.strike(self.kind, Random(rng.random()))

@@ -42,6 +42,7 @@ from hacore.core.protocol.requests import WORKED_FILE, Facility, Request, Transa
 from hacore_lab.sim.faults.fault_actions import COIN_FLIP
 from hacore_lab.sim.faults.fault_injection import Fault, FaultRun
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
+from hacore_lab.sim.faults.workload import draw_defaults
 from hacore_lab.sim.members.machine_handlers import Wait
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from hacore_lab.sim.node_state import SimProcess
@@ -142,7 +143,7 @@ class MemberFaultRun(FaultRun):
         self.nodes[self._survivor].ignores_stops = self._rng.random() < 1 / 4
         if self.kind == "shape_change":
             sim.require_devices()
-        sim.start_cluster(self.services, timing=sim.timing.settings())
+        sim.start_cluster(self.services, timing=sim.timing.settings(), **draw_defaults(sim.seed))
         sim.write(REPLICA_KEY, {"current": list(self.nodes)})
         self._await_convergence()
         self._run_between(1, 3)

@@ -38,6 +38,7 @@ from hacore_lab.sim.faults.member_faults import (
     MemberFaultRun,
     RunCommand,
 )
+from hacore_lab.sim.faults.workload import draw_defaults
 from hacore_lab.sim.members.fake_systemd import SimMachine
 from hacore_lab.sim.members.machine_simulator import OperatorCommand
 
@@ -86,7 +87,8 @@ class MemberSequenceRun(MemberFaultRun):
         rng = self._rng
         sim.before_request = self._count_call
         sim.require_devices()
-        sim.start_cluster(self.services, timing=sim.timing.settings(), shutdown_policy=rng.choice([*SHUTDOWN_POLICIES]))
+        settings = draw_defaults(sim.seed) | {"shutdown_policy": rng.choice([*SHUTDOWN_POLICIES])}
+        sim.start_cluster(self.services, timing=sim.timing.settings(), **settings)
         self._await_convergence()
         sim.run(3.0)
         weights = {kind: weight for kind, weight in STEP_WEIGHTS.items() if rng.random() < STEP_KIND_PROBABILITY}

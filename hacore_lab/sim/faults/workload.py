@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import product
+from random import Random
 from typing import Any
 
 from msgspec.structs import replace
@@ -29,6 +30,7 @@ from hacore.core.documents.schema import (
     CLUSTER_SETTINGS,
     DYNAMIC_STATS,
     MEMBERS,
+    NEW_CLUSTER_SETTINGS,
     RESOURCES,
     RULES,
     SERVICE_SETTINGS,
@@ -73,11 +75,18 @@ NODE_SIZES_GIB = (6, 8, 12, 16)
 TIMING_CHANGES: Sequence[Mapping[str, float]] = ({}, {"outage_s": 4.0}, {"pause_s": 2.0}, {"round_s": 2.5})
 """Each applies to the first timing of the run. The last one needs a bridge."""
 RULE_IDS = ("first", "second", "third", "fourth")
+NEW_CLUSTER_PROBABILITY = 0.7
 DISK_SIDS = ("disk:a", "disk:b")
 DEVICES = ("sda", "sdb")
 GROUP_SID = "group:parts-with-ip"
 """A group whose configuration names its members, so the status shows them."""
 REMOVAL_RETRY_S = 3.0
+
+
+def draw_defaults(seed: int) -> dict[str, JSON]:
+    """Return the first settings of a run: those of a new cluster, or of one that release 0.3.0 has created."""
+    is_new = Random(f"{seed} defaults").random() < NEW_CLUSTER_PROBABILITY
+    return dict(NEW_CLUSTER_SETTINGS) if is_new else {}
 
 
 class Workload(FaultActions):
@@ -135,7 +144,7 @@ class Workload(FaultActions):
         """Replace the cluster's settings, except its timing and the required ones."""
         if timing := self.sim.store.get(SETTINGS).get("timing"):
             settings["timing"] = timing
-        self.sim.write(SETTINGS, settings | self.sim.required_settings)
+        self.sim.write(SETTINGS, draw_defaults(self.sim.seed) | settings | self.sim.required_settings)
 
     def _write(self, key: str, value: JSON) -> None:
         self._is_configured = self.has_lasting_faults = True
