@@ -24,7 +24,7 @@ from hacore.core.manager.node_lifecycle import MachineBoot, Registration, machin
 from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.shape_changes import remove_voter
 from hacore.core.protocol.locks import agent_lock_key
-from hacore.node.config.directory import read_node_names, timing_of
+from hacore.node.config.directory import read_node_names, read_settings, timing_of
 from hacore.node.config.machine import has_authority, load_config
 from hacore.node.history.history_store import record_command
 from hacore.node.runtime.joining import identify_machine, try_to_register
@@ -38,13 +38,14 @@ class Membership(Struct, frozen=True):
 
     nodes: list[str]
     warnings: Sequence[Condition] = ()
+    is_changed: bool = True
 
 
 def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, float]) -> Membership:
     """Create a cluster in the store that the directory's hacore.toml names. ``timing`` has changes to the defaults.
 
-    Raises InvalidInputError and StoreError. Raises RefusedError if the store has a cluster, if etcd is unprotected, or
-    if the timing is too short for corosync's timeouts.
+    Raises InvalidInputError and StoreError. Raises RefusedError if the store has a cluster with other nodes or another
+    timing, if etcd is unprotected, or if the timing is too short for corosync's timeouts.
     """
     from hacore.admin.api.store_checks import check_corosync, check_encryption
 
@@ -57,9 +58,14 @@ def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, f
             timing = {"election_s": read_timeouts().election_s(round_s), **timing}
         planned = Settings(timing={**backend.timing, **timing})
         warnings += refuse_failures(check_corosync(directory, planned, is_new=True))
-    if not create(directory, nodes, timing):
-        raise RefusedError(f"the store already has a cluster, with the nodes {', '.join(read_node_names(directory))}")
-    return Membership(list(nodes), warnings)
+    if create(directory, nodes, timing):
+        return Membership(list(nodes), warnings)
+    existing = read_node_names(directory)
+    if {*existing} != {*nodes}:
+        raise RefusedError(f"the store already has a cluster, with the nodes {', '.join(existing)}")
+    if not timing.items() <= read_settings(directory).timing.items():
+        raise RefusedError("the store already has this cluster, with another timing; see `hacore cluster set --help`")
+    return Membership(existing, warnings, is_changed=False)
 
 
 class NodeEditor(StoreConnection):

@@ -60,6 +60,7 @@ def summarize_timing(directory: Path, timing: Timing) -> list[str]:
     failover = f"A failover takes at most {ceil(timing.failover_with_master_s)} s"
     if isinstance(store, PmxcfsBackend):
         failover += ", counted from when pmxcfs answers again"
+    failover += ", plus the start of the services"
     cause = "A switch that reboots and cuts all nodes off" + (f" for more than {outage_s:g} s" if outage_s else "")
     if isinstance(store, EtcdBackend) and store.pair:
         effect = "makes one node power the other off, if it still reaches the fence device"

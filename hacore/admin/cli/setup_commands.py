@@ -31,7 +31,7 @@ from hacore.admin.api.watchdog_checks import (
     run_feed_test,
 )
 from hacore.admin.cli.api_calls import open_cluster
-from hacore.admin.cli.json_output import ErrorKind, ExitError, is_json, set_answer, without_json
+from hacore.admin.cli.json_output import ErrorKind, ExitError, set_answer, without_json
 from hacore.admin.cli.options import (
     FILE,
     PATH,
@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from hacore.admin.api.setup import Setup
 
 
+UNCHANGED = "nothing was changed"
 _ENDPOINTS = option("A member of an existing etcd; repeat for each one.", "--endpoint", metavar="URL")
 _ENGINE = option("The kind of an existing store.", type=click.Choice(("etcd", "pmxcfs", "sqlite")))
 _NAME = option("This machine's name in the cluster. Default: its host name.")
@@ -92,11 +93,8 @@ def watch_setup(directory: Path) -> Callable[[], bool]:
     """Return a function that reports whether the set-up of this machine has changed since this call."""
     from hacore.admin.api.setup import read_setup_state
 
-    def read_state() -> list[object]:
-        return read_setup_state(directory) if is_json() else []  # it waits for a store that is down
-
-    before = read_state()
-    return lambda: read_state() != before
+    before = read_setup_state(directory)
+    return lambda: read_setup_state(directory) != before
 
 
 def _configure_store(directory: Path, name: str | None, engine: str | None, endpoints: Sequence[str]) -> None:
@@ -178,8 +176,9 @@ def join(
         invitation = invite_itself(directory)
     if isinstance(invitation, WitnessInvitation):
         join_as_witness(directory, invitation, print_step, replaces=replace)
-        text = "this machine is a witness; it gets its vote from `hacore node invite` on the node"
-        print_answer(SetupChange(changed=has_changed(), node=None, etcd_members=[]), [format_paragraph(text)])
+        answer = SetupChange(changed=has_changed(), node=None, etcd_members=[])
+        outlook = "it gets its vote from `hacore node invite` on the node" if answer.changed else UNCHANGED
+        print_answer(answer, [format_paragraph(f"this machine is a witness; {outlook}")])
         return
     setup = join_cluster(directory, invitation, replaces=replace, report=print_step)
     print_setup(setup, has_changed())
@@ -190,6 +189,8 @@ def print_setup(
 ) -> None:
     print_warnings(setup.warnings)
     lines = [f"{setup.node} is online" if setup.node else "this machine is a witness"]
+    if not is_changed:
+        lines[0] += f"; {UNCHANGED}"
     if setup.etcd_members:
         lines.append(format_paragraph(f"etcd runs on {', '.join(setup.etcd_members)}"))
     if setup.lacks_machines:
@@ -319,7 +320,10 @@ def invite(
 def print_membership(membership: Membership) -> None:
     print_warnings(membership.warnings)
     text = f"cluster nodes: {', '.join(membership.nodes)}"
-    print_answer(MembershipChange(changed=True, **asdict(membership)), [format_paragraph(text)])
+    if not membership.is_changed:
+        text += f"; {UNCHANGED}"
+    answer = MembershipChange(changed=membership.is_changed, warnings=membership.warnings, nodes=membership.nodes)
+    print_answer(answer, [format_paragraph(text)])
 
 
 def parse_node(text: str) -> tuple[str, str]:
@@ -374,10 +378,10 @@ def create(
     etcd without TLS or users is refused, unless hacore.toml accepts that risk. On pmxcfs, the timing follows from
     corosync's timeouts, and one that is too short for them is refused.
 
-    On etcd, services survive a network outage of 8 s by default, and a failover takes at most 26 s. A switch that
-    reboots and cuts all nodes off for longer can kill all services and reset their nodes. Use a redundant network, or
-    --preset switch-reboot, which allows 60 s, with failovers of up to 78 s. `hacore cluster timing` compares the
-    presets.
+    On etcd, services survive a network outage of 8 s by default, and a failover takes at most 26 s, plus the start of
+    the services. A switch that reboots and cuts all nodes off for longer can kill all services and reset their nodes.
+    Use a redundant network, or --preset switch-reboot, which allows 60 s, with failovers of up to 78 s.
+    `hacore cluster timing` compares the presets.
     """
     from hacore.admin.machine.template import find_host_name
 

@@ -79,7 +79,7 @@ def timing(
     if power_s is not None:
         new_master_s = result.failover_with_master_s - result.failover_s
         bound_s = ceil(result.failover_with_power_fencing_s(power_s) + new_master_s)
-        lines.append(wrap(f"With fence devices that need {power_s:g} s, a failover takes at most {bound_s} s."))
+        lines.append(wrap(f"With fence devices that need {power_s:g} s, the starts begin after at most {bound_s} s."))
     current = list_settings(Settings(timing=result.settings()))
     report = TimingReport(
         **asdict(_find_tolerance(directory, result)),

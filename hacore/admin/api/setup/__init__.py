@@ -41,12 +41,13 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError, OperationFailedError, RefusedError, StoreError
+from hacore.core.membership.etcd_member import ETCD_DIRECTORY
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.linux.file_access import make_private_directory, read_head, replace_file, replace_private
+from hacore.linux.file_access import make_private_directory, replace_file, replace_private
 from hacore.linux.systemd_units import run_program
-from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, load_config
+from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import run_steps
 from hacore.node.watchdogs import watchdog_info
@@ -159,15 +160,24 @@ def write_origin(directory: Path, origin: str) -> None:
     replace_private(directory / "origin", origin.encode())
 
 
+def is_working_node(directory: Path) -> bool:
+    """Whether this machine is a node that is online, and whose certificate and password the store accepts."""
+    if not (has_authority(directory) and is_active("hacore")):
+        return False
+    node = load_config(directory).node
+    return await_documents(directory, lambda seen: ClusterView(seen, time_of_day_s()).is_online(node), 0.0)
+
+
 def read_setup_state(directory: Path) -> list[object]:
     """Return values of which at least one changes if a step of the set-up has an effect on machine or cluster.
 
-    The steps are repeatable, and most of them do not report whether they were needed. Certificates do not count,
-    because each attempt issues new ones.
+    The steps are repeatable, and most of them do not report whether they were needed.
     """
-    state: list[object] = [read_head(directory / "origin")]
-    with suppress(OSError):
-        state.append((directory / CONFIG_NAME).read_bytes())
+    state: list[object] = []
+    certificates = (directory / "client.pem", Path(ETCD_DIRECTORY, "member.pem"))
+    for path in (directory / "origin", directory / CONFIG_NAME, *certificates):
+        with suppress(OSError):
+            state.append(path.read_bytes())
     with suppress(OSError):  # each start of a unit has another id
         units = ["systemctl", "show", "--property=InvocationID", "etcd", "hacore", "hacore-takeover"]
         state.append(subprocess.run(units, capture_output=True, check=False).stdout)
@@ -216,7 +226,8 @@ def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setu
 def start_daemons(directory: Path, report: Report) -> None:
     """Start this machine's node without any checks, and wait until it is online. Raises OperationFailedError."""
     config = load_config(directory)
-    report("starting hacore")
+    if not is_active("hacore"):
+        report("starting hacore")
     run_steps(directory, start_unit("hacore"))
     if not await_documents(directory, lambda seen: ClusterView(seen, time_of_day_s()).is_online(config.node)):
         raise OperationFailedError(f"{config.node} is not online after {START_TIMEOUT_S:g} s; see journalctl -u hacore")

@@ -18,6 +18,7 @@ from hacore.admin.api.setup import (
     CommonSettings,
     Setup,
     finish_patiently,
+    is_working_node,
     prepare_system,
     read_origin,
     start_node,
@@ -36,6 +37,7 @@ from hacore.admin.machine.etcd_setup import (
     set_up_users,
 )
 from hacore.admin.machine.first_documents import check_timing_names
+from hacore.admin.machine.processes import is_active
 from hacore.core.documents.schema import PAIR_SIZE, Settings, dump
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of
 from hacore.core.errors import InvalidInputError, RefusedError
@@ -129,16 +131,14 @@ def start_first_etcd_member(
     _check_config(directory, node, endpoints, origin)
     _check_etcd(directory, addresses)
 
-    report("making certificates and passwords")
-    directory.mkdir(exist_ok=True)
-    directory.chmod(0o755)  # for the servers of metrics and the status page
-    write_origin(directory, origin)
-    planned = {name: [address] for name, address in addresses.items() if address not in read_addresses(directory, name)}
-    credentials = create_credentials(directory, planned | {node: find_addresses()}, with_authority=True)
-    install_archive(directory, credentials.read_archive(node), with_etcd=True)
-    common.install(directory, node, endpoints)
-
-    report("starting etcd, and creating its users")
+    if not (is_working_node(directory) and is_active("etcd")):
+        report("making certificates and passwords")
+        directory.mkdir(exist_ok=True)
+        directory.chmod(0o755)  # for the servers of metrics and the status page
+        write_origin(directory, origin)
+        _install_certificates(directory, node, addresses)
+        common.install(directory, node, endpoints)
+        report("starting etcd, and creating its users")
     run_steps(directory, start_etcd_member(node, addresses[node], {node: format_url(addresses[node], PEER_PORT)}))
     admin = open_admin(directory, [format_url(addresses[node], CLIENT_PORT)])
     set_up_users(admin, list_users(load_backend(directory), directory))
@@ -146,6 +146,13 @@ def start_first_etcd_member(
     with connect_store(directory) as store:
         update(store, ETCD_KEY, lambda seen: etcd_urls_of(seen) or urls)
     return [member.name for member in admin.list_members() if not member.is_learner]
+
+
+def _install_certificates(directory: Path, node: str, addresses: Mapping[str, str]) -> None:
+    """Give this machine new certificates, and reserve the addresses of the other etcd members for their names."""
+    planned = {name: [address] for name, address in addresses.items() if address not in read_addresses(directory, name)}
+    credentials = create_credentials(directory, planned | {node: find_addresses()}, with_authority=True)
+    install_archive(directory, credentials.read_archive(node), with_etcd=True)
 
 
 def _find_own_node(etcd_addresses: Mapping[str, str]) -> str:

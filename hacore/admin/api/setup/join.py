@@ -12,6 +12,7 @@ from hacore.admin.api.setup import (
     Setup,
     await_documents,
     finish_patiently,
+    is_working_node,
     prepare_system,
     start_node,
     summarise,
@@ -85,8 +86,10 @@ def join_cluster(
         return finish_patiently(lambda: start_node(directory, [], report))
 
     _check_invitation(directory, invitation)
-    report("installing certificates and passwords")
-    install_archive(directory, invitation.archive, with_etcd=False)
+    has_joined = not replaces and is_working_node(directory)
+    if not has_joined:
+        report("installing certificates and passwords")
+        install_archive(directory, invitation.archive, with_etcd=False)
     members = open_admin(directory, invitation.endpoints, extract_root_password(invitation.archive)).list_members()
     # Only etcd's own list is up to date: the invitation and an old hacore.toml may name machines that are long gone.
     endpoints = [member.client_url for member in members if member.client_url and not member.is_learner]
@@ -109,23 +112,31 @@ def join_cluster(
         report(f"taking the vote of the etcd member {predecessor}, which does not answer")
         run_steps(directory, remove_voter(endpoints, predecessor))
     if address:
-        report(f"starting a member of etcd on {address}")
-        install_archive(directory, invitation.archive, with_etcd=True)
+        if not (has_joined and is_running_voter(members, address)):
+            report(f"starting a member of etcd on {address}")
+            install_archive(directory, invitation.archive, with_etcd=True)
         with lock_etcd_member():
             run_steps(directory, join_etcd_member(endpoints, invitation.name, address, replaces=replaces), report)
     elif replaces:
         with lock_etcd_member():
             run_steps(directory, drop_outdated_member(), report)
-    return finish_patiently(lambda: _finish(directory, invitation.name, report))
+    return finish_patiently(lambda: _finish(directory, invitation.name, report, has_joined=has_joined))
 
 
-def _finish(directory: Path, name: str, report: Report) -> Setup:
+def is_running_voter(members: list[EtcdMember], address: str) -> bool:
+    """Whether the etcd member at that address runs, and has its vote among these members."""
+    member = find_member(members, address)
+    return member is not None and not member.is_learner and is_listening(address)
+
+
+def _finish(directory: Path, name: str, report: Report, *, has_joined: bool) -> Setup:
     """Take the steps after etcd's member has joined. A new node comes after its vote, because that has ended a pair."""
     _add_node(directory, False, report)
     settle_shape(directory, report)
     members = open_admin(directory, load_backend(directory).endpoints).list_members()
     voters = [member.name for member in members if not member.is_learner or member.name == name]
-    record_in_history(directory, f"joined as the node {name}", name)
+    if not has_joined:
+        record_in_history(directory, f"joined as the node {name}", name)
     setup = start_node(directory, voters, report)
     # Until then, `hacore status` would advise the join that has just succeeded.
     await_documents(directory, lambda seen: seen[AUTHORITY_REPORT.key(name)].value, REPORT_TIMEOUT_S)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from hacore.admin.api.setup import RETRY_INTERVAL_S, prepare_system, write_origin
 from hacore.admin.api.setup.invitation import WitnessInvitation, require_authority
-from hacore.admin.api.setup.join import find_predecessor
+from hacore.admin.api.setup.join import find_predecessor, is_running_voter
 from hacore.admin.api.store_access import WITNESS_ORIGIN, Report, connect_store, read, record_in_history
 from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.credentials import create_credentials, install_archive
@@ -87,10 +87,11 @@ def join_as_witness(directory: Path, invitation: WitnessInvitation, report: Repo
             report(f"the data of the old etcd member is now in {run_steps(directory, put_data_aside())}")
         directory.mkdir(exist_ok=True)
         write_origin(directory, WITNESS_ORIGIN)
-        endpoints = [format_url(find_host(member.peer_url), CLIENT_PORT) for member in offer.members]
+        endpoints = sorted(format_url(find_host(member.peer_url), CLIENT_PORT) for member in offer.members)
         replace_file(directory / CONFIG_NAME, format_witness_config(endpoints).encode(), 0o644)
-        install_archive(directory, invitation.archive, with_etcd=True)
-        report(f"starting a member of etcd on {offer.address}")
+        if replaces or not is_running_voter(offer.members, offer.address):
+            install_archive(directory, invitation.archive, with_etcd=True)
+            report(f"starting a member of etcd on {offer.address}")
         run_steps(directory, accept_vote(invitation.name, offer), report)
 
 
@@ -103,5 +104,6 @@ def admit_witness(directory: Path, invitation: WitnessInvitation, report: Report
         raise OperationFailedError(f"{name} has no vote yet; join there with this invitation, then repeat this command")
     run_steps(directory, grant_vote(endpoints, name, invitation.offer.address), report)
     settle_shape(directory, report)
-    record_in_history(directory, f"joined as the witness {name}", name)
+    if not is_running_voter(invitation.offer.members, invitation.offer.address):
+        record_in_history(directory, f"joined as the witness {name}", name)
     report(f"etcd runs on {', '.join(sorted(member.name for member in admin.list_members()))}")

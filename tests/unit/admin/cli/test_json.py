@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import click
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 from hacore.admin.cli import main
 from hacore.admin.cli.configuration_commands import DocumentList, DocumentPart
@@ -215,6 +216,8 @@ def test_cluster_is_created_and_saved(directory: Path) -> None:
     created = run_hacore(directory, "cluster create --node alpha --node beta --engine sqlite --json")
     expected = MembershipChange(changed=True, warnings=[], nodes=["alpha", "beta"])
     assert decode_answer(created, MembershipChange) == expected
+    repeated = run_hacore(directory, "cluster create --node beta --node alpha --engine sqlite --json")
+    assert decode_answer(repeated, MembershipChange) == replace(expected, changed=False)
     saved = decode_answer(run_hacore(directory, "cluster backup saved --json"), BackupChange)
     assert (saved.changed, saved.nodes, saved.services) == (True, ["alpha", "beta"], [])
     assert (

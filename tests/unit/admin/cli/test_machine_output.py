@@ -81,6 +81,7 @@ def test_cluster_create_backup_and_restore(directory: Path) -> None:
         (directory / CONFIG_NAME).unlink()
         for _ in range(2):
             transcript.run("cluster create --node alpha --node beta --engine sqlite")
+        transcript.run_refused("cluster create --engine sqlite --node alpha", "", "--node beta --preset fast")
     with compare_with_golden("cluster backup", directory) as transcript:
         transcript.run("cluster backup cluster.hacore")
         transcript.run(f"cluster backup DIR/{CONFIG_NAME}")
