@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import IntEnum, auto
 from functools import cached_property
+from math import inf
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -87,7 +88,19 @@ class NodeDuties(Struct, frozen=True, dict=True):
         is_planned_stop = job.restart or job.state in STOPPING_STATES
         if not is_planned_stop or job.sid in self.lrm_status.busy:  # the job must find the end of the lock
             return {}
-        return find_awaited_stops(self.status, job.sid, self.required_by)
+        awaited = find_awaited_stops(self.status, job.sid, self.required_by)
+        if self.lrm_status.is_leaving:  # moves for a shutdown keep the order of its stops
+            for sid in sorted(self.dependents.get(job.sid, ())):
+                if self._awaits_relocation(sid):
+                    awaited.setdefault(sid, inf)
+        return awaited
+
+    def _awaits_relocation(self, sid: str) -> bool:
+        """Whether the service must be stopped on this node for a move, and no attempt has ended."""
+        record = self.status.services.get(sid)
+        if record is None or (record.state, record.node) != ("relocate", self.node):
+            return False
+        return record.request_id not in self.lrm_status.results
 
     @cached_property
     def resources(self) -> Mapping[str, Resource]:

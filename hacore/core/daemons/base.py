@@ -78,15 +78,17 @@ class Daemon(StateMachine):
     def run_round(self) -> RequestGenerator[Sleep | None]:
         """Run one round. Returns when the next one is due, or None if the daemon has exited."""
         signals = yield from ask(PendingSignals())
-        is_new_shutdown = bool(signals - {"restart"}) and not self.signals
-        if not (is_new_shutdown and self.postpones_shutdown()):
-            self.signals = signals
         self.round_start_s = yield from ask(Clock())
+        is_new_shutdown = bool(signals - {"restart"}) and not self.signals
+        is_postponed = is_new_shutdown and self.postpones_shutdown()
+        if not is_postponed:
+            self.signals = signals
         self.has_written_heartbeat = False
         yield from self.run_steps()
         if self.is_finished:
             return None
-        interval_s = self.timing.heartbeat_s if self.quorate and self.granted else self.timing.round_s
+        is_idle = self.quorate and self.granted and not is_postponed
+        interval_s = self.timing.heartbeat_s if is_idle else self.timing.round_s
         return Sleep(self.round_start_s + interval_s, self.read_revision, self.wake_on)
 
     def leave_out_invalid(self, snapshot: Snapshot) -> RequestGenerator[Snapshot]:

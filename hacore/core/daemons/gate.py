@@ -141,7 +141,7 @@ class GateTurn(Struct):
         return self._find_awaited(Cause.AWAITS_START, "it must start first", limits_s)
 
     def find_dependent(self) -> JobWait | None:
-        if self.service.sid not in self.duties.required_by:
+        if self.service.sid not in self.duties.dependents:
             return None
         return self._find_awaited(Cause.AWAITS_STOP, "it must stop first", self.duties.find_earlier_stops(self.job))
 

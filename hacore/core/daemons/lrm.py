@@ -165,10 +165,18 @@ class Lrm(Daemon):
             yield from self._plan_shutdown(facts)
 
     def postpones_shutdown(self) -> bool:
-        return self.quorate and self._holds_lock() and self.shutdown.awaits_arrival(self.duties, self.now_s)
+        if not (self.quorate and self._holds_lock()):
+            return False
+        now_s = self.round_start_s
+        self.shutdown.record_request(self.duties, now_s)
+        awaits_peers = self.shutdown.awaits_peers(self.snapshot, self.duties, now_s)
+        return awaits_peers or self.shutdown.awaits_arrival(self.duties, now_s)
 
     def _plan_shutdown(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if self._has_documents:
+            self.shutdown.record_request(self.duties, self.now_s)
+            if self.quorate:
+                self.shutdown.observe_requests(self.duties, self.now_s)
             # Services that are frozen for the shutdown wait for this node anyway, so a slow stop is no reason to move.
             excused = self.services.running if self.duties.policy_freezes(self.signals) else {}
             is_delaying = self.jobs.stops.is_delaying(self.duties, excused)
@@ -376,7 +384,7 @@ class Lrm(Daemon):
         protocol.STOP_READY: lambda lrm: lrm.jobs.stops.next_job,
         protocol.ALL_STOPPED: lambda lrm: lrm.jobs.stops.has_stopped_all(lrm.duties),
         protocol.WORKER_RUNNING: lambda lrm: lrm.services.running,
-        protocol.RESULTS_NEW: lambda lrm: lrm.services.has_news or lrm._shows_earlier_shutdown(),
+        protocol.RESULTS_NEW: lambda lrm: lrm.services.has_news or lrm._has_news_of_shutdown(),
         protocol.IDLE_TIMEOUT: lambda lrm: lrm.now_s - lrm.last_busy_s > lrm.timing.idle_rounds * lrm.timing.round_s,
         protocol.ACCEPTED: lambda lrm: lrm.deadline.was_accepted,
         protocol.RESUME_DUE: lambda lrm: lrm.deadline.is_resume_due,
@@ -407,8 +415,8 @@ class Lrm(Daemon):
         must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
         return (must_move or self.shutdown.awaits_operator) and not self.shutdown.has_drain_failed
 
-    def _shows_earlier_shutdown(self) -> bool:
-        return self.duties.lrm_status.is_stop_overdue and not self.shutdown.is_stop_overdue
+    def _has_news_of_shutdown(self) -> bool:
+        return self.duties.lrm_status.is_leaving != self.shutdown.is_leaving
 
     def _must_stop(self) -> bool:
         return self.is_shutting_down and not self._can_move_services()
@@ -550,7 +558,7 @@ class Lrm(Daemon):
         self.publication.is_release_published = False
         chosen = self.publication.status
         status = self.services.make_status(chosen.mode, chosen.generation, self.duties)
-        status.is_stop_overdue = self.shutdown.is_stop_overdue
+        status.is_leaving = self.shutdown.is_leaving
         yield from self.transact({lrm_key(self.node): dump(status)})
         if self.granted:
             self.publication.is_release_published = status.mode in RELEASE_MODES

@@ -19,6 +19,7 @@ MAX_GUARD_ATTEMPTS = 3
 """For how many rounds an unguarded LRM that shuts down tries to reach the store, its watchdog and its lock."""
 PEER_DELAY_S = 3.0
 """How much later the shutdown of another node may begin, if all are switched off at once."""
+_STATES_BEFORE_LEAVING = frozenset({"migrate", "relocate", "request_start_balance", "request_stop"})
 
 
 class LrmShutdown:
@@ -31,6 +32,8 @@ class LrmShutdown:
         """Whether the services can no longer move away."""
         self.is_stop_overdue = False
         """Whether a stop has kept stopped services waiting. The node may never leave, so they must move away."""
+        self.is_leaving = False
+        """See :attr:`LrmStatus.is_leaving`."""
         self.awaits_operator = False
         """Whether a service must not be stopped for a failover, because of a side effect that no service owns."""
         self._delayed_since_s = inf
@@ -39,6 +42,8 @@ class LrmShutdown:
         """For how long it waits. The time doubles, because a drain that finds no node may be repeated for ever."""
         self._moved_s = inf
         """When a move was last in progress, or else when the shutdown began."""
+        self._expected_s = inf
+        """When the master was last seen to have a move in hand, or else when the shutdown was requested."""
         self._requested_s = inf
         self._guard_attempts = 0
         """How many rounds have ended without a watchdog since the shutdown was requested."""
@@ -61,12 +66,26 @@ class LrmShutdown:
     def end_guard_attempts(self) -> None:
         self._guard_attempts = MAX_GUARD_ATTEMPTS
 
+    def record_request(self, duties: NodeDuties, now_s: float) -> None:
+        """Note that the shutdown is requested, in each round from then on."""
+        self._requested_s = min(self._requested_s, now_s)
+        self._expected_s = min(self._expected_s, now_s)
+        if duties.settings.shutdown_policy == "migrate":
+            self.is_leaving = True
+
+    def awaits_peers(self, snapshot: Snapshot, duties: NodeDuties, now_s: float) -> bool:
+        """Whether the moves should not begin yet, because their targets may be about to shut down, too.
+
+        Otherwise a patch run that reboots all nodes would start a database on each of them in turn.
+        """
+        is_early = self.is_leaving and now_s - self._requested_s < PEER_DELAY_S
+        return is_early and duties.has_active_services() and self._has_target(snapshot)
+
     def awaits_arrival(self, duties: NodeDuties, now_s: float) -> bool:
         """Whether the shutdown should not begin yet, because a live move brings a service here.
 
         The master recovers that service only if this LRM has taken it over, which it does not during a shutdown.
         """
-        self._requested_s = min(self._requested_s, now_s)
         is_arriving = any(
             record.arrived or (record.state, record.target) == ("migrate", self._node) for _, record in duties.records
         )
@@ -79,7 +98,9 @@ class LrmShutdown:
         self._delayed_since_s = min(self._delayed_since_s, now_s) if is_due else inf
         if now_s - self._delayed_since_s >= self._patience_s:
             self.is_stop_overdue = True
+            self.is_leaving = True
             self.has_drain_failed = False
+            self._expected_s = now_s
             self._moved_s = self._delayed_since_s = inf
             self._patience_s = min(2 * self._patience_s, self._timing.max_start_pause_s)
 
@@ -94,14 +115,29 @@ class LrmShutdown:
         moves = (job for job in running.values() if job.state in {"migrate", "relocate"})
         is_moving = any(not job.tries and job.sid not in failed for job in moves)
         self._moved_s = now_s if is_moving or self.awaits_operator else min(self._moved_s, now_s)
-        has_target = any(
-            state == "online" and not has_departed(snapshot, node) and lrm_of(snapshot, node).mode != "shutdown"
-            for node, state in status_summary_of(snapshot).nodes.items()
-            if node != self._node
-        )
         is_stalled = now_s - self._moved_s > self._timing.lock_ttl_s + self._timing.isolation_s
-        if is_stalled or not (has_target or is_moving):
+        if is_moving or self.awaits_operator:
+            self._expected_s = now_s
+        # The master may find no node, or there may be no master or no store. The LRM need not tell these apart.
+        is_unanswered = now_s - self._expected_s > PEER_DELAY_S + self._timing.offline_s
+        if is_stalled or is_unanswered or not (is_moving or self._has_target(snapshot)):
             self.has_drain_failed = True
+
+    def observe_requests(self, duties: NodeDuties, now_s: float) -> None:
+        """Keep waiting while documents that were just read have a move, a stop for one, or a retry that is to come."""
+        for _, record in duties.local_records:
+            is_retried = record.failed_target and not record.is_move_held
+            if record.state in _STATES_BEFORE_LEAVING or is_retried:
+                self._expected_s = now_s
+
+    def _has_target(self, snapshot: Snapshot) -> bool:
+        """Whether another node is online, and stays."""
+        for node, state in status_summary_of(snapshot).nodes.items():
+            if node != self._node and state == "online" and not has_departed(snapshot, node):
+                lrm = lrm_of(snapshot, node)
+                if lrm.mode != "shutdown" and not lrm.is_leaving:
+                    return True
+        return False
 
     def observe_deadline(self, remaining_s: float) -> None:
         """Give up the moves if the watchdog's deadline is so near that the services may soon be killed."""
@@ -240,6 +276,6 @@ class Departure:
 
 def _is_leaving(snapshot: Snapshot, node: str) -> bool:
     """Whether the node's LRM is about to exit: it freezes, stops or moves its services for that."""
-    mode = lrm_of(snapshot, node).mode
-    is_draining = mode == "maintenance" and node not in status_summary_of(snapshot).maintenance
-    return is_draining or mode in {"restart", "shutdown"}
+    lrm = lrm_of(snapshot, node)
+    is_draining = lrm.mode == "maintenance" and node not in status_summary_of(snapshot).maintenance
+    return is_draining or lrm.is_leaving or lrm.mode in {"restart", "shutdown"}

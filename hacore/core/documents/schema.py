@@ -558,8 +558,11 @@ class LrmStatus(Struct):
     """The request ids of new or migrating services found not to run here, and of started ones stopped in a shutdown."""
     health: dict[str, dict[str, Health]] = {}
     """By request id: ``Outcome.health``, unless it is empty."""
-    is_stop_overdue: bool = False
-    """Whether a stop blocks the node's shutdown. It then gets no services, even while its mode is active for a thaw."""
+    is_leaving: bool = msgspec.field(default=False, name="is_stop_overdue")
+    """Whether the node shuts down, and has its services moved. It then gets none, whatever its mode is.
+
+    Release 0.3.0 has reported that only for an overdue stop, which explains the stored name.
+    """
     start_ids: dict[str, str] = {}
     """By service that others require: a text that changes with each of its starts here."""
     side_effects: dict[str, list[str]] = {}

@@ -157,7 +157,7 @@ class DecisionCache(DocumentCache):
         """The placement of all services in ``status``."""
         online = frozenset(status.online_nodes())
         budget, sizes, usage = self.figures(snapshot, rules)
-        leaving = (node for node in online if self.lrm(snapshot, node).is_stop_overdue)
+        leaving = (node for node in online if self.lrm(snapshot, node).is_leaving)
         resources = self.recall("service settings", snapshot[RESOURCES].revision, lambda: self._drop_nodes(snapshot))
         reports = {node: self._read_prerequisites(snapshot, node) for node in node_names_of(snapshot)}
         booted = (node for node in reports if not is_from_this_boot(snapshot, PREREQUISITES_REPORT.key(node), node))

@@ -296,7 +296,7 @@ def test_frozen_service_follows_the_others_out_of_a_stuck_reboot_once_it_can() -
 def test_node_gets_services_again_after_a_reset_in_a_stuck_reboot() -> None:
     cluster = CheckedCluster()
     shut_down_with_stuck_service(cluster, "reboot")
-    cluster.wait_until(30, lambda: lrm_of(cluster.snapshot, "n1").is_stop_overdue)
+    cluster.wait_until(30, lambda: lrm_of(cluster.snapshot, "n1").is_leaving)
     cluster.reset("n1")
     cluster.wait_for_all(LIMIT_S)
     cluster.give(f"relocate {OTHER} n1")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -14,7 +14,7 @@ from hacore.admin.api.status_reader import ClusterStatus
 from hacore.admin.explain.vocabulary import NodeState
 from hacore.core.membership.etcd_member import CURRENT_FILE
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
-from tests.support.cluster_operator import quote
+from tests.support.cluster_operator import CommandError, quote
 from tests.support.waiting import wait_for, wait_until
 from tests.system.deploy.machines import HOWTO, MAX_WAIT_S, NAMES, DeployedCluster, read_steps
 
@@ -122,9 +122,15 @@ class Site:
                 self.wait_for_message(name, quote("the store works"))
             if self.list_starts(name)[-1] != name:
                 cluster.wait_for_status(cluster.machines[name], f"{name} online", partial(is_online, name))
-                cluster.operate(name).move(f"proc:{name}", name, timeout=120)
+                cluster.wait_for(f"proc:{name} on {name}", partial(self._move_home, name))
             cluster.wait_for("the service", partial(cluster.machines[name].has_process, "^sleep infinity"))
         assert not (cluster.shared / "twice").exists()
+
+    def _move_home(self, name: str) -> bool:
+        """Return whether the machine has its service. After a reboot, that returns by itself, so a move is refused."""
+        with suppress(CommandError):
+            self.cluster.operate(name).move(f"proc:{name}", name, timeout=120)
+        return self.list_starts(name)[-1] == name
 
     def print_times(self) -> None:
         for label, times_s in self.failovers_s.items():

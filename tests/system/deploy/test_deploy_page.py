@@ -188,11 +188,11 @@ def check_metrics(cluster: DeployedCluster) -> None:
 
 
 def check_orderly_shutdown(cluster: DeployedCluster) -> None:
-    """Take down the machine with the service: it keeps the service during a reboot, but not when it is powered off."""
+    """Take down the machine with the service: the service runs on another one meanwhile, and then returns."""
     (where,) = cluster.find_web_service()
-    cluster.take_down(where, "systemctl reboot")
-    cluster.boot_and_settle(where)
-    assert list(cluster.find_web_service()) == [where]
-    cluster.take_down(where, "systemctl poweroff")
-    cluster.wait_for_web_service()
-    cluster.boot_and_settle(where)
+    for command in ("systemctl reboot", "systemctl poweroff"):
+        cluster.take_down(where, command)
+        cluster.wait_for_web_service()
+        cluster.boot_and_settle(where)
+        cluster.wait_for("the return of the service", lambda: list(cluster.find_web_service()) == [where])
+        cluster.settle()

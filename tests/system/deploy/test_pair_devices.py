@@ -142,7 +142,7 @@ def test_stalled_disk(pair: Site, victim: str) -> None:
 
 
 def test_slow_reboot(pair: Site, victim: str) -> None:
-    """The machine stays in its firmware, as during an update of that, until reboot_s is over and its service moves."""
+    """The machine stays in its firmware, as during an update of that, while its service runs on the other one."""
     stayer, began_s = PEERS[victim], time.monotonic()
     starts = pair.list_starts(stayer)
     pair.in_firmware.add(victim)

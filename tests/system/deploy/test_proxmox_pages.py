@@ -111,6 +111,7 @@ def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     restart_switch(cluster)
     assert cluster.guest_pids() == pids
 
+    pve1.operator.set_settings({"shutdown_policy": "conditional"})  # so that the log shows the order of the stops
     cluster.follow(set_up, "A reboot")
     cluster.wait_until_off(pve1)
     pve1.boot()

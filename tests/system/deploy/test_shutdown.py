@@ -52,6 +52,12 @@ def wait_for_extended_lease(cluster: DeployedCluster) -> None:
     wait_for("the extended lease", is_extended, MAX_WAIT_S)
 
 
+def wait_for_move(cluster: DeployedCluster) -> None:
+    log = cluster.shared / "log"
+    wait_for("the move", lambda: STARTED[-1] in log.read_text(), MAX_WAIT_S)
+    assert take_log(cluster) == STOPPED + STARTED
+
+
 def check_return(cluster: DeployedCluster) -> None:
     assert take_log(cluster) == STOPPED
     for machine in cluster.machines.values():
@@ -66,7 +72,10 @@ def check_return(cluster: DeployedCluster) -> None:
 
 def test_reboot_of_one_machine_and_power_off_of_all(shop: DeployedCluster) -> None:
     shop.take_down("alpha", "systemctl reboot")
-    check_return(shop)
+    wait_for_move(shop)
+    shop.machines["alpha"].boot()
+    wait_for_move(shop)
+    shop.settle()
     for name in ("gamma", "beta", "alpha"):
         shop.machines[name].run("systemctl poweroff")
     wait_for("all to go down", lambda: not shop.running_machines(), MAX_WAIT_S)

@@ -4,25 +4,13 @@ from tests.system.sites.results import Failure, KnownFailure
 
 PERSON = Failure.NEEDED_PERSON
 
-WAITS_FOR_REBOOT = KnownFailure(
-    "the default shutdown policy keeps services on a node that reboots", {Failure.INTERRUPTED}
-)
 WAITS_FOR_START = KnownFailure("a start may take many minutes, and no other node is tried meanwhile", {PERSON})
 
 KNOWN_FAILURES = {
-    "postgresql-reboot": WAITS_FOR_REBOOT,
     "postgresql-hung_start": WAITS_FOR_START,
-    "pair-reboot": WAITS_FOR_REBOOT,
     "pair-cut_cable": KnownFailure("hacore does not switch on a machine that it has switched off", {PERSON}),
     "pair-hung_start": WAITS_FOR_START,
-    "containers-reboot": WAITS_FOR_REBOOT,
     "containers-hung_start": WAITS_FOR_START,
-    "haproxy-reboot": WAITS_FOR_REBOOT,
-    "nfs-reboot": KnownFailure(
-        "the default shutdown policy keeps the group on a node that reboots, which can take longer than the watch",
-        always={Failure.INTERRUPTED},
-        sometimes={PERSON},
-    ),
     "nfs-bad_standby": KnownFailure("the way back to alpha can take longer than the watch", sometimes={PERSON}),
     "nfs-hung_start": WAITS_FOR_START,
 }

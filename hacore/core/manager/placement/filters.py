@@ -299,7 +299,7 @@ class Placement(Struct, dict=True):
     budget: Budget = NO_BUDGET
     checks: CheckReports = NO_CHECKS
     draining: frozenset[str] = frozenset()
-    """The online nodes whose maintenance is requested, or whose shutdown is blocked by a stop."""
+    """The online nodes whose maintenance is requested, or that shut down."""
     busy: Mapping[str, Busy] = {}
     """By service: the operation outside hacore that holds it on its node."""
     unowned: Mapping[str, Unowned] = {}

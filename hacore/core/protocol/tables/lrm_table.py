@@ -134,7 +134,7 @@ ROUND_LATE = local_fact(
 RESULTS_NEW = local_fact(
     "RESULTS_NEW",
     "The outcomes of some finished workers are not yet published, or the LRM has not yet reported that it stopped a "
-    "frozen service for the shutdown, or its status still shows an overdue stop of an earlier LRM.",
+    "frozen service for the shutdown, or its status is wrong about whether the node is leaving.",
 )
 ALL_STOPPED = local_fact("ALL_STOPPED", "Every service of this node has been stopped for the shutdown.")
 GUARD_ATTEMPTS_LEFT = local_fact(

@@ -248,7 +248,7 @@ def test_facts_of_a_new_lrm_come_only_from_the_records(state: str, facts: set[Fa
         (SETTINGS, Settings("freeze"), POLICY_FREEZE),
         (SETTINGS, Settings("migrate"), POLICY_MIGRATE),
         (DEFECTS_REPORT.key("n1"), {"watchdog": "absent"}, WATCHDOG_DEFECT),
-        (OWN_STATUS, LrmStatus(is_stop_overdue=True), RESULTS_NEW),
+        (OWN_STATUS, LrmStatus(is_leaving=True), RESULTS_NEW),
     ],
 )
 def test_fact_follows_its_document(lrm: LrmBench, key: str, value: object, fact: Fact) -> None:
@@ -678,6 +678,7 @@ def test_lrm_without_documents_stops_what_was_started_after_three_rounds() -> No
 def test_moves_give_way_to_stops_when_the_kill_is_near(
     lrm: LrmBench, now_s: int, is_agreed: bool, is_due: bool
 ) -> None:
+    lrm.assign("relocate", target="n2")
     lrm.shut_down("migrate")
     lrm.perform(ASK_PEERS)
     if is_agreed:
