@@ -23,6 +23,7 @@ from hacore.admin.api.node_queries import DeviceStatus, PeerStatus
 from hacore.admin.api.status_reader import ClusterStatus
 from hacore.admin.api.watchdog_checks import FeedTest
 from hacore.admin.cli.configuration_commands import DocumentPart
+from hacore.admin.cli.control_commands import MoveChange
 from hacore.admin.cli.json_output import ErrorAnswer, ErrorKind, ErrorReport
 from hacore.admin.cli.plan_commands import Preview
 from hacore.admin.cli.results import Change
@@ -343,8 +344,8 @@ class Operator:
     def restart(self, sid: str, *, dry_run: bool = False, **waiting: Unpack[Waiting]) -> Change:
         return self._change("restart", sid, dry_run=dry_run, **waiting)
 
-    def move(self, sid: str, node: str, *, restart: bool = False, **waiting: Unpack[Waiting]) -> Change:
-        return self._change("move", sid, node, restart=restart, **waiting)
+    def move(self, sid: str, *node: str, restart: bool = False, **waiting: Unpack[Waiting]) -> MoveChange:
+        return self._ask(MoveChange, "move", sid, *node, restart=restart, **waiting)
 
     def cancel_move(self, sid: str, **waiting: Unpack[Waiting]) -> Change:
         return self._change("move", sid, cancel=True, **waiting)
@@ -354,10 +355,11 @@ class Operator:
         path: Path | str,
         *,
         prune: bool = False,
+        stop: bool = False,
         restart: Literal["now", "later"] | None = None,
         **waiting: Unpack[Waiting],
     ) -> Change:
-        return self._change("apply", str(path), prune=prune, restart=restart, **waiting)
+        return self._change("apply", str(path), prune=prune, stop=stop, restart=restart, **waiting)
 
     def add_rule(self, name: str, *sids: str, **options: Unpack[RuleOptions]) -> Change:
         return self._change("cluster", "rule", name, *sids, **options)

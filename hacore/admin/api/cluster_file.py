@@ -17,7 +17,7 @@ from msgspec import Struct
 from hacore.admin.api.arguments import check_node_names, suggest_name
 from hacore.admin.api.cluster_settings import parse_setting
 from hacore.admin.api.file_keys import DEVICE_KEYS, FILE_KEYS, RULE_KEYS, read_service, read_table
-from hacore.admin.api.file_text import Mistakes
+from hacore.admin.api.file_text import FileText, Mistakes
 from hacore.admin.api.file_words import COMMON_KEYS, OWN_RULES, name_own_rule, store_own_rule, store_rule, store_service
 from hacore.admin.api.service_configs import validate
 from hacore.core.documents.redaction import MASK, find_masks
@@ -53,21 +53,20 @@ class ClusterFile(Struct):
 
 def read_cluster_file(path: Path) -> ClusterFile:
     """Return the content of a file. The names in its rules are not checked. Raises InvalidInputError."""
-    with Mistakes(path) as mistakes:
-        return parse_tables(read_tables(path), mistakes)
+    source = FileText.read(path)
+    with Mistakes(source) as mistakes:
+        return parse_tables(read_tables(source), mistakes)
 
 
-def read_tables(path: Path) -> dict[str, JSON]:
+def read_tables(source: FileText) -> dict[str, JSON]:
     """Return the unchecked tables of a file. Raises InvalidInputError."""
     try:
-        raw = tomllib.loads(path.read_text(encoding="utf-8"))
-    except OSError as problem:
-        raise InvalidInputError(f"{path}: {problem.strerror}") from None
+        raw = tomllib.loads(source.text)
     except (ValueError, RecursionError) as problem:
         advice = _QUOTES_ADVICE if str(problem).startswith(("Expected", "Invalid value")) else ""
-        raise InvalidInputError(f"{path} is not valid TOML: {problem}{advice}") from None
+        raise InvalidInputError(f"{source.name} is not valid TOML: {problem}{advice}") from None
     if not raw:  # with --prune, a failed export would otherwise remove everything
-        raise InvalidInputError(f"{path} is empty; `hacore export` prints a file to begin with")
+        raise InvalidInputError(f"{source.name} is empty; `hacore export` prints a file to begin with")
     return raw
 
 

@@ -208,6 +208,13 @@ class Draft(Configuration):
             if stats != read_stats(self.snapshot):
                 self._cleanup[key] = dump(stats)
 
+    def count_check_changes(self) -> None:
+        """Give the next version to the health checks that are changed."""
+        for sid, old in self.old.services.items():
+            new = self.services.get(sid, old)
+            if (new.health, new.member_health) != (old.health, old.member_health):
+                self.services[sid] = replace(new, check_version=old.check_version + 1)
+
     def keep_running_definitions(self) -> None:
         """Copy the old definition of a service that gets its first address or disk into the admitted ones.
 

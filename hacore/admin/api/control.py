@@ -41,7 +41,7 @@ from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.manager import commands
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, explain_old_nodes
-from hacore.core.manager.queries import find_move_rejection, read_state
+from hacore.core.manager.queries import choose_move_target, find_move_rejection, read_state
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s, time_of_day_s
@@ -175,6 +175,21 @@ class Controller(StoreConnection):
         returns = tuple(warn_of_return(expected, sid, node))
         warnings = (*returns, *warn_of_doubtful_starts(expected))
         return replace(operation, warnings=warnings, _starts_services=before.is_running(sid))
+
+    def choose_target(self, sid: str) -> str:
+        """Return the best other node for ``move``, by the rules, the standbys' readiness and the load.
+
+        Raises RefusedError if the service is unmanaged, or if each other node is excluded, offline or not ready.
+        """
+        view = read_view(self)
+        get_managed(view.snapshot, sid)
+        if (record := view.manager.services.get(sid)) is None:
+            raise RefusedError(f"the cluster has not taken up {sid} yet; see `hacore status`")
+        node, reasons = choose_move_target(view.state.placement, sid, record)
+        if not node:
+            cause = "; ".join(reasons) or "no other node is online"
+            raise RefusedError(f"no node is ready for {sid}: {cause}; see `hacore status {sid}`, or name a node")
+        return node
 
     def cancel_move(self, sid: str) -> Operation:
         """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""

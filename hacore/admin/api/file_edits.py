@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from hacore.admin.api import goals
 from hacore.admin.api.arguments import (
     get_configured,
+    get_managed,
     require_node,
 )
 from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
@@ -20,9 +21,9 @@ from hacore.admin.api.cluster_settings import export_settings, list_settings, me
 from hacore.admin.api.configuration import Configuration, Draft, read_valid
 from hacore.admin.api.control import follow
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
-from hacore.admin.api.file_text import Mistakes, format_key, render_entries
+from hacore.admin.api.file_text import FileText, Mistakes, format_key, render_entries
 from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules, mask_entry
-from hacore.admin.api.service_edits import CHECK_TIMEOUT_S
+from hacore.admin.api.service_edits import CHECK_TIMEOUT_S, allow_another_stop
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.api.write_path import (
@@ -38,6 +39,8 @@ from hacore.core.documents.node_reports import sizes_of
 from hacore.core.documents.redaction import find_masks, mask_secrets
 from hacore.core.documents.rules import (
     Rule,
+    StartOrder,
+    drop_services,
     keep_nodes,
     list_named_nodes,
     list_named_services,
@@ -45,9 +48,10 @@ from hacore.core.documents.rules import (
 from hacore.core.documents.schema import (
     SERVICE_SETTINGS,
     Resource,
+    join_names,
     status_of,
 )
-from hacore.core.errors import RefusedError
+from hacore.core.errors import OperationFailedError, RefusedError, WaitTimeoutError
 from hacore.core.protocol.requests import JSON
 
 _SERVICE_FIELDS = (*SERVICE_SETTINGS, "config", "health", "member_health", "holds")
@@ -99,24 +103,42 @@ class FileEditor(StoreConnection):
         )
         return Export(text, tables, tuple(warnings))
 
-    def apply(self, path: Path, *, prune: bool = False, restart: bool = False, dry_run: bool = False) -> Applied:
-        """Make the configuration agree with a cluster file, in one transaction.
+    def apply(
+        self,
+        path: Path,
+        *,
+        prune: bool = False,
+        stop: bool = False,
+        restart: bool = False,
+        timeout_s: float | None = None,
+        dry_run: bool = False,
+    ) -> Applied:
+        """Make the configuration agree with a cluster file, in one transaction. The path ``-`` is stdin.
 
-        What the file does not name remains; with ``prune`` it is removed, or gets its default. With ``restart``,
-        running services are restarted if a change needs that. Done when the services of the file are in their requested
-        states, and a new timing is used. Raises an error that is both InvalidInputError and RefusedError, with all
-        mistakes and their lines. These include the changes that ``add``, ``change`` or ``remove`` would refuse.
+        What the file does not name remains; with ``prune`` it is removed, or gets its default. With ``stop``, the
+        pruned services are stopped before that, and the method waits for this like ``Operation.wait``. With
+        ``restart``, running services are restarted if a change needs that.
+
+        Done when the services of the file are in their requested states and have passed their health checks, and a new
+        timing is used. Raises an error that is both InvalidInputError and RefusedError, with all mistakes and their
+        lines. These include the changes that ``add``, ``change`` or ``remove`` would refuse.
         """
-        read_valid(self)  # an unreadable service would count as new, and could be started a second time
-        with Mistakes(path) as mistakes:
-            file = parse_tables(read_tables(path), mistakes)
-            if not dry_run:  # as in `add`
-                follow(self, partial(goals.finish_removals, file.services), CHECK_TIMEOUT_S)
+        source = FileText.read(path)
+        first = read_valid(self)  # an unreadable service would count as new, and could be started a second time
+        with Mistakes(source) as mistakes:
+            file = parse_tables(read_tables(source), mistakes)
             edit = partial(_merge_file, self.directory, file, mistakes, prune=prune, restart=restart)
-            draft = write_configuration(self, edit, dry_run=dry_run, mistakes=mistakes)
-        if not dry_run:
-            _confirm_new_services(self, draft)
-        return _conclude_file(self, file, draft)
+            if stop or dry_run:  # no service is stopped for a file that has a mistake
+                draft = write_configuration(self, partial(edit, may_run=stop), dry_run=True, mistakes=mistakes)
+            if dry_run:
+                return _conclude_file(self, file, draft)
+            pruned = _list_running_pruned(draft) if stop else []
+            _stop_pruned(self, pruned, timeout_s)
+            follow(self, partial(goals.finish_removals, file.services), CHECK_TIMEOUT_S)  # as in `add`
+            draft = write_configuration(self, edit, mistakes=mistakes)
+        _confirm_new_services(self, draft)
+        applied = _conclude_file(self, file, draft)
+        return replace(applied, _draft=Draft(first, draft.result)) if pruned else applied  # it shows both steps
 
     def apply_edits(self, original: Path, edited: Path, *, restart: bool = False, dry_run: bool = False) -> Applied:
         """Apply the differences between two cluster files: the text of ``export()``, and an edited copy.
@@ -125,8 +147,9 @@ class FileEditor(StoreConnection):
         changed services are in their requested states. Raises like ``apply`` with ``prune``, and RefusedError if an
         edited key was also changed in the cluster.
         """
-        mistakes = Mistakes(edited)
-        before, after = read_tables(original), read_table(read_tables(edited), FILE_KEYS, mistakes)
+        source = FileText.read(edited)
+        mistakes = Mistakes(source)
+        before, after = read_tables(FileText.read(original)), read_table(read_tables(source), FILE_KEYS, mistakes)
         read_valid(self)
         files: list[ClusterFile] = []
 
@@ -171,6 +194,39 @@ def _list_unknown_names(configuration: Configuration, rule: Rule) -> list[str]:
     return sorted(services.difference(configuration.services) | nodes.difference(configuration.nodes))
 
 
+def _list_running_pruned(draft: Draft) -> list[str]:
+    """Return the removed services that may be running."""
+    records = status_of(draft.snapshot).services
+    removed = draft.old.services.keys() - draft.services
+    return [sid for sid in sorted(removed & records.keys()) if records[sid].state != "stopped"]
+
+
+def _stop_pruned(cluster: StoreConnection, sids: Sequence[str], timeout_s: float | None) -> None:
+    """Stop the services that are about to be removed. Raises like ``Operation.wait``."""
+
+    def request_stops(new: Draft) -> None:
+        for sid in sids:
+            new.services[sid] = replace(get_managed(new.snapshot, sid), state="disabled")
+        # The services that stay must not stop with these. Among themselves, these still stop in their order.
+        shared = {
+            id_: rule
+            for id_, rule in new.rules.items()
+            if isinstance(rule, StartOrder) and not {*rule.resources} <= {*sids}
+        }
+        new.rules = {id_: rule for id_, rule in new.rules.items() if id_ not in shared} | drop_services(shared, sids)
+
+    if not sids:
+        return
+    cluster.on_progress(f"stopping {join_names(sids)}")
+    for sid in sids:
+        allow_another_stop(cluster, sid)
+    try:
+        conclude(cluster, write_configuration(cluster, request_stops), sids).wait(timeout_s)
+    except (OperationFailedError, WaitTimeoutError) as problem:
+        advice = "The file was not applied; after the stop, repeat this command."
+        raise type(problem)(f"{str(problem).removesuffix('.')}. {advice}") from None
+
+
 def _confirm_new_services(cluster: StoreConnection, draft: Draft) -> None:
     """Wait for the first probes of the new services with holds, and take those back that run without them."""
     added = [sid for sid in draft.newly_managed if draft.services[sid].holds and sid not in draft.old.services]
@@ -190,9 +246,19 @@ def _conclude_file(cluster: StoreConnection, file: ClusterFile, draft: Draft) ->
             awaited.append(partial(goals.admit_definition, sid, written))
     if draft.settings.timing != draft.old.settings.timing:
         awaited.append(goals.use_timing)
+    moved = _list_moved(draft) if draft.rules != draft.old.rules else []
+    awaited.append(partial(goals.begin_moves, draft.before, moved))
     draft.warnings += tuple(warn_of_other_nodes(file.nodes, draft.nodes))
     warn_of_services(draft, file.services)
-    return conclude(cluster, draft, file.services, *awaited)
+    applied = conclude(cluster, draft, [*file.services, *moved], *awaited, checked=file.services)
+    return replace(applied, _starts_services=True) if moved else applied
+
+
+def _list_moved(draft: Draft) -> list[str]:
+    """Return the running services that the master is going to move because of the change."""
+    before, nodes = draft.before, draft.plan.nodes
+    kept = (sid for sid, resource in draft.services.items() if resource.state == "started" and before.is_running(sid))
+    return [sid for sid in kept if sid in nodes and nodes[sid] != before.services[sid].node]
 
 
 def _merge_file(
@@ -204,8 +270,12 @@ def _merge_file(
     prune: bool,
     restart: bool,
     spared: Collection[str] = (),
+    may_run: bool = False,
 ) -> None:
-    """Put the entries of the file into the configuration. The services in ``spared`` are not pruned."""
+    """Put the entries of the file into the configuration. The services in ``spared`` are not pruned.
+
+    ``may_run`` is for a preview in which the pruned services are not stopped yet.
+    """
     old, changes = new.old, file.settings
     if prune:
         others = drop_own_rules(old.rules, spared)
@@ -228,7 +298,7 @@ def _merge_file(
     new.rules = drop_own_rules(new.rules, file.services) | file.rules
     new.settings = merge_settings(directory, new.settings, changes)
     new.set_fence_devices(file.fence_devices)
-    _check_pruned(new, mistakes)
+    _check_pruned(new, mistakes, may_run=may_run)
 
 
 def _merge_service(old: Resource, wanted: Resource) -> Resource:
@@ -243,14 +313,14 @@ def _merge_service(old: Resource, wanted: Resource) -> Resource:
     return new
 
 
-def _check_pruned(new: Draft, mistakes: Mistakes) -> None:
+def _check_pruned(new: Draft, mistakes: Mistakes, *, may_run: bool) -> None:
     """Record the removed services that may run, or that an unchanged rule names."""
     removed, records = new.old.services.keys() - new.services, status_of(new.snapshot).services
-    for sid in sorted(removed & records.keys()):
-        if records[sid].state != "stopped":
+    if not may_run:
+        for sid in _list_running_pruned(new):
             mistakes.add(
                 f"{sid} is not in the file, and may be running on {records[sid].node}; nothing was changed; run "
-                f"`hacore remove {sid} --stop`, or apply a file in which its state is stopped first"
+                f"`hacore remove {sid} --stop`, or `hacore apply FILE --prune --stop`"
             )
     for id_, rule in new.rules.items():
         if rule == new.old.rules.get(id_):

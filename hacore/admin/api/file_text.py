@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -30,14 +31,34 @@ class ClusterFileError(InvalidInputError, RefusedError):
         """The message with only the numbers of the lines, for a temporary file."""
 
 
+class FileText(msgspec.Struct, frozen=True):
+    """The content of a cluster file, and its name in messages. It is read only once, because it may be a pipe."""
+
+    name: str
+    text: str
+
+    @classmethod
+    def read(cls, path: Path) -> Self:
+        """Read a file; ``-`` is stdin. Raises InvalidInputError."""
+        is_stdin = path == Path("-")
+        name = "<stdin>" if is_stdin else str(path)
+        try:
+            content = sys.stdin.buffer.read() if is_stdin else path.read_bytes()
+            return cls(name, content.decode().replace("\r\n", "\n"))
+        except OSError as problem:
+            raise InvalidInputError(f"{name}: {problem.strerror}") from None
+        except UnicodeDecodeError as problem:
+            raise InvalidInputError(f"{name} is not valid TOML: {problem}") from None
+
+
 class Mistakes:
     """Collects the mistakes in a cluster file, so that one run reports all of them.
 
     As a context, it raises them at the end. They replace another error, which may be their consequence.
     """
 
-    def __init__(self, path: Path | None = None) -> None:
-        self._path = path
+    def __init__(self, source: FileText | None = None) -> None:
+        self._source = source
         self._found: list[tuple[Place, str]] = []
         self.unread: set[Place] = set()
         """The entries that were read only in part. Errors about one of them as a whole are dropped."""
@@ -71,18 +92,18 @@ class Mistakes:
         """Raise ClusterFileError if there are mistakes. They are sorted by their lines."""
         if not self._found:
             return
-        message = self._describe(f"{self._path}:")
+        message = self._describe(f"{self._source.name}:" if self._source else "")
         raise ClusterFileError(message, without_path=self._describe("line ")) from None
 
     def _describe(self, line_prefix: str) -> str:
         """Return one line per mistake, with ``line_prefix`` before the number of its line in the file."""
-        lines = _find_lines(self._path.read_text(encoding="utf-8")) if self._path else {}
+        lines = _find_lines(self._source.text) if self._source else {}
         messages = {}
         for found, text in self._found:
             place = found
             if place[:1] == ("rules",) and place[:2] not in lines and "/" in str(place[1]):  # a key of a service
                 place = ("services", *str(place[1]).split("/", 1))
-            line, position = 0, "hacore" if self._path else ""
+            line, position = 0, "hacore" if self._source else ""
             if place[:2] in lines:
                 line = next(lines[place[:end]] for end in range(len(place), 0, -1) if place[:end] in lines)
                 position = f"{line_prefix}{line}"

@@ -6,7 +6,6 @@ reached any more. A goal only selects the services that are not ready; why they 
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from math import inf
 from typing import TypeAlias
@@ -17,10 +16,19 @@ from hacore.admin.explain.cluster_view import ClusterView, describe_failure
 from hacore.admin.explain.codes import Condition, WarningCode, join_texts
 from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
-from hacore.core.documents.checks import STARTING, UNHEALTHY
+from hacore.core.documents.checks import STARTING, UNHEALTHY, UNKNOWN
 from hacore.core.documents.instructions import ArmCluster, list_instructions
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
-from hacore.core.documents.schema import UNREADABLE, LrmStatus, Resource, ServiceRecord, join_names, lrm_key
+from hacore.core.documents.progress import read_schema_level
+from hacore.core.documents.schema import (
+    CHECK_VERSION_LEVEL,
+    UNREADABLE,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    join_names,
+    lrm_key,
+)
 from hacore.core.errors import OperationFailedError
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
@@ -47,6 +55,8 @@ BLOCKING_CODES = frozenset(
 """The conditions that end within seconds, or else not without an operator."""
 OLD_ATTEMPT_S = 5.0
 """For how long after a change a failure is put down to the former configuration. Reports do not name their version."""
+MAX_NAMED = 5
+"""The outcome of a change counts the services in a state, if there are more than this."""
 JOB_STATES = frozenset({"started", "request_stop", "request_start_balance", "migrate", "relocate"})
 """The states in which a node starts, stops or moves the service."""
 
@@ -232,6 +242,42 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
         raise _make_failure(view, sid)
 
 
+def pass_checks(before: ClusterView, sids: Iterable[str], view: ClusterView) -> Obstacles:
+    """Wait until the results of the services' health checks are those of the present checks, and these could be run.
+
+    :func:`reach_states` judges the results. Without this goal, it once took the old check's for a wrong new one's.
+    """
+    for sid in sids:
+        resource = view.resources[sid]
+        if resource.state != "started" or not (resource.health or resource.member_health):
+            continue
+        service = view.services[sid]
+        if _has_old_results(before, sid, view):
+            yield f"waiting for {service.node} to run the new health check of {sid}"
+        if service.health == UNKNOWN:
+            yield Blockage(_explain_obstacles(view, sid))
+
+
+def _has_old_results(before: ClusterView, sid: str, view: ClusterView) -> bool:
+    """Whether the node's report may be about earlier health checks of the service."""
+    resource, node = view.resources[sid], view.services[sid].node
+    if read_schema_level(view.snapshot, node) >= CHECK_VERSION_LEVEL:
+        return view.lrms[node].check_versions.get(sid, 0) != resource.check_version
+    # Release 0.3.0 reports no version. It begins a changed check with its next probe, and is stalled if that is late.
+    earlier = before.resources.get(sid, resource)
+    is_changed = (earlier.health, earlier.member_health) != (resource.health, resource.member_health)
+    return is_changed and view.time_of_day_s < before.time_of_day_s + view.timing.monitor_s + view.timing.overdue_s
+
+
+def begin_moves(before: ClusterView, sids: Iterable[str], view: ClusterView) -> Obstacles:
+    """Wait until the master has begun these expected moves. One that it has not begun in time is not going to come."""
+    if view.time_of_day_s >= before.time_of_day_s + view.timing.overdue_s:
+        return
+    for sid in sids:
+        if _get_record(view, sid).request_id == before.manager.services[sid].request_id:
+            yield f"the cluster has not begun the move of {sid} yet"
+
+
 def _list_required(before: ClusterView, sid: str, view: ClusterView) -> Iterator[str]:
     """Yield the pending services without which this one never starts. Fails if one of them is not going to run."""
     if not view.services[sid].start_order:
@@ -284,8 +330,12 @@ def describe_services(sids: Iterable[str], view: ClusterView) -> str:
         if state == "unmonitored":
             return _describe_unmonitored(sid, view.services[sid].node)
         return f"{sid} is running on {view.services[sid].node}." if state == "running" else f"{sid} is {state}."
-    counts = sorted(Counter(states.values()).items())
-    clauses = [f"1 service is {state}" if count == 1 else f"{count} services are {state}" for state, count in counts]
+    clauses = []
+    for state in sorted({*states.values()}):
+        names = sorted(sid for sid in states if states[sid] == state)
+        subject = join_names(names) if len(names) <= MAX_NAMED else f"{len(names)} services of the file"
+        verb = "is" if len(names) == 1 else "are"
+        clauses.append(f"{subject} {verb} {state}")
     return f"{', and '.join(clauses)}." if clauses else ""
 
 

@@ -11,7 +11,7 @@ from msgspec import Struct, convert
 from hacore.admin.api.change_checks import check_consistency, check_definitions
 from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
 from hacore.admin.api.configuration import Draft
-from hacore.admin.api.file_text import Mistakes
+from hacore.admin.api.file_text import FileText, Mistakes
 from hacore.admin.api.store_access import Report, describe_service, report_nothing
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
 from hacore.core.documents.schema import (
@@ -85,15 +85,16 @@ def check_redundancy(path: Path, node_count: int = 1, on_progress: Report = repo
     Each simulation begins with the services where ``hacore apply`` would put them in an empty cluster. Raises
     InvalidInputError and RefusedError as that would.
     """
-    with Mistakes(path) as mistakes:
-        file = parse_tables(read_tables(path), mistakes)
+    source = FileText.read(path)
+    with Mistakes(source) as mistakes:
+        file = parse_tables(read_tables(source), mistakes)
         if not file.nodes:
             raise InvalidInputError(
-                f'{path} names no nodes; add a first line such as nodes = ["alpha", "beta", "gamma"]'
+                f'{source.name} names no nodes; add a first line such as nodes = ["alpha", "beta", "gamma"]'
             )
         if any(service.memory for service in file.services.values()) and not file.node_memory:
             raise InvalidInputError(
-                f'{path} lacks the memory of nodes; add a line such as node_memory.{file.nodes[0]} = "64G"'
+                f'{source.name} lacks the memory of nodes; add a line such as node_memory.{file.nodes[0]} = "64G"'
             )
         return simulate_failures(file, mistakes, node_count, on_progress)
 

@@ -21,6 +21,7 @@ from hacore.admin.api.control import follow, read_view
 from hacore.admin.api.file_text import Refusals
 from hacore.admin.api.file_words import change_own_rules
 from hacore.admin.api.service_options import (
+    CHECK_OPTIONS,
     ServiceOptions,
     apply_options,
     check_option_types,
@@ -129,7 +130,7 @@ class ServiceEditor(StoreConnection):
                 advice.append(WarningCode.NODES_UNCHECKED)
             draft.warnings += find_request_warnings(view, {sid: advice})
         return Addition(
-            **asdict(conclude(self, draft, [sid])),
+            **asdict(conclude(self, draft, [sid], checked=[sid])),
             sid=sid,
             members=tuple(added.list_part_ids(sid)),
             node=added.node,
@@ -149,7 +150,8 @@ class ServiceEditor(StoreConnection):
 
         With ``restart``, the service is restarted if a changed setting needs that. Raises RefusedError if another
         service uses the new unit, address or disk, or, unless the other nodes report that it is absent there. With
-        ``skip_search``, and in a dry run, they are not asked.
+        ``skip_search``, and in a dry run, they are not asked. Done when the service is in its requested state, and has
+        passed the health checks that the options set.
         """
         check_option_types(options)
 
@@ -178,7 +180,7 @@ class ServiceEditor(StoreConnection):
             complete, draft = write_configuration(self, edit), Draft(first.snapshot)
             draft.services[sid] = complete.services[sid]
             draft.rules, draft.warnings = complete.rules, first.warnings
-        return _conclude_service(self, draft, sid)
+        return _conclude_service(self, draft, sid, has_new_checks=not CHECK_OPTIONS.isdisjoint(options))
 
     def start(self, sid: str, *, dry_run: bool = False) -> Applied:
         """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
@@ -218,7 +220,7 @@ class ServiceEditor(StoreConnection):
             new.services[sid] = replace(resource, state="disabled" if is_disabled else "stopped")
 
         if not dry_run:
-            _allow_another_stop(self, sid)
+            allow_another_stop(self, sid)
         return conclude(self, write_configuration(self, request_stop, dry_run=dry_run), [sid])
 
     def remove(
@@ -273,10 +275,10 @@ class ServiceEditor(StoreConnection):
         return sorted(sid for sid, resource in draft.services.items() if resource != draft.old.services[sid])
 
 
-def _conclude_service(cluster: StoreConnection, draft: Draft, sid: str) -> Applied:
+def _conclude_service(cluster: StoreConnection, draft: Draft, sid: str, *, has_new_checks: bool = False) -> Applied:
     """Return the result of a change that is done when the service is in its requested state."""
     warn_of_services(draft, [sid])
-    return conclude(cluster, draft, [sid])
+    return conclude(cluster, draft, [sid], checked=[sid] if has_new_checks else [])
 
 
 def _await_adoption(cluster: StoreConnection, sid: str, draft: Draft, timeout_s: float) -> None:
@@ -360,7 +362,7 @@ def _await_admission(cluster: StoreConnection, sid: str, draft: Draft) -> None:
         raise RefusedError(f"{sid} was not changed: {outcome.text}; {OVERRIDE_ADVICE}")
 
 
-def _allow_another_stop(cluster: StoreConnection, sid: str) -> None:
+def allow_another_stop(cluster: StoreConnection, sid: str) -> None:
     """Return when the state disabled would cause a stop. After a failed one, the master must see another state."""
 
     def request_stopped(new: Draft) -> None:
@@ -387,7 +389,7 @@ def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | Non
         new.services[sid] = replace(resource, state="disabled")
 
     if not dry_run:
-        _allow_another_stop(cluster, sid)
+        allow_another_stop(cluster, sid)
     draft = write_configuration(cluster, disable, dry_run=dry_run)
     if dry_run or sid not in draft.before.manager.services:
         return

@@ -31,6 +31,7 @@ ServiceOptions: TypeAlias = Mapping[str, Any]
 """The keyword arguments of ``add`` and ``change``: see docs/reference/api.md."""
 TYPE_SETTINGS = ("command", "user", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
+CHECK_OPTIONS = frozenset({"health", "member_health"})
 _ATTACHMENT_OPTIONS = {"ips": "ip", "disks": "disk", IP_LAST: IP_LAST}
 """The key of the cluster file that each of these options sets."""
 _OPTION_TYPES: dict[str, Any] = {

@@ -83,6 +83,7 @@ def write_configuration(
         attempts.append(draft)
         edit(draft)
         draft.place_services()
+        draft.count_check_changes()
         if not is_undo:
             draft.forget_figures()
             draft.keep_running_definitions()
@@ -163,14 +164,19 @@ class Applied(Operation, frozen=True, kw_only=True, dict=True):
         return tuple(sid for sid in requested if is_outdated(draft.before, sid, draft.services[sid]))
 
 
-def conclude(cluster: StoreConnection, draft: Draft, sids: Iterable[str] = (), *awaited: goals.Goal) -> Applied:
-    """Return the result of a change that is done when the goals are reached, and these services are as requested."""
+def conclude(
+    cluster: StoreConnection, draft: Draft, sids: Iterable[str] = (), *awaited: goals.Goal, checked: Iterable[str] = ()
+) -> Applied:
+    """Return the result of a change that is done when the goals are reached, and these services are as requested.
+
+    The services in ``checked`` must also have passed the health checks that they have now.
+    """
     before, services = draft.before, draft.services
     states = {sid: services[sid].state for sid in sids}
     failing = (sid for sid in states if sid in before.problems or sid in before.manager.crash_loops)
     is_corrected = any(services[sid] != draft.old.services.get(sid) for sid in failing)
     goal = goals.recover_states(before, states) if is_corrected else partial(goals.reach_states, before, states)
-    all_goals = [*awaited, goal]
+    all_goals = [*awaited, goal, partial(goals.pass_checks, before, [*checked])]
     if added := [sid for sid, state in states.items() if state == "started" and sid not in draft.old.services]:
         all_goals.append(hold_confirmation.match_declarations(added))
     applied = Applied(

@@ -9,6 +9,7 @@ import tomllib
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -100,6 +101,7 @@ def apply(
     *,
     dry_run: DryRun,
     prune: bool = option("Remove what FILE does not name; such settings get their defaults."),
+    stop: bool = option("With --prune: first stop the services that it removes, and wait for that."),
     restart: Restart,
     wait_s: Wait,
 ) -> None:
@@ -108,18 +110,25 @@ def apply(
     \b
     Examples:
       hacore apply cluster.toml --dry-run
-      hacore apply cluster.toml --prune --restart now
+      hacore apply cluster.toml --prune --stop --restart now
+      ssh root@alpha hacore apply - < cluster.toml
 
-    Lists the differences, and the services that are moved, started, stopped or restarted. If FILE has a mistake, or a
-    change is refused, nothing is written. `hacore export` prints a file to begin with.
+    Lists the differences, and the services that are moved, started, stopped or restarted. Then waits until the services
+    in FILE are in their states, and have passed the health checks in FILE. If FILE has a mistake, or a change is
+    refused, nothing is written. `hacore export` prints a file to begin with; `-` is stdin.
 
     An entry in FILE replaces that entry as a whole. The node of a service counts only when the service is added.
-    --prune removes no service that may be running: set its state to stopped first.
+    Without --stop, --prune removes no service that may be running.
 
     Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 nothing was written, unless the message
     states otherwise; 2 usage error.
     """
-    applied = open_cluster().apply(path, prune=prune, restart=restart == "now", dry_run=dry_run)
+    if stop and not prune:
+        raise click.UsageError("--stop requires --prune")
+    timeout_s = None if wait_s == inf else wait_s
+    applied = open_cluster().apply(
+        path, prune=prune, stop=stop, restart=restart == "now", timeout_s=timeout_s, dry_run=dry_run
+    )
     if not is_json():
         print_lines(format_change(applied, dry_run=dry_run))
     report(applied, None if dry_run else wait_s, answer=describe_change(applied))

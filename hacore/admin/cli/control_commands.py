@@ -16,6 +16,13 @@ from hacore.admin.cli.api_calls import Wait, open_cluster, open_connection, repo
 from hacore.admin.cli.completion import Node, OptionalNode, Service
 from hacore.admin.cli.options import DryRun
 from hacore.admin.cli.parameters import command, option
+from hacore.admin.cli.results import Change
+
+
+class MoveChange(Change, frozen=True, kw_only=True):
+    """The answer of ``hacore move``."""
+
+    node: str
 
 
 @command
@@ -28,30 +35,38 @@ def move(
     wait_s: Wait,
     dry_run: DryRun,
 ) -> None:
-    """Move a service to NODE, and wait until it runs there.
+    """Move a service to NODE, or else to the best other node, and wait until it runs there.
 
     \b
     Examples:
+      hacore move proc:web
       hacore move proc:web node2
       hacore move libvirt:web node2 --restart
       hacore move libvirt:web --cancel
 
     A virtual machine moves live. Other services are stopped, and then started on NODE. A stopped service is assigned to
     NODE, and stays stopped. A move leaves no rule behind.
+
+    Without NODE, hacore chooses by the rules and the load, and prefers a standby that is known to be ready. It chooses
+    none that is known not to be.
     """
-    if cancel == (node is not None):
-        raise click.UsageError("give either NODE or --cancel")
-    if node is None:
-        if restart or dry_run:
-            raise click.UsageError("--cancel excludes --restart and --dry-run")
+    if cancel:
+        if node or restart or dry_run:
+            raise click.UsageError("--cancel excludes NODE, --restart and --dry-run")
         report(open_connection(Controller).cancel_move(sid), wait_s, f"Requested the end of the move of {sid}.")
-    elif dry_run:
+        return
+    cluster = open_connection(Controller)
+    if node is None:
+        node = cluster.choose_target(sid)
+    if dry_run:
         from hacore.admin.cli.plan_commands import report_plan
 
         expected = open_cluster().plan().move(sid, node, restart=restart)
         report_plan(expected, is_changed=not expected.refused_commands)
     else:
-        report(open_connection(Controller).move(sid, node, restart=restart), wait_s, f"Requested the move of {sid}.")
+        moved = cluster.move(sid, node, restart=restart)
+        answer = MoveChange(changed=moved.is_changed, warnings=moved.warnings, node=node)
+        report(moved, wait_s, f"Requested the move of {sid} to {node}.", answer=answer)
 
 
 @command

@@ -88,11 +88,12 @@ seconds = partial(option, type=_parse_seconds, metavar="DURATION")
 flag = partial(click.option, is_flag=True)
 PATH = click.Path(path_type=Path)
 FILE = click.Path(dir_okay=False, path_type=Path)
+_FILE_OR_STDIN = click.Path(dir_okay=False, allow_dash=True, path_type=Path)
 EXISTING_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 Directory: TypeAlias = Annotated[Path, click.pass_obj]
 """The value of -C. It must be the first parameter."""
-ClusterFile: TypeAlias = Annotated[Path, click.argument("path", metavar="FILE", type=FILE)]
+ClusterFile: TypeAlias = Annotated[Path, click.argument("path", metavar="FILE", type=_FILE_OR_STDIN)]
 DryRun: TypeAlias = Annotated[bool, flag("--dry-run", help="Change nothing; only list what would change.")]
 Yes: TypeAlias = Annotated[bool, flag("--yes", help="Skip the confirmation prompt.")]
 Restart: TypeAlias = Annotated[

@@ -217,6 +217,9 @@ Timeouts, limits, health checks and the comment take effect at once. All other s
 take effect when the service starts: with --restart now, or whenever it is started next. Until then it is monitored and
 stopped with the configuration with which it was started. `hacore status` shows changes that wait for a restart.
 
+The command waits for a new state, for a restart, and until a new health check has passed. If one fails, it exits
+with 1, and the change stays in effect.
+
 A change is refused if the new address, disk, unit or container is already in use on another node.
 
 To change the node of a service, use `hacore move`.
@@ -294,7 +297,8 @@ def change(
             f"nothing to change; give an option, such as --state stopped, or run `hacore restart {sid}`"
         )
     changed = open_cluster().change(sid, restart=restart == "now", skip_search=no_check, dry_run=dry_run, **options)
-    if "state" not in options and restart != "now":
+    has_check = options.get("health") or any(options.get("member_health", {}).values())
+    if not ("state" in options or restart == "now" or has_check):
         wait_s = None
     report_change(changed, f"changed {sid}", wait_s, dry_run=dry_run)
 

@@ -235,6 +235,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
             is_recovered=record.recovered,
             shared_storage=resource.shared_storage,
             checks=checks,
+            check_version=resource.check_version,
             follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
             holds=tuple(resource.holds),
             unrelated=self._list_unrelated(sid),

@@ -45,6 +45,7 @@ class ServiceReport(Struct):
     answers: dict[str, RequestAnswer] = {}
     """By request id, because a worker may outlast its request."""
     version: int | UnsetType = UNSET
+    check_version: int | UnsetType = UNSET
     exits: list[str] = []
     """One key for each exit that the published counts lack."""
     problem: Problem | UnsetType | None = UNSET
@@ -62,7 +63,7 @@ class ServiceReport(Struct):
         if self.exits or (self.answers and any(answer.has_news for answer in self.answers.values())):
             return True
         is_unchanged = self.problem is self.busy is self.cleared is self.start_id is UNSET
-        return not (is_unchanged and self.side_effects is self.holds is UNSET)
+        return not (is_unchanged and self.side_effects is self.holds is self.check_version is UNSET)
 
     def edit_answer(self, request_id: str) -> RequestAnswer:
         """Return the unpublished answer to a request, for a change."""
@@ -94,6 +95,10 @@ class ServiceReport(Struct):
 
     def get_version(self, duties: NodeDuties) -> int:
         return duties.lrm_status.versions.get(self.sid, 0) if self.version is UNSET else self.version
+
+    def get_check_version(self, duties: NodeDuties) -> int:
+        published = duties.lrm_status.check_versions.get(self.sid, 0)
+        return published if self.check_version is UNSET else self.check_version
 
     def get_problem(self, duties: NodeDuties) -> Problem | None:
         if self.problem is not UNSET:
@@ -135,6 +140,9 @@ class ServiceReport(Struct):
         if outcome.side_effects is not None and outcome.holds != self.get_holds(duties):
             self.holds = outcome.holds
         runs = job.wants_running and outcome.code == "success"
+        # A probe that finds a lock runs no checks.
+        if runs and not outcome.busy and job.check_version != self.get_check_version(duties):
+            self.check_version = job.check_version
         if runs and self.is_awaited(duties) and is_ready(outcome.health):
             self.cleared = duties.ordered_starts.requests[self.sid]
 
@@ -196,6 +204,7 @@ class ServiceReport(Struct):
     def forget_outcomes(self) -> None:
         """Drop the changes that a kill of the service makes false."""
         self.cleared = UNSET
+        self.check_version = UNSET
         for answer in self.answers.values():
             answer.result = ""
             answer.holder = ""
@@ -235,6 +244,8 @@ class ServiceReport(Struct):
         """Add the entries that end when the service leaves this node."""
         if version := self.get_version(duties):
             status.versions[self.sid] = version
+        if check_version := self.get_check_version(duties):
+            status.check_versions[self.sid] = check_version
         if side_effects := self.get_side_effects(duties):
             status.side_effects[self.sid] = side_effects
         if (holds := self.get_holds(duties)) != NO_HOLDS:

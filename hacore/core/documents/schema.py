@@ -280,6 +280,8 @@ class Resource(ServiceConfig, omit_defaults=True):
     """The version for which the master need not search, because of `hacore set --no-check`."""
     proposed_holds: list[str] = []
     """What a command is about to declare, while it waits for the node to report whether the service has that."""
+    check_version: int = 0
+    """Increases with each change of its health checks, so that a command can tell their results from older ones."""
 
     def __post_init__(self) -> None:
         if _get_limited(self) != _DEFAULT_LIMITS:  # daemons check each service after each move
@@ -558,6 +560,8 @@ class LrmStatus(Struct):
     """The request ids of new or migrating services found not to run here, and of started ones stopped in a shutdown."""
     health: dict[str, dict[str, Health]] = {}
     """By request id: ``Outcome.health``, unless it is empty."""
+    check_versions: dict[str, int] = {}
+    """By service of this node: the version of the checks that have those results, unless it is 0."""
     is_leaving: bool = msgspec.field(default=False, name="is_stop_overdue")
     """Whether the node shuts down, and has its services moved. It then gets none, whatever its mode is.
 
@@ -771,11 +775,14 @@ HOLD_LEVELS: dict[str, int] = {"luks": 2, "pool": 2, "vg": 2}
 """Likewise, by kind of hold."""
 HOLD_REPORT_LEVEL = 2
 """The schema level from which an LRM reports the states of holds."""
+CHECK_VERSION_LEVEL = 2
+"""The schema level from which an LRM reports the version of the health checks that it runs."""
 QUADLET_LEVEL = 2
 """The schema level from which a node finds the containers of a Quadlet without a declaration."""
 SCHEMA_LEVEL = max(
     QUADLET_LEVEL,
     HOLD_REPORT_LEVEL,
+    CHECK_VERSION_LEVEL,
     *(field.setting.level for field in SERVICE_SETTINGS.values()),
     *(field.setting.level for field in CLUSTER_SETTINGS.values()),
     *TYPE_LEVELS.values(),

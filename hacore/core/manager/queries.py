@@ -8,10 +8,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping
 
+from msgspec.structs import replace
+
 from hacore.core.documents.schema import (
     UNREADABLE,
     NodeFailure,
     Resource,
+    ServiceRecord,
 )
 from hacore.core.documents.service_facts import Describer, collect_named_facts
 from hacore.core.manager.admission import Holdings
@@ -20,10 +23,12 @@ from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.capacity import find_occupied
 from hacore.core.manager.placement.filters import (
     APART,
+    LIKELY_LACK,
     MOVE_FILTERS,
     NODE_CHECK,
     ROOM,
     STRICT_RULE,
+    UPGRADE,
     Placement,
     Rejection,
     describe_rejections,
@@ -31,6 +36,7 @@ from hacore.core.manager.placement.filters import (
 )
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.round_state import NodeObservations, RoundState
+from hacore.core.manager.standbys import Readiness
 from hacore.core.protocol.requests import Snapshot
 
 
@@ -97,6 +103,24 @@ def find_move_rejection(placement: Placement, sid: str, node: str, *, is_live: b
     undecided = (APART,) if node in placement.online else (APART, NODE_CHECK)
     rejections = placement.find_rejections(sid, [node], without=undecided)
     return rejections[0] if rejections else placement.find_certain_outage(sid, node, is_live=is_live)
+
+
+def choose_move_target(placement: Placement, sid: str, record: ServiceRecord) -> tuple[str, list[str]]:
+    """Return the best other node for an operator's move, or "" if none is ready; and the reasons against the rest."""
+    others = placement.online - {record.node}
+    rejections = placement.find_rejections(sid, others, also=(LIKELY_LACK, UPGRADE))
+    reasons = [rejection.reason for rejection in rejections]
+    usable = set()
+    for node in sorted(others.difference(*(rejection.nodes for rejection in rejections))):
+        standby = placement.judge_standby(sid, node)
+        if standby.readiness is Readiness.NOT_READY:
+            reasons.append(standby.describe(node))
+        else:
+            usable.add(node)
+    if not usable:
+        return "", reasons
+    excluded = placement.online - (usable - placement.avoided_nodes(sid) or usable)
+    return choose_node("next", sid, replace(record, failed_nodes=sorted(excluded)), placement) or min(usable), reasons
 
 
 def describe_held_starts(view: RoundState) -> dict[str, str]:

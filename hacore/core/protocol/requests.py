@@ -335,6 +335,8 @@ class Job(Immutable, omit_defaults=True):
     """See the worker's fact URGENT."""
     checks: Mapping[str, JSON] = {}
     """The settings of its health checks, by the name of a member or WHOLE."""
+    check_version: int = 0
+    """The version of these settings."""
     is_target_overdue: bool = False
     """Whether a live move has waited too long for the target's LRM, or was cancelled meanwhile."""
     is_safe_to_kill: bool = False

@@ -5,7 +5,7 @@ import pytest
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import explain
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import Resource, lrm_key
+from hacore.core.documents.schema import Resource, lrm_key, lrm_of
 from hacore.core.protocol.durations import Timing
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
@@ -31,6 +31,18 @@ def test_hung_service_is_restarted_on_its_node(cluster: Cluster) -> None:
     cluster.wait_for_running(SID, within_s=20)
     cluster.wait_for_health(SID, "healthy")
     assert (cluster.show(SID).node, cluster.show(SID).exits) == ("n1", 1)
+
+
+def test_version_of_a_new_check_is_not_published_with_the_old_result(cluster: Cluster) -> None:
+    cluster.change(SID, health={**QUICK_CHECK, "interval_s": 1000})  # it passes once, and is not run again
+    cluster.run(10)
+    cluster.services.never_healthy.add(("n1", SID))
+    cluster.change(SID, health=PATIENT_CHECK, check_version=1)
+    for _ in range(100):
+        cluster.run(0.1)
+        is_new = lrm_of(cluster.snapshot, "n1").check_versions == {SID: 1}
+        assert cluster.show(SID).health == ("starting" if is_new else "healthy")
+    assert is_new
 
 
 def test_service_moves_although_its_check_needs_longer_than_the_crash_window(cluster: Cluster) -> None:

@@ -12,7 +12,7 @@ def test_check_is_changed_and_removed_without_a_restart(cluster: FakeCluster) ->
     assert "version" not in cluster.resources["proc:new"], "it needs no restart"
     assert cluster.resources["proc:new"]["health"] == {"tcp": "[::1]:80", "retries": 5}
     cluster.run_ok("set proc:new --no-healthcheck")
-    assert cluster.resources["proc:new"] == {"node": "node1", "config": {"command": "exec ./new"}}
+    assert cluster.resources["proc:new"] == {"node": "node1", "config": {"command": "exec ./new"}, "check_version": 2}
 
 
 def test_check_of_a_member_is_exported_and_leaves_with_the_member(cluster: FakeCluster) -> None:

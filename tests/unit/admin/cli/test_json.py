@@ -248,7 +248,6 @@ def test_timing_has_the_numbers_of_its_text(directory: Path) -> None:
         ("--json status", ErrorKind.USAGE),
         ("no-such-command --json", ErrorKind.USAGE),
         ("move --json", ErrorKind.USAGE),
-        ("move proc:web --json", ErrorKind.USAGE),
         ("stop proc:web --timeout soon --json", ErrorKind.USAGE),
         ("cluster set rebalance=perhaps --json", ErrorKind.INVALID_INPUT),
         ("stop proc:none --json", ErrorKind.NOT_FOUND),

@@ -167,6 +167,7 @@ def test_move(cluster: FakeCluster) -> None:
             shell.run_refused("move", "proc:web node3", "proc:web nod2", "proc:web NODE", "proc:x node2", "proc node2")
             cluster.run_ok(f"stop {DB} --timeout 9")
             shell.run(f"move {DB} node1")
+            shell.run(f"move {WEB} --dry-run")
         with cluster.run_master({"relocate": "failed"}, problems=make_problem(WEB, "/srv is busy")):
             shell.run(f"move {WEB} node1")
         with cluster.run_master(online=["node1", "node3"]):

@@ -32,7 +32,7 @@ GUESSES = {
     "logs web": "did you mean proc:web?",
     "restart proc:db": "hacore start proc:db",
     "move proc:web node1": "hacore restart proc:web",
-    "move proc:web": "hacore move proc:web node2",
+    "move proc:web node2 --cancel": "hacore move libvirt:web --cancel",
     "power off node1": "hacore local power NODE off",
     "local power off node1": "hacore local power NODE off",
     "local down": "Ctrl-C",
