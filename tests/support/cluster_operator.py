@@ -300,9 +300,9 @@ class Operator:
         """Return this machine's watchdogs, also if hacore can use none."""
         return self._ask(Watchdogs, "node", "watchdog", is_check=True)
 
-    def logs(self, sid: str, *, lines: int | None = None) -> str:
+    def logs(self, sid: str, *, lines: int | None = None, node: str | None = None) -> str:
         """Return the output of a service, which has no JSON form."""
-        return self._call("logs", sid, lines=lines)
+        return self._call("logs", sid, lines=lines, node=node)
 
     def drill(self, *sid: str, timeout: float | None = None) -> list[DrillReport]:
         """Return the reports of a drill, also if it has not passed."""

@@ -1,71 +1,136 @@
-"""Finds the output of a service on this machine."""
+"""Finds the output of a service, on this machine or on another node.
+
+Logs can contain secrets, so they never pass through the store, and no daemon serves them. The operator's own login to
+the other node, usually by ssh, decides who may read them.
+"""
 
 from __future__ import annotations
 
+import os
 import re
+import shlex
+import subprocess
 from pathlib import Path
 
-from hacore.admin.api.arguments import get_configured
-from hacore.admin.api.store_access import Report, connect_store, has_cluster, read
-from hacore.core.documents.schema import Resource, check_sid, resources_of
-from hacore.core.errors import HacoreError, NotFoundError
+from hacore.admin.api.arguments import get_configured, require_node
+from hacore.admin.api.status_reader import connect_reader
+from hacore.admin.api.store_access import Report, has_cluster, read
+from hacore.core.documents.schema import Resource, check_node, check_sid, resources_of
+from hacore.core.errors import HacoreError, NotFoundError, OperationFailedError
 from hacore.core.operations.driver import Config, Inspectable, Part
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.stores import StoreError
 from hacore.services.registry import find_driver, list_parts
 
+ASKED_NODE_VARIABLE = "HACORE_LOGS_OF"
+"""Names the node that another one has meant to reach, so that a request is never passed on.
 
-def find_log_commands(directory: Path, sid: str, *, lines: int, follow: bool, warn: Report) -> list[list[str]]:
-    """Return the command lines that print the last ``lines`` of each log, and with ``follow`` also later lines.
+Release 0.3.0 would refuse an option for that, but it ignores a variable.
+"""
 
-    ``warn`` gets the reasons why the output may be incomplete. Raises HacoreError if this machine has no output.
+
+class ServiceLogs:
+    """The logs of one service on ``node``; by default on the service's node, or on all nodes of a local cluster.
+
+    ``warn`` gets the reasons why the output may be incomplete. Raises HacoreError.
     """
-    resource, own_node = _read_resource(directory, sid, warn), load_config(directory).node
-    if own_node and resource and resource.node != own_node:
-        there = f"ssh {resource.node} hacore -C {directory} logs {sid}"
-        warn(f"{sid} is on {resource.node}; for its current output, run `{there}`")
-    homes = [state_path(directory, own_node)] if own_node else sorted(directory.glob("nodes/*")) or [directory]
-    journal, tail = ["journalctl", "--no-pager", f"--lines={lines}"], ["tail", "-v", "-n", str(lines)]
-    if follow:
-        journal.append("--follow")
-        tail.append("-F")
-    parts = list_parts(sid, resource.config) if resource else [Part(check_sid(sid), {})]
-    # An address has no output, and `hacore status` shows its errors.
-    configs = {part.sid: part.config for part in parts if not (part.is_attached and part.sid.startswith("ip:"))}
-    outputs = {part: [_find_output(part, config, home, own_node) for home in homes] for part, config in configs.items()}
-    matches = [word for output, *_ in outputs.values() if isinstance(output, str) for word in output.split()]
-    commands = []
-    if others := "|".join(re.escape(part) for part in outputs if not any(outputs[part])):
-        advice = f"a local cluster has no journal; run `grep {sid} {directory}/nodes/*/console.log`"
-        if own_node:
-            search = [*journal, "--unit=hacore", rf"--grep=\b({others})\b"]
-            # journalctl finds the last matches only by searching backwards, and then prints the newest first.
-            commands.append(search if follow else ["sh", "-c", '"$@" --reverse | tac', "sh", *search])
-        elif any(map(any, outputs.values())):
-            warn(advice)
+
+    def __init__(self, directory: Path, sid: str, node: str | None, warn: Report) -> None:
+        self._directory = directory
+        self._sid = sid
+        self._warn = warn
+        self._own_node = load_config(directory).node
+        if asked := os.environ.get(ASKED_NODE_VARIABLE):
+            if asked != self._own_node:
+                raise OperationFailedError(f"the machine that was reached is not {asked}; correct --via")
+            node = asked
+        self._resource = _read_resource(directory, sid, node, warn)
+        if not node and self._own_node:
+            node = self._resource.node if self._resource else self._own_node
+        self.node = check_node(node) if node else ""
+        """Empty for all nodes of a local cluster."""
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether the logs are on another machine."""
+        return self._own_node not in {"", self.node}
+
+    def fetch(self, via: str, *, lines: int, follow: bool) -> None:
+        """Print the logs of another machine, which the command prefix ``via`` reaches. Raises OperationFailedError."""
+        words = ["hacore", "-C", str(self._directory.resolve()), "logs", self._sid, f"--lines={lines}"]
+        if follow:
+            words.append("--follow")
+        prefix = shlex.split(via.replace("{node}", self.node))
+        remote = shlex.join(["env", f"{ASKED_NODE_VARIABLE}={self.node}", *words])
+        try:
+            exit_code = subprocess.run([*prefix, remote], stdin=subprocess.DEVNULL, check=False).returncode
+        except OSError as problem:
+            cause = f"{prefix[0]}: {problem.strerror}"
         else:
-            raise HacoreError(advice)
-    units = [f"--unit={match}" for match in matches if "=" not in match]
-    fields = [match for match in matches if "=" in match]
-    commands += [[*journal, *filters] for filters in (units, fields) if filters]  # together, both would have to match
-    if files := [str(path) for places in outputs.values() for path in _find_log_files(places, follow=follow)]:
-        commands.append([*tail, "--", *files])
-    if not commands:
-        never_started = f"{sid} has not been started on this machine, so it has no output; `hacore why {sid}` shows why"
-        raise HacoreError(never_started if resource else f"this machine has no output of {sid}")
-    return commands
+            if not exit_code:
+                return
+            cause = f"`{shlex.join(prefix)}` has exited with {exit_code}"
+        raise OperationFailedError(
+            f"cannot get the output of {self._sid} from {self.node}: {cause}; run this command there, or add --via. "
+            f"For what this machine has logged, add --node {self._own_node}"
+        )
+
+    def list_commands(self, *, lines: int, follow: bool) -> list[list[str]]:
+        """Return the command lines that print the last ``lines`` of each log here, and with ``follow`` later ones.
+
+        Raises HacoreError if this machine has no output.
+        """
+        directory, sid, resource, own_node = self._directory, self._sid, self._resource, self._own_node
+        homes = [state_path(directory, self.node)] if self.node else sorted(directory.glob("nodes/*")) or [directory]
+        journal, tail = ["journalctl", "--no-pager", f"--lines={lines}"], ["tail", "-v", "-n", str(lines)]
+        if follow:
+            journal.append("--follow")
+            tail.append("-F")
+        parts = list_parts(sid, resource.config) if resource else [Part(check_sid(sid), {})]
+        # An address has no output, and `hacore status` shows its errors.
+        configs = {part.sid: part.config for part in parts if not (part.is_attached and part.sid.startswith("ip:"))}
+        outputs = {
+            part: [_find_output(part, config, home, own_node) for home in homes] for part, config in configs.items()
+        }
+        matches = [word for output, *_ in outputs.values() if isinstance(output, str) for word in output.split()]
+        commands = []
+        if others := "|".join(re.escape(part) for part in outputs if not any(outputs[part])):
+            advice = f"a local cluster has no journal; run `grep {sid} {directory}/nodes/*/console.log`"
+            if own_node:
+                search = [*journal, "--unit=hacore", rf"--grep=\b({others})\b"]
+                # journalctl finds the last matches only by searching backwards, and then prints the newest first.
+                commands.append(search if follow else ["sh", "-c", '"$@" --reverse | tac', "sh", *search])
+            elif any(map(any, outputs.values())):
+                self._warn(advice)
+            else:
+                raise HacoreError(advice)
+        units = [f"--unit={match}" for match in matches if "=" not in match]
+        fields = [match for match in matches if "=" in match]
+        commands += [
+            [*journal, *filters] for filters in (units, fields) if filters
+        ]  # together, both would have to match
+        if files := [str(path) for places in outputs.values() for path in _find_log_files(places, follow=follow)]:
+            commands.append([*tail, "--", *files])
+        if not commands:
+            place = self.node or "this machine"
+            never_started = f"{sid} has not been started on {place}, so it has no output; `hacore why {sid}` shows why"
+            raise HacoreError(never_started if resource else f"{place} has no output of {sid}")
+        return commands
 
 
-def _read_resource(directory: Path, sid: str, warn: Report) -> Resource | None:
+def _read_resource(directory: Path, sid: str, node: str | None, warn: Report) -> Resource | None:
     """Return the service's configuration; None if it has been removed or the store is down: its logs remain."""
     try:
-        with connect_store(directory) as store:
-            configured = resources_of(read(store))
+        with connect_reader(directory) as store:
+            snapshot = read(store)
     except StoreError as problem:
         if not has_cluster(directory):
             raise
         warn(f"the node of {sid} is unknown: {problem}")
         return None
+    if node:
+        require_node(snapshot, node)
+    configured = resources_of(snapshot)
     for owner, group in configured.items():
         if sid != owner and sid in group.list_part_ids(owner):
             return Resource(group.node, config=group.config.get(sid.partition(":")[2], {}))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -213,7 +214,7 @@ class MainGroup(LazyGroup):
             from hacore.admin.cli.output import print_error
             from hacore.admin.cli.suggestions import find_equivalent
 
-            if isinstance(error, OSError) and error.filename is None:
+            if isinstance(error, BrokenPipeError):  # click ends silently, as after `| head`
                 raise
             described = describe_error(error)
             assert described
@@ -226,7 +227,10 @@ def _find_default_directory() -> Path:
     """Return the directory of this machine's node; on other machines, that of `hacore local` if it exists."""
     from hacore.node.config.machine import SYSTEM_DIRECTORY
 
-    return LOCAL_DIRECTORY if LOCAL_DIRECTORY.exists() and not SYSTEM_DIRECTORY.exists() else SYSTEM_DIRECTORY
+    with suppress(OSError):  # after `su`, the current directory may be closed to the user
+        if not SYSTEM_DIRECTORY.exists() and LOCAL_DIRECTORY.exists():
+            return LOCAL_DIRECTORY
+    return SYSTEM_DIRECTORY
 
 
 def _print_completion(ctx: click.Context, _: click.Parameter, shell: str | None) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import signal
 import subprocess
 from typing import Any, Literal
@@ -17,7 +18,7 @@ from hacore.admin.cli.api_calls import Wait, open_cluster
 from hacore.admin.cli.completion import Service, complete_node, complete_service
 from hacore.admin.cli.corrected_command import advise_corrected_command
 from hacore.admin.cli.json_output import is_json, without_json
-from hacore.admin.cli.options import Directory, DryRun, Restart, check_options, flag, seconds, seconds_option
+from hacore.admin.cli.options import Directory, DryRun, Restart, as_type, check_options, flag, seconds, seconds_option
 from hacore.admin.cli.output import format_paragraph, print_answer, print_warning
 from hacore.admin.cli.parameters import Decorator, Function, argument, command, from_signature, option
 from hacore.admin.cli.plan_commands import ConfigurationChange, describe_change, report_change
@@ -412,6 +413,13 @@ def dismiss(names: tuple[str, ...] = argument(metavar="KIND:NAME...", required=T
     print_answer(Dismissal(changed=bool(released), services=released), [format_paragraph(text)])
 
 
+def _check_prefix(text: str) -> str:
+    """Return the value of --via. Raises ValueError."""
+    if not shlex.split(text):
+        raise ValueError('write a command, such as "ssh root@{node}"')
+    return text
+
+
 @without_json
 @command
 def logs(
@@ -420,13 +428,23 @@ def logs(
     *,
     follow: bool = option("Print new lines as they are written, until Ctrl-C.", "-f", "--follow"),
     lines: int = option("Number of lines per log.", "-n", "--lines", default=20, type=click.IntRange(0)),
+    node: str | None = option(
+        "Show what this node has logged. Default: the service's node.", metavar="NODE", shell_complete=complete_node
+    ),
+    via: str = option(
+        "The command prefix that reaches another node; {node} stands for its name.",
+        default="ssh -o ConnectTimeout=10 root@{node}",
+        metavar="PREFIX",
+        type=as_type(_check_prefix),
+    ),
 ) -> None:
-    """Show the last output of a service on this machine; in a local cluster, on all nodes.
+    """Show the last output of a service, from the node that runs it; in a local cluster, from all nodes.
 
     \b
     Examples:
       hacore logs proc:web -n 100
       hacore logs unit:nginx -f
+      hacore logs unit:nginx --node alpha --via "ssh admin@{node} sudo"
 
     \b
       proc           its standard output and standard error
@@ -437,11 +455,16 @@ def logs(
       group          the output of all its members; name one to see only its own
       other types    hacore's journal entries about it, which include its errors
 
-    Logs stay on the node that wrote them. If the service is on another node, the command names that node.
+    Logs stay on the node that wrote them. The command reads those of another node with ssh, so you must be able to log
+    in there. After a failover, --node shows why the service has failed on its old node. --follow stays with one node.
     """
-    from hacore.admin.api.log_commands import find_log_commands
+    from hacore.admin.api.log_commands import ServiceLogs
 
-    *others, last = find_log_commands(directory, sid, lines=lines, follow=follow, warn=print_warning)
+    found = ServiceLogs(directory, sid, node, print_warning)
+    if found.is_remote:
+        found.fetch(via, lines=lines, follow=follow)
+        return
+    *others, last = found.list_commands(lines=lines, follow=follow)
     for words in others:
         process = subprocess.Popen(["setpriv", "--pdeathsig=TERM", *words])  # ends with the last command
         if not follow:

@@ -1,5 +1,9 @@
 """``hacore logs``."""
 
+import shlex
+import sys
+from pathlib import Path
+
 import pytest
 
 from hacore.node.config.machine import CONFIG_NAME
@@ -22,10 +26,26 @@ def test_machine_shows_its_own_log(populated_cluster: FakeCluster) -> None:
         operate(populated_cluster.directory).logs("proc:web")
     write_log(populated_cluster, "node1", "elsewhere\n")
     write_log(populated_cluster, "node2", "one\ntwo\nthree\n")
+    assert "three" not in operate(populated_cluster.directory).logs("proc:web", node="node1")
     (populated_cluster.directory / CONFIG_NAME).write_text('node = "node2"')
-    code, out, err = wait_for_exit(start_hacore(populated_cluster.directory, "logs proc:web -n 2"))
-    assert (code, out.splitlines()[1:]) == (0, ["two", "three"])
-    assert "`ssh node1 hacore" in err
+    code, out, err = wait_for_exit(start_hacore(populated_cluster.directory, "logs proc:web -n 2 --node node2"))
+    assert (code, out.splitlines()[1:], err) == (0, ["two", "three"], "")
+
+
+@pytest.mark.parametrize(("reached", "exit_code", "lines"), [("{node}", 0, ["two", "three"]), ("node3", 1, [])])
+def test_log_is_fetched_from_the_services_node(
+    populated_cluster: FakeCluster, reached: str, exit_code: int, lines: list[str]
+) -> None:
+    write_log(populated_cluster, "node1", "one\ntwo\nthree\n")
+    for node in ("node2", "node3"):
+        write_log(populated_cluster, node, "stopped\n")
+    config = populated_cluster.directory / CONFIG_NAME
+    config.write_text('node = "node2"')
+    # The directory becomes that of the other machine.
+    login = f"""echo 'node = "{reached}"' > {config}; PATH={Path(sys.executable).parent}:$PATH; eval "$0" """
+    via = shlex.join(["sh", "-c", login]).encode()
+    code, out, _ = wait_for_exit(start_hacore(populated_cluster.directory, "logs proc:web -n 2 --via", via))
+    assert (code, out.splitlines()[1:]) == (exit_code, lines)
 
 
 def test_log_is_followed_to_another_node_of_a_local_cluster(populated_cluster: FakeCluster) -> None:

@@ -19,6 +19,7 @@ from tests.support.cluster_operator import (
     quote,
     select_subjects,
 )
+from tests.support.command_tree import COMMAND_LINES
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     FETCH_METRICS,
@@ -85,6 +86,23 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
         may_reset = {"beta"} if check is check_stolen_peer else set()
         assert (cluster.run_ok("alpha", FIND_SERVICE), cluster.reset_machines() - may_reset) == (pid, set())
         print(f"{check.__name__} has passed")
+
+
+def test_no_command_ends_in_a_traceback_without_root(cluster: DeployedCluster) -> None:
+    cluster.run_on_all(INSTALL)
+    cluster.run_annotated(WITH_WITNESS)
+    cluster.operate("alpha").add("proc:app", node="alpha", command="echo SERVED; exec sleep 9999", timeout=60)
+    assert "SERVED" in cluster.operate("beta").logs("proc:app")
+    cluster.run_ok("beta", "useradd -G hacore reader")
+    outputs = {}
+    for user in ("nobody", "reader"):
+        for line in COMMAND_LINES:  # as after `su`, in a directory that the user cannot enter
+            script = f"cd /root; runuser -u {user} -- timeout 120 hacore {line} < /dev/null 2>&1; echo exit code $?"
+            outputs[user, line] = cluster.run_ok("beta", script)
+            print(f"{user}$ hacore {line}\n{outputs[user, line][-600:]}")
+    assert [key for key, output in outputs.items() if "Traceback" in output or "exit code 124" in output] == []
+    assert outputs["reader", "status"].endswith("exit code 0\n")
+    assert [key for key, output in outputs.items() if "SERVED" in output] == [], "logs need a login as root"
 
 
 def check_root(cluster: DeployedCluster) -> None:

@@ -101,7 +101,8 @@ def test_version(cluster: FakeCluster) -> None:
 
 
 def test_only_a_bug_keeps_its_traceback(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    errors = ZeroDivisionError(), PermissionError(13, "Permission denied", "/some/file")
+    errors = ZeroDivisionError(), PermissionError(13, "Permission denied", "/some/file"), OSError(1, "Not permitted")
     monkeypatch.setattr("hacore.admin.api.status_reader.read_unchecked", Mock(side_effect=errors))
     assert cluster.run("status").exception is errors[0]
     assert cluster.run_refused("status") == "/some/file: Permission denied"
+    assert "Not permitted" in cluster.run_refused("status")

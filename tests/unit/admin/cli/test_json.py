@@ -26,6 +26,7 @@ from hacore.core.documents.schema import STATUS, UPDATE
 from hacore.core.protocol.requests import Unavailable
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.clusters.process_cluster import ROOT
+from tests.support.command_tree import ARGUMENTS
 from tests.support.json_answers import decode_answer, decode_error
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, run_hacore
 
@@ -57,6 +58,10 @@ def test_each_command_has_json_or_a_reason() -> None:
         if not any("--json" in parameter.opts for parameter in command.params):
             lacking.add(words)
     assert lacking == WITHOUT_JSON.keys()
+
+
+def test_each_command_is_tried_without_root() -> None:
+    assert dict(list_commands(main)).keys() == ARGUMENTS.keys()
 
 
 def test_each_command_answers_a_usage_error() -> None:

@@ -34,13 +34,15 @@ def test_logs(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("signal.signal", lambda *_: None)
     monkeypatch.setattr(os, "execvp", lambda _, words: click.echo(subprocess.check_output(words), nl=False))
     with compare_with_golden("logs", cluster.directory) as shell:
-        shell.run_each("logs", "web", "proc:wbe", "proc:web")
+        shell.run_each("logs", "web", "proc:wbe", "proc:web --node node2", "proc:web --node nod2", "proc:web --via ''")
+        shell.note("node1 runs it, and cannot be reached.")
+        shell.run_each("logs proc:web", "--via 'false {node}'", "--via 'no-ssh {node}'")
         shell.note("It has run on this node before.")
         log = ProcessDriver(state_path(cluster.directory, "node2"), "node2").read_details("proc:web", {}).output
         assert isinstance(log, Path)
         log.parent.mkdir(parents=True, exist_ok=True)
         log.write_text("starting\nlistening on port 80\nstopping\n")
-        shell.run("logs proc:web --lines 2", (r"/\S+/state", "state"))
+        shell.run("logs proc:web --node node2 --lines 2", (r"/\S+/state", "state"))
 
 
 def test_web(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
