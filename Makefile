@@ -160,7 +160,7 @@ pages: setup ## Generate the reference and the other pages that are derived from
 
 docs: pages ## Build all pages as a searchable website
 	@$(BIN)/sphinx-build -q -W --keep-going -c docs . build/docs
-	@echo build/docs/README.html
+	@echo build/docs/index.html
 
 recording: setup ## Record a failover for the README: docs/failover.svg
 	@$(BIN)/python tools/record_failover.py

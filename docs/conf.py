@@ -2,6 +2,7 @@
 
 import inspect
 import re
+import shutil
 from pathlib import Path
 from textwrap import indent
 from typing import Any
@@ -26,9 +27,12 @@ def add_navigation(_app: Any, page: str, text: list[str]) -> None:
     """Give the root page the pages of docs/README.md as its table of contents, by section."""
     if page != root_doc:
         return
-    for section in (ROOT / "docs/README.md").read_text().split("\n## ")[1:]:
-        title, _, links = section.partition("\n")
+    for section in re.split(r"\n(?:## |\*\*)", (ROOT / "docs/README.md").read_text())[1:]:
+        heading, _, links = section.partition("\n")
+        title = heading.removesuffix("**")
         pages = re.findall(r"\]\(([^):]+)\.md\)", links)
+        if not pages:  # a part that only has sections
+            continue
         entries = "\n".join(f"/docs/{page}" if not page.startswith("../") else page[2:] for page in pages)
         text[0] += f"\n\n```{{toctree}}\n:hidden:\n:caption: {title}\n\n{entries}\n```\n"
 
@@ -41,6 +45,13 @@ def keep_columns(_: Any, context: click.Context, lines: list[str]) -> None:
         lines += [*(code if paragraph.startswith("\b") else paragraph).splitlines(), ""]
 
 
+def add_index(app: Any, error: Exception | None) -> None:
+    """Let a web server find the root page."""
+    if app.builder.name == "html" and not error:
+        shutil.copy(Path(app.outdir, f"{root_doc}.html"), Path(app.outdir, "index.html"))
+
+
 def setup(app: Any) -> None:
+    app.connect("build-finished", add_index)
     app.connect("source-read", add_navigation)
     app.connect("sphinx-click-process-description", keep_columns)

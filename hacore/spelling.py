@@ -1,4 +1,4 @@
-"""Finds the name that was probably meant by a misspelt one."""
+"""Finds the name that was probably meant by a misspelt one, or by one of Pacemaker."""
 
 from __future__ import annotations
 
@@ -9,6 +9,20 @@ MIN_SIMILARITY = 0.72
 SHORT_NAME = 3
 """Up to this length, one wrong letter already makes a name less similar than that."""
 MAX_SUGGESTIONS = 2
+
+UNIT_CLASSES = frozenset({"systemd", "service", "lsb"})
+"""Pacemaker's classes of agents that systemd can run as units."""
+_COMMON_PROVIDERS = frozenset({"heartbeat", "pacemaker", "linbit"})
+_ADD_BY_AGENT = {
+    **dict.fromkeys(("IPaddr", "IPaddr2", "IPv6addr"), "ip:NAME --ip ADDRESS/PREFIX"),
+    **dict.fromkeys(("Filesystem", "LVM-activate"), "disk:NAME --disk DEVICE:/DIR"),
+    "ZFS": "disk:NAME --disk zfs:POOL",
+    "VirtualDomain": "libvirt:NAME --set file=/PATH.xml",
+    **dict.fromkeys(("docker", "podman", "docker-compose"), "container:NAME"),
+    "drbd": "drbd:RESOURCE",
+    "anything": "proc:NAME --command TEXT",
+}
+"""The OCF agents that one of hacore's types replaces, each with the arguments of ``hacore add``."""
 
 
 def find_closest(name: str, known: Iterable[str]) -> list[str]:
@@ -32,3 +46,23 @@ def suggest_closest(name: str, known: Iterable[str], otherwise: str = "") -> str
     """Return a question such as "did you mean proc:web?", or ``otherwise`` if no known name is similar."""
     closest = find_closest(name, known)
     return f"did you mean {' or '.join(closest)}?" if closest else otherwise
+
+
+def suggest_type(word: str) -> str:
+    """Return what to write for an agent of Pacemaker, such as ``systemd:nginx``; "" if the word is none."""
+    standard, _, name = word.partition(":")
+    if standard in UNIT_CLASSES and name:
+        return f"write unit:{name.removesuffix('.service')}"
+    if standard == "stonith":
+        return f"a fence device is no service; run `hacore node device NODE {name or 'AGENT'}`"
+    if standard == "nagios":
+        return "give a service that plug-in as its --health-command"
+    # crm_mon used to write ocf::heartbeat:IPaddr2.
+    provider, _, agent = word.replace("::", ":").removeprefix("ocf:").rpartition(":")
+    if provider and (standard == "ocf" or provider in _COMMON_PROVIDERS):
+        arguments = _ADD_BY_AGENT.get(agent, f"ocf:NAME --set agent={provider}:{agent}")
+    elif word in _ADD_BY_AGENT and not word.islower():  # a word such as docker may mean anything
+        arguments = _ADD_BY_AGENT[word]
+    else:
+        return ""
+    return f"use the type {arguments.partition(':')[0]}, as in `hacore add {arguments}`"

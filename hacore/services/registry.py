@@ -56,14 +56,22 @@ def find_driver(sid: str) -> type[ServiceDriver]:
     try:
         return SERVICE_TYPES.load(_require_valid_id(sid).partition(":")[0])
     except PluginError as problem:
-        raise DriverUnavailableError(str(problem), sid) from None
+        raise DriverUnavailableError(_explain_foreign_id(sid) or str(problem), sid) from None
 
 
 def _require_valid_id(sid: str) -> str:
     try:
         return check_sid(sid)
     except InvalidNameError as problem:
-        raise ServiceError(str(problem)) from None
+        raise ServiceError(_explain_foreign_id(sid) or str(problem)) from None
+
+
+def _explain_foreign_id(sid: str) -> str:
+    """Return the error for an id that is the name of an agent in Pacemaker; "" for any other."""
+    from hacore.spelling import suggest_type  # noqa: PLC0415 - daemons rarely need it
+
+    advice = suggest_type(sid)
+    return advice and f"Pacemaker's classes of agents are no types in hacore; {advice}"
 
 
 def list_parts(sid: str, config: Config) -> list[Part]:

@@ -286,5 +286,5 @@ def test_store_of_the_guide_is_selected_in_the_configuration(install: Install, t
     assert read_node_names(tmp_path) == ["alpha"]
     assert (tmp_path / "cluster.db").exists()
     (tmp_path / CONFIG_NAME).write_text(f"{settings}paht = 1")
-    with pytest.raises(ConfigError, match="unknown field `paht`"):
+    with pytest.raises(ConfigError, match="unknown key paht"):
         load_config(tmp_path)

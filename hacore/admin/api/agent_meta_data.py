@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.services.execution.helper_process import run
 from hacore.services.ocf import OcfSettings, agent_id, locate_agent, make_agent_environment
+from hacore.spelling import UNIT_CLASSES, suggest_type
 
 META_DATA_TIMEOUT_S = 5.0
 PROMOTABLE_AGENTS = {"heartbeat:galera", "heartbeat:mariadb", "heartbeat:rabbitmq-server-ha"}
@@ -48,7 +49,13 @@ def check_parameters(sid: str, config: Config) -> None:
     written = config["agent"]
     if needs_pacemaker(agent_name):
         raise ServiceError(f"{written} needs Pacemaker's tools", sid, advice=PACEMAKER_ADVICE)
+    given = OcfSettings.get(sid, config, "parameters")
+    if agent_name in {"heartbeat:IPaddr", "heartbeat:IPaddr2"} and "/" in str(given.get("ip")):
+        advice = f"set parameters.cidr_netmask, or {suggest_type(agent_name)}"
+        raise ServiceError(f"{written} cannot start with a prefix length in parameters.ip", sid, advice=advice)
     if not agent.exists():
+        if agent.parent.name in UNIT_CLASSES:
+            raise ServiceError(f"{written} is no OCF agent", sid, advice=f"as its id, {suggest_type(agent_name)}")
         return
     result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, make_agent_environment(sid, config, {}, ""))
     try:
@@ -62,7 +69,7 @@ def check_parameters(sid: str, config: Config) -> None:
             sid,
             advice="use an agent for a single instance, on shared storage or after a member drbd:RESOURCE",
         )
-    described, given = meta_data.iterfind("parameters/parameter"), OcfSettings.get(sid, config, "parameters")
+    described = meta_data.iterfind("parameters/parameter")
     known = {element.get("name", ""): element.get("required") == "1" for element in described}
     for name in given:
         if name not in known:

@@ -36,6 +36,10 @@ def check_node_names(nodes: Sequence[str]) -> None:
 
 def check_new_sid(sid: str) -> None:
     """Raise InvalidNameError unless the id of a new service is well formed, and has a type."""
+    from hacore.spelling import suggest_type
+
+    if sid.count(":") != 1 and (advice := suggest_type(sid)):  # any other may name the type of a plug-in
+        raise InvalidNameError(f"{sid} is the name of an agent, not of a service; {advice}")
     if sid and ":" not in sid:
         unit = f"unit:{sid.removesuffix('.service')}"
         meant = unit if sid.endswith(UNIT_SUFFIXES) else f"{unit} for a systemd unit, or proc:{sid} for a command"

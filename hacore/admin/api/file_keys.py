@@ -127,6 +127,8 @@ _OTHER_WORDS = {
         "member_health": "write MEMBER.health",
         "healthcheck": "write health",
         "env": "write environment",
+        **dict.fromkeys(("class", "type"), 'remove it; the id begins with the type, as in [services."unit:nginx"]'),
+        "provider": 'write agent = "PROVIDER:AGENT" in a service of the type ocf',
         "enabled": "write state",
         "restart": "remove it; hacore restarts a failed service automatically",
         "target-role": "write state",

@@ -9,7 +9,7 @@ import json
 import signal
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 import click
@@ -34,6 +34,7 @@ from hacore.admin.cli.results import Change
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import dump
 from hacore.core.manager.dry_run import Plan
+from hacore.core.manager.round_state import Event
 from hacore.core.protocol.requests import JSON
 
 HELP = """Preview what happens if nodes fail. Nothing is changed.
@@ -54,6 +55,7 @@ EFFECTS = {
     "migrate": "{sid} {would} move live from {node} to {target}",
     "relocate": "{sid} {would} move from {node} to {target}",
     "request_stop": "{sid} {would} stop on {node}",
+    "restart": "{sid} {would} restart on {node}",
     "freeze": "{sid} {would} be left alone on {node}",
     "error": "{sid} {would} be FAILED on {node}",
     "service_recovered": "{sid} {would} fail over from {node} to {target}",
@@ -223,13 +225,13 @@ def dump_plan(result: Plan) -> JSON:
     return {**dump(result), "events": [{"event": event.kind, **event.fields} for event in result.events]}
 
 
-def format_plan(result: Plan, restarts: Iterable[str] = (), *, is_preview: bool = True) -> list[str]:
+def format_plan(result: Plan, restarts: Sequence[str] = (), *, is_preview: bool = True) -> list[str]:
     """Return one sentence per effect. Without ``is_preview``, the change has been made, and its effects will follow."""
     would = "would" if is_preview else "will"
     events = [it for it in result.events if it.kind != "service_recovered" or it.fields["sid"] not in result.waiting]
     effects = [
         *(f"{sid} {would} restart" for sid in restarts),
-        *filter(None, (_describe_event(event.kind, {**event.fields, "would": would}) for event in events)),
+        *_describe_events(events, restarts, would),
         *(f"{sid} {would} have no node: {result.reasons[sid]}" for sid in result.unplaced),
     ]
     if not result.converged:
@@ -248,13 +250,30 @@ def format_plan(result: Plan, restarts: Iterable[str] = (), *, is_preview: bool 
     ]
 
 
-def _describe_event(kind: str, fields: Mapping[str, Any]) -> str:
-    """Return what an event of a plan means; "" if it is only a step towards another one."""
-    if kind == "service_state":
-        kind = fields["to"]
-    if kind == "started" and fields["from"] not in STARTED_FROM:
+def _describe_events(events: Iterable[Event], restarts: Sequence[str], would: str) -> list[str]:
+    """Return what the events mean. A stop and the next start on the same node are one restart."""
+    sentences: list[str] = []
+    for event in events:
+        effect = _find_effect(event)
+        if effect not in EFFECTS:
+            continue
+        fields = {**event.fields, "would": would}
+        if effect == "started" and (stop := EFFECTS["request_stop"].format(**fields)) in sentences:
+            sentences.remove(stop)
+            if fields["sid"] in restarts:
+                continue
+            effect = "restart"
+        sentences.append(EFFECTS[effect].format(**fields))
+    return sentences
+
+
+def _find_effect(event: Event) -> str:
+    """Return the key of an event in EFFECTS. That table lacks the events that are only a step towards another one."""
+    if event.kind != "service_state":
+        return event.kind
+    if event.fields["to"] == "started" and event.fields["from"] not in STARTED_FROM:
         return ""
-    return EFFECTS.get(kind, "").format(**fields)
+    return str(event.fields["to"])
 
 
 @command

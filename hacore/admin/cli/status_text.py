@@ -24,10 +24,11 @@ from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
 from hacore.core.documents.attachments import ATTACHED_TYPES, list_attached
 from hacore.core.documents.checks import KINDS
-from hacore.core.documents.redaction import mask_document
-from hacore.core.documents.rules import describe_effect, list_named_services, rules_of
+from hacore.core.documents.redaction import mask_document, mask_secrets
+from hacore.core.documents.rules import NodeCheck, Rule, describe_effect, list_named_services, rules_of
 from hacore.core.documents.schema import RESOURCES, dump
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
+from hacore.core.protocol.requests import JSON
 from hacore.node.history.cluster_history import ClusterHistory
 
 PLUGIN_LEVELS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
@@ -182,7 +183,7 @@ def format_service(view: ClusterView, history: ClusterHistory, sid: str, verbose
         *_list_configuration(view, sid),
         ("Health", "" if status.outdated else _format_monitoring(service)),
         ("Crashes", str(service.exits or "")),
-        *(("Rule", f"{describe_effect(sid, rule)} ({id_})") for id_, rule in rules if not rule.disable),
+        *(("Rule", _describe_rule(sid, id_, rule)) for id_, rule in rules if not rule.disable),
         *(("Replica", _describe_replica(it)) for it in status.replicas if it.service == sid),
         *(("Timer", _describe_timer(it)) for it in status.timers if it.service == sid),
         ("Stored", facts if verbose else ""),
@@ -199,6 +200,17 @@ def format_service(view: ClusterView, history: ClusterHistory, sid: str, verbose
     )
 
 
+def _describe_rule(sid: str, id_: str, rule: Rule) -> str:
+    effect = f"{describe_effect(sid, rule)} ({id_})"
+    if isinstance(rule, NodeCheck):
+        return join_texts(": ", effect, *_describe_check(mask_secrets(dump(rule.check))))
+    return effect
+
+
+def _describe_check(check: Mapping[str, JSON]) -> list[str]:
+    return [f"{kind} {test}" for kind, test in check.items() if kind in KINDS]
+
+
 _LABELS = {"ip": "Address", "disk": "Disk"}
 
 
@@ -211,8 +223,10 @@ def _list_configuration(view: ClusterView, sid: str) -> Iterator[tuple[str, str]
                 yield _LABELS.get(name, name.replace("_", " ").capitalize()), value
         for kind in ATTACHED_TYPES:
             yield from ((_LABELS[kind], str(value)) for value in list_attached(config, kind))
+        written = [str(value).partition("/")[0] for value in (config.get("ip"), *list_attached(config, "ip"))]
+        yield from (("Address", address) for address in view.services[sid].addresses if address not in written)
         yield "Memory", resource.memory
-        yield from (("Check", f"{kind} {test}") for kind, test in masked.get("health", {}).items() if kind in KINDS)
+        yield from (("Check", text) for text in _describe_check(masked.get("health", {})))
 
 
 def _format_monitoring(service: ServiceStatus) -> str:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import click
 
-from hacore.spelling import find_closest
+from hacore.spelling import find_closest, suggest_type
 
 _ADVICE: dict[str, dict[str, str]] = {
     name: {key: advice for keys, advice in table.items() for key in keys.split(", ")}
@@ -38,10 +38,18 @@ def find_equivalent(words: Sequence[str]) -> str:
     return next(filter(None, (*map(FOREIGN_SETTINGS.get, names), *map(EQUIVALENTS.get, phrases))), "")
 
 
+def _add_type_advice(advice: str, words: Sequence[str]) -> str:
+    """Return the advice, followed by hacore's type for the first agent of Pacemaker among the words."""
+    for word in words:
+        if type_advice := suggest_type(word):
+            return f"{advice}. For {word}, {type_advice}".removeprefix(". ")
+    return advice
+
+
 def suggest_command(ctx: click.Context, words: Sequence[str]) -> str:
     """Return the advice for a command line with a word that is no command of the group of ``ctx``."""
     if advice := find_equivalent(words):
-        return advice
+        return _add_type_advice(advice, words)
     if words[0] in PREFIXES:
         return suggest_command(ctx, words[1:] or ["status"])
     root = ctx.find_root()
@@ -59,7 +67,7 @@ def suggest_command(ctx: click.Context, words: Sequence[str]) -> str:
 
 def suggest_usage(problem: click.UsageError, ctx: click.Context, words: Sequence[str]) -> str:
     """Return the advice for wrong arguments of an existing command; "" if there is none."""
-    advice = find_equivalent(words)
+    advice = _add_type_advice(find_equivalent(words), words)
     if isinstance(problem, click.NoSuchOption):
         option = problem.option_name.replace("_", "-")
         advice = OPTIONS.get(f"{ctx.command.name} {option}") or OPTIONS.get(option) or advice

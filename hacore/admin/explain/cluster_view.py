@@ -254,6 +254,8 @@ class ServiceStatus(Struct, frozen=True):
     """The slow start or stop that its node is running."""
     wait: JobWait | None = None
     """Why its node holds its next start, stop or move back."""
+    addresses: list[str] = []
+    """The virtual addresses that it is configured with, without their prefix lengths."""
 
 
 class SecondCopy(Struct, frozen=True):
@@ -597,8 +599,16 @@ class ClusterView(Struct, frozen=True, dict=True):
                 conflict=conflicts.get(sid),
                 found=reports_on_new_service(self.snapshot, manager, sid),
                 action=self._find_action(record),
+                addresses=self._list_addresses(sid),
             )
         return services
+
+    def _list_addresses(self, sid: str) -> list[str]:
+        resource = self.resources.get(sid)
+        if not (resource and self.describe):
+            return []
+        holds = (*self.describe(sid, resource.config).holds, *resource.holds)
+        return [name.removeprefix("address:") for name in holds if name.startswith("address:")]
 
     def _list_members(
         self, sid: str, record: ServiceRecord, exits: Counter[str], outcome: str | None, parts: Mapping[str, Health]

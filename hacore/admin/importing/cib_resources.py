@@ -23,8 +23,8 @@ from hacore.admin.importing.cib_model import (
 from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.operations.driver import ServiceError
 from hacore.services.drbd import MODULE_STATUS
+from hacore.spelling import UNIT_CLASSES
 
-UNIT_CLASSES = {"systemd", "service", "lsb"}
 DRBD_REPLICAS = 2
 CLUSTER_STORAGE = {"controld", "dlm", "o2cb", "clvm", "clvmd", "cmirrord", "lvmlockd", "ctdb", "gfs", "gfs2", "ocfs2"}
 """The agents, units, file systems and modes of LVM that need a lock manager."""

@@ -196,7 +196,9 @@ def parse_config(text: bytes | str, path: Path) -> Config:
     if not isinstance(store, dict) or not isinstance(engine := store.pop("engine", None), str):
         raise ConfigError(f'{path}: [store] needs an engine, such as engine = "etcd"')
     try:
-        return replace(config, store=msgspec.convert(store, STORE_ENGINES.load(engine)))
+        backend = STORE_ENGINES.load(engine)
+        _check_keys(store, backend, path, "store")
+        return replace(config, store=msgspec.convert(store, backend))
     except (msgspec.ValidationError, PluginError) as problem:
         raise ConfigError(f"{path}: [store]: {problem}") from None
 
@@ -206,9 +208,26 @@ def _parse_without_store(text: bytes | str, path: Path) -> tuple[Config, object]
     try:  # not with msgspec.toml, which imports the parser on first use: a spare multiplexer must have it before
         content = tomllib.loads(text if isinstance(text, str) else text.decode())
         store = content.get("store", {"engine": DEFAULT_ENGINE})
+        _check_keys(content, Config, path)
+        _check_keys(content.get("watchdog"), WatchdogDevice, path, "watchdog")
+        _check_keys(content.get("peers"), PeerSettings, path, "peers")
         return msgspec.convert({**content, "store": {}}, Config), store
     except (tomllib.TOMLDecodeError, UnicodeDecodeError, msgspec.ValidationError) as problem:
         raise ConfigError(f"{path}: {problem}") from None
+
+
+def _check_keys(table: object, struct: type[Struct], path: Path, section: str = "") -> None:
+    """Raise ConfigError for an unknown key. A line that is appended to the file ends up in its last section."""
+    if not isinstance(table, dict):
+        return
+    known = struct.__struct_encode_fields__
+    for key in table:
+        if key in known:
+            continue
+        if section and key in Config.__struct_fields__:
+            raise ConfigError(f"{path}: {key} does not belong in [{section}]; move its line above the first section")
+        place = f" in [{section}]" if section else ""
+        raise ConfigError(f"{path}: unknown key {key}{place}; the keys are {', '.join(known)}")
 
 
 def read_timing() -> Timing:

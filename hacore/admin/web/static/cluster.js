@@ -89,6 +89,7 @@ function monitoring(service) {
 function serviceRow([sid, service]) {
   const label = service.state === "failed" ? "FAILED" : service.state;
   const notes = [
+    service.addresses.join(", "),
     service.comment,
     service.protocol_state === "error" && "may still run",
     monitoring(service),

@@ -170,3 +170,20 @@ def test_job_of_a_timer_is_used_exclusively(cluster: FakeCluster, other: str) ->
     add(cluster, "group:a --members unit:a.timer")
     cluster.run_ok("set group:a --set a.timer.job=job.service")
     assert "group:a manages job.service already" in cluster.run_refused(f"add {other}")
+
+
+@pytest.mark.parametrize(
+    "service",
+    [
+        "ip:web --ip 192.0.2.7/24",
+        "proc:web --command web --ip 192.0.2.7/24",
+        "ocf:web --set agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7",
+        "group:web --members ip:a --set a.ip=192.0.2.7/24",
+    ],
+)
+def test_status_shows_the_address_once(cluster: FakeCluster, service: str) -> None:
+    sid = service.split(maxsplit=1)[0]
+    cluster.mark_updated()
+    cluster.run_ok(f"add {service}")
+    assert cluster.run_flat("status", sid).count("Address: 192.0.2.7") == 1
+    assert cluster.run_json("status")["services"][sid]["addresses"] == ["192.0.2.7"]

@@ -64,7 +64,7 @@ def test_relay_ends_an_invalid_request_and_passes_errors_on(cluster: FakeCluster
         client.sendall(b'{"members": []}\n')
         assert client.recv(1) == b""
     (cluster.directory / CONFIG_NAME).write_text("unknown = 1")
-    with closing(RelayedStore(relay)) as store, pytest.raises(StoreError, match="unknown field"):
+    with closing(RelayedStore(relay)) as store, pytest.raises(StoreError, match="unknown key"):
         store.read(("",))
     with closing(RelayedStore(relay.with_name("none"))) as store, pytest.raises(StoreError, match="hacore-relay"):
         store.read(("",))

@@ -130,6 +130,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
         "requested": "started",
         "running": False,
         "has_health_check": False,
+        "addresses": [],
         "health": None,
         "health_reason": None,
         "unmonitored": None,

@@ -7,6 +7,7 @@ import pytest
 
 from hacore.admin.cli import main
 from hacore.admin.cli.suggestions import EQUIVALENTS, FOREIGN_SETTINGS, OPTIONS
+from hacore.spelling import suggest_type
 from tests.support.command_tree import list_commands
 from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import FakeCluster
@@ -18,7 +19,23 @@ GUESSES = {
     "add vm:100 --max_restart 2": "--max-restart",
     "add vm:100 --max_relocate 2": "tries all nodes",
     "add ocf:vip ip=192.0.2.7 --node node1": "--set parameters.ip=192.0.2.7",
-    "add systemd:nginx --node node1": "unit",
+    "add systemd:nginx --node node1": "write unit:nginx",
+    "add service:nginx.service": "write unit:nginx\n",
+    "add lsb:nginx": "write unit:nginx",
+    "add group:g --members systemd:nginx": "write unit:nginx",
+    "add group:g --members ocf:heartbeat:Filesystem": "hacore add disk:NAME",
+    "add ocf:heartbeat:IPaddr2": "hacore add ip:NAME",
+    "add ocf::heartbeat:pgsql": "--set agent=heartbeat:pgsql",
+    "add heartbeat:VirtualDomain": "hacore add libvirt:NAME",
+    "add IPaddr2": "hacore add ip:NAME",
+    "add stonith:fence_ipmilan": "hacore node device NODE fence_ipmilan",
+    "add vip ocf:heartbeat:IPaddr2 ip=192.0.2.7": "hacore add ip:NAME",
+    "add ocf:web --set agent=systemd:nginx": "write unit:nginx",
+    "add ocf:vip --set agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7/24": "hacore add ip:NAME",
+    "resource describe IPaddr2": "hacore add ip:NAME",
+    "pcs resource describe ocf:heartbeat:pgsql": "man ocf_PROVIDER_AGENT",
+    "resource standards": "`hacore add --help` lists the types",
+    "reload unit:nginx": "systemctl reload UNIT",
     "create vip ocf:heartbeat:IPaddr2": "hacore add",
     "update proc:web --command x": "hacore set",
     "set proc:web --port 8002": "--command TEXT --restart now",
@@ -70,7 +87,7 @@ GUESSES = {
     "node-maintenance enable node1": "hacore node drain NODE",
     "crm-command disarm-ha freeze": "`hacore cluster pause`",
     "resource": "hacore status",
-    "resource create web systemd:nginx": "hacore add",
+    "resource create web systemd:nginx": "write unit:nginx",
     "resource update web port=1": "hacore set",
     "resource restart web": "hacore restart",
     "pcs resource unmanage web": "--state unmanaged",
@@ -145,6 +162,11 @@ def test_wrong_guess_is_answered(populated_cluster: FakeCluster, guess: str) -> 
         result = populated_cluster.run(guess)
     assert result.exit_code in {1, 2}
     assert GUESSES[guess] in result.stderr
+
+
+@pytest.mark.parametrize("sid", ["systemd:nginx", "lsb:nginx", "ocf:heartbeat:IPaddr2"])
+def test_class_in_a_file_leads_to_the_type(cluster: FakeCluster, sid: str) -> None:
+    assert suggest_type(sid) in cluster.apply_refused(f'[services."{sid}"]\ncomment = "from Pacemaker"')
 
 
 def test_suggested_commands_options_and_pages_exist() -> None:

@@ -70,6 +70,9 @@ def test_pmxcfs_timing_tolerates_its_longest_pause() -> None:
         ('[store]\nengine = "paper"', "paper"),
         ("node = ", "end of document"),
         ("node = 1", "node"),
+        ("[watchdog]\nnotify = 'mail'", "move its line above the first section"),
+        ("[store]\nengine = 'sqlite'\nnotify = 'mail'", "move its line above the first section"),
+        ("[peers]\nprot = 1", "the keys are port, addresses"),
         ("[watchdog]\ndevice = 'watchdog0'", 'must be "auto" or an absolute path'),
     ],
 )
