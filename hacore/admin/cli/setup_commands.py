@@ -285,6 +285,7 @@ def invite(
     ),
     *,
     witness: bool = option("Invite a witness, whose etcd member gets the first ADDRESS."),
+    no_wait: bool = option("Return without waiting for the witness, and without giving it its vote."),
 ) -> None:
     """Print the keys with which the machine NAME can join. List all its IP addresses.
 
@@ -298,8 +299,9 @@ def invite(
     nodes, can be used again, and does not expire for years. So delete it after use. A file gets the mode 600.
 
     A witness gets only the key of its etcd member, which you must keep as secret. This command then waits for that
-    member, and gives it its vote. If you carry a file there, repeat this command afterwards. The witness takes the
-    place of one with this name that does not answer, or else the vote of a node that is down.
+    member, and gives it its vote. If you carry a file there, add --no-wait, and afterwards repeat this command without
+    that option. The witness takes the place of one with this name that does not answer, or else the vote of a node that
+    is down.
     """
     with needs_extra("tls"):
         from hacore.admin.api.setup.invitation import format_invitation, invite
@@ -314,7 +316,8 @@ def invite(
         return
     invitation = invite_witness(directory, name, [*map(str, addresses)], print_step)
     click.echo(format_invitation(invitation))
-    admit_witness(directory, invitation, print_step)
+    if not no_wait:
+        admit_witness(directory, invitation, print_step)
 
 
 def print_membership(membership: Membership) -> None:
