@@ -45,7 +45,8 @@ nfs-ganesha-vfs # docs/howto/nfs.md: the server
 libnfs-utils    # and a client
 prometheus      # the alert rules and the queries of the dashboard
 ipmitool        # used by fence_ipmilan
-ansible-core    # docs/howto/cluster-file.md
+ansible-core openssh-client # docs/howto/ansible.md
+ansible-lint    # its role
 chromium        # the status page
 pacemaker-cli-utils # crm_simulate, with which imported configurations are compared
 "

@@ -423,11 +423,9 @@ def test_schema_agrees_with_apply(cluster: FakeCluster) -> None:
     assert [text for text in SCHEMA_ERRORS if validator.is_valid(tomllib.loads(text))] == []
 
 
-def test_files_of_the_guide_survive_failures(cluster: FakeCluster) -> None:
-    docs = ROOT / "docs"
-    in_guide = (docs / "howto/cluster-file.md").read_text().partition("```toml")[2].partition("```")[0]
-    for text in (in_guide, (docs / "examples/ansible/cluster.toml").read_text()):
-        assert len(cluster.run_json("plan failures", cluster.write_file(text))["protected"]) == 2
+def test_file_of_the_guide_survives_failures(cluster: FakeCluster) -> None:
+    text = (ROOT / "docs/howto/cluster-file.md").read_text().partition("```toml")[2].partition("```")[0]
+    assert len(cluster.run_json("plan failures", cluster.write_file(text))["protected"]) == 2
 
 
 def test_unreadable_service_is_neither_left_out_nor_added_again(cluster: FakeCluster) -> None:
