@@ -282,6 +282,17 @@ DEFAULT_CONFIGS = (
         services_running=True,
     ),
     one_node_config(
+        "last node",
+        "One node, whose lock need not list the master, as after the master's node was fenced. It may be powered off.",
+        "time_passes suspect lease_extension joining power_fencing",
+        services_running=True,
+    ),
+    one_faulty_config(
+        "new and off",
+        "A service is configured while it is already running. Its node is confirmed to be off. No timeouts.",
+        "already_running suspect confirmed_off",
+    ),
+    one_node_config(
         "timing",
         "One node, which restarts with a shorter or a longer timing, and may be presumed lost.",
         "time_passes suspect restart timing_change",

@@ -20,6 +20,7 @@ from model_check.models.lrm import (
     invalidate_lock_reads,
     publish_mode,
 )
+from model_check.models.master_plans import may_rely_on_power_off
 from model_check.models.worker import end_worker
 
 
@@ -184,7 +185,8 @@ def add_outside_moves(model: ClusterModel) -> None:
     def service_is_moved_outside(c: Cluster, n: Expr, s: Expr) -> None:
         """Move the service and run it on the node, or start it there again."""
         is_unanswered = ~c.is_answered(s) & ~c.has_outcome(n, s)
-        c.when(c.registered[s], (c.node_of[s] != n) | ((c.state[s] == "new") & ~c.followed[s] & is_unanswered))
+        is_just_chosen = (c.state[s] == "new") & ~c.followed[s] & is_unanswered & ~may_rely_on_power_off(c, n)
+        c.when(c.registered[s], (c.node_of[s] != n) | is_just_chosen)
         c.when(c.every(lambda k: ~c.pending_write[k, s]), c.moved_to[s].is_none())
         c.holder[s] = ite(c.node_of[s] == n, None, n)
         c.runs[:, s] = lambda k: k == n

@@ -202,6 +202,8 @@ def _write_service(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
     elif changes_state:
         c.acknowledged[s] = 0
     _write_place(c, row, s, m)
+    if becomes_new(row):
+        _forget_power_off(c, row, s, m)
     if c.has("outside_move"):
         _write_holder(c, row, s, m)
     if c.has("moves_by_hand"):
@@ -219,6 +221,13 @@ def _write_place(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
         c.node_of[s] = node
 
 
+def _forget_power_off(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
+    """The master forgets the power-off of the service's node now, and any other CRM before it becomes master."""
+    assigned = _assigned_node(c, row, s, m)
+    node = c.node_of[s] if assigned is None else assigned
+    c.lock_untouched[:, :] = lambda k, n: c.lock_untouched[k, n] & (node != n)
+
+
 def _write_holder(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
     old, node = c.node_of[s], _assigned_node(c, row, s, m)
     if node is not None:
@@ -231,9 +240,6 @@ def _write_holder(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
         c.released_early[old, s] = c.registered[s]
     if service_table.ASSIGN_HOLDER in row.do or service_table.RECORD_FOLLOWED in row.do:
         c.followed[s] = True
-        # The master forgets the holder's power-off now, and any other CRM before it becomes master.
-        found = c.named_holder[s] if service_table.ASSIGN_HOLDER in row.do else c.plan_destination[m]
-        c.lock_untouched[:, :] = lambda k, n: c.lock_untouched[k, n] & (found != n)
     elif row.target != row.state or node is not None:
         c.followed[s] = False
 
@@ -284,6 +290,20 @@ def relies_on_lock(c: Cluster, m: Expr, n: Expr) -> Expr:
 def verified_off(c: Cluster, m: Expr, n: Expr) -> Expr:
     """Whether a master has verified that the node is off, and the node's lock has not been written since."""
     return (c.power_off[m, n] == "verified") & c.lock_untouched[m, n]
+
+
+def becomes_new(row: Row) -> bool:
+    """Whether the row makes a service new, or assigns a new one to another node."""
+    return row.target == "new" and (row.state != "new" or not NODE_CHANGING_ACTIONS.isdisjoint(row.do))
+
+
+def may_rely_on_power_off(c: Cluster, n: Expr) -> Expr:
+    """Whether a master has evidence that the node was off, or is about to write what follows from that."""
+
+    def is_planned(m: Expr) -> Expr:
+        return c.plan[m].isin(*NODE_OFF_ROWS) & (c.plan_node[m] == n) & c.seen_lock_unchanged[m]
+
+    return c.some(lambda m: verified_off(c, m, n) | is_planned(m))
 
 
 def needs_placement(row: Row) -> bool:

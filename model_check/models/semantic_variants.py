@@ -112,6 +112,11 @@ def trust_agent_report(model: ClusterModel) -> None:
     model.event(agent_reports_success)
 
 
+def keep_power_offs(model: ClusterModel) -> None:
+    """Let a power-off still count after a service has become new on its node."""
+    drop_updates(model, "lock_untouched", {"crm.master.write"})
+
+
 def take_lock_unmarked(model: ClusterModel) -> None:
     """Let a master take a node's lock without having marked the node."""
     forget_guards(model, "node_state", "crm.master.fence")
@@ -139,6 +144,16 @@ def forget_unanswered_peers(model: ClusterModel) -> None:
         c.needed[n, :] = lambda m: c.needed[n, m]
 
     add_effect(model, renew, "lrm.active.renew_lock")
+
+
+def skip_fenced_peers(model: ClusterModel) -> None:
+    """Let an LRM stop asking a peer that was fenced, although its lock still lists that peer."""
+
+    def fenced_peer_is_skipped(c: Context, m: Expr, n: Expr) -> None:
+        c.when(~c.joined[m])
+        c.needed[n, m] = False
+
+    model.event(fenced_peer_is_skipped)
 
 
 def count_old_agreements(model: ClusterModel) -> None:

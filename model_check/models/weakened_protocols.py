@@ -31,9 +31,11 @@ from model_check.models.semantic_variants import (
     ignore_grace_period,
     ignore_missing_agreements,
     ignore_peer_list,
+    keep_power_offs,
     keep_rest_of_batch,
     lose_renewals,
     report_without_power_off,
+    skip_fenced_peers,
     take_lock_unmarked,
     trust_agent_report,
 )
@@ -251,6 +253,17 @@ BATCH_OUTDATED = (
     *NODE_BACK_ONLINE,
 )
 """Node 0 chooses to start two services, and spawns neither. It is fenced, and service 0 starts on node 1."""
+MOVED_TO_BOOTED_NODE = (
+    *ELECTED,
+    "world.operator_confirms_node_off m=0 n=1",
+    *start_steps(0),
+    "worker.starting.up n=0 s=0",
+    *decide_and_write("service.started.migrate", "s=0 d=1"),
+    "lrm.active.job migrate n=0 s=0",
+    "lrm.active.spawn n=0",
+    "worker.begin.move n=0 s=0",
+)
+"""Node 1 is confirmed to be off. It boots, and gets the service by a live move, before its LRM has taken its lock."""
 
 # ---------------------------------------------------------------------------------------------------------- catalogue
 
@@ -499,6 +512,25 @@ WEAKENED_PROTOCOLS = (
         prefix_length=len(POWER_OFF_AFTER_START),
     ),
     WeakenedProtocol(
+        "power.before_arrival",
+        "A master recovers a new service because its node was off, although that node has booted and has received the "
+        "service since.",
+        "forgets a node's power-off whenever a service becomes new there",
+        (
+            *MOVED_TO_BOOTED_NODE,
+            "worker.moving.done n=0 s=0",
+            *lrm_steps(0, "active", "report", "publish", "published"),
+            *decide_and_write("service.migrate.done"),
+            *decide_and_write("service.new.node_off"),
+            *decide_and_write("service.recovery.start", "s=0 d=0"),
+            *spawn_steps(0),
+        ),
+        "always",
+        SUSPICION_CONFIG.adding("confirmed_off move live_migration", name="confirmed"),
+        change_model=keep_power_offs,
+        prefix_length=len(MOVED_TO_BOOTED_NODE),
+    ),
+    WeakenedProtocol(
         "deadline_from_keepalive",
         "The watchdog's deadline counts from the keep-alive, as is usual, not from the lock renewal before it.",
         "sets the deadline to watchdog_s after the renewal was sent",
@@ -546,6 +578,14 @@ WEAKENED_PROTOCOLS = (
         (PEER_JOINS_OR_LEAVES, *start_steps(0), PEER_JOINS_OR_LEAVES, *failed_renewal_steps("unanswered")),
         JOINING_CONFIG,
         change_model=forget_unanswered_peers,
+    ),
+    lease_protocol(
+        "lease.fenced_peer",
+        "The last node stops asking its fenced peer before a lock without that peer is confirmed. The peer returns.",
+        "leaves a fenced peer out only with a confirmed renewal, after which that peer needs a power-off for the lock",
+        (*STORE_LOST, PEER_JOINS_OR_LEAVES, "world.fenced_peer_is_skipped m=0 n=0"),
+        JOINING_CONFIG,
+        change_model=skip_fenced_peers,
     ),
     lease_protocol(
         "lease.old_agreement",

@@ -43,8 +43,9 @@ ASSUMPTIONS = {
     "Outside moves": (
         "A registered service, such as a guest, runs only on the node that has its registration, and a move leaves "
         "nothing behind. Without hacore, it may be moved to and started on any node but two: one from which it was "
-        "recovered and whose release still counts, and its record's node, unless hacore has just chosen that. Until "
-        "its record follows, it is exempt from FenceBeforeRecover, NodeGuarded and OnePlace."
+        "recovered and whose release still counts, and its record's node, unless hacore has just chosen that and has "
+        "not found it off since. Until its record follows, it is exempt from FenceBeforeRecover, NodeGuarded and "
+        "OnePlace."
     ),
     "Moves by hand": (
         "Once the cluster is disarmed in mode ignore, an operator starts a frozen service only after it has ended "

@@ -507,7 +507,7 @@ def fence_node(node: str, view: ClusterView) -> Obstacles:
 
 def release_services(node: str, view: ClusterView) -> Obstacles:
     """Wait until no service waits for the node to be switched off, or to be fenced."""
-    yield from _wait_for_services(view, lambda record: record.needs_power_off and record.node == node)
+    yield from _wait_for_services(view, lambda record: record.state in {"new", "freeze"} and record.node == node)
     yield from fence_node(node, view)
 
 

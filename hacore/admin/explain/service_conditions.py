@@ -315,18 +315,16 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
 def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
     """Return why a new service is not started on a node that is offline or unknown."""
     node = service.node
-    remedy = advise_command("run", f"remove {sid} --leave-running", " and add it on another node")
     if node not in view.nodes:
+        remedy = advise_command("run", f"remove {sid} --leave-running", " and add it on another node")
         name = node or "its node"
         return WarningCode.NO_SUITABLE_NODE(
             sid, f"{sid} is not started", remedy, cause=f"{name} is not a node of this cluster"
         )
-    if service.followed:
-        remedy = advise_command("run", f"node fence {node} --already-off")
     return WarningCode.WAITS_FOR_NODE(
         sid,
         f"{sid} waits for {node}, where it may already run",
-        replace(remedy, text=f"if {node} is off, {remedy.text}"),
+        advise_command(f"if {node} is off, run", f"node fence {node} --already-off"),
         about="" if service.followed else node,
     )
 

@@ -563,7 +563,7 @@ class Crm(Daemon):
     def _take(self) -> RequestGenerator[None]:
         before = Lock.from_document(self.lock)
         self._has_campaigned = True
-        if before.owner != self.node:  # another master may have followed a service to a node that has booted since
+        if before.owner != self.node:  # another master may have put a new service on a node that has booted since
             self.power_offs.forget(self.power_offs.revisions)
         yield from self._write_lock(before.acquire(self.node, self.timing.lock_ttl_s))
         if self.granted:

@@ -389,7 +389,7 @@ class ServiceRecord(Struct, omit_defaults=True):
 
     @property
     def needs_power_off(self) -> bool:
-        """Whether the service may run unguarded, so that it is recovered when its lost node is verified to be off."""
+        """Whether the service has been running unguarded, so that the master switches its node off if that is lost."""
         return self.state == "freeze" or (self.state == "new" and self.followed)
 
 

@@ -177,6 +177,7 @@ def _update_records(round_state: RoundState) -> None:
         node = round_state.resources[sid].node
         round_state.add_event("service_added", sid=sid, node=node)
         records[sid] = ServiceRecord(table.initial, node, round_state.new_request_id())
+        round_state.forget_power_off(node)
         if table.states_by_name[table.initial].parent:  # a phase: records must not stay there
             services.step(round_state, sid)
     for sid in removed:

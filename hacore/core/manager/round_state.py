@@ -168,7 +168,7 @@ class RoundState(Struct, dict=True):
     unguarded: frozenset[str] = frozenset()
     """Those of these services whose node may have closed its watchdog."""
     holders: set[str] = set()
-    """Nodes that were found in this round to have a service that was moved there without hacore."""
+    """Nodes on which a service has become new in this round, so that it may run there unguarded."""
     new_failures: set[NodeFailure] = set()
     """The failures that were counted in this decision."""
     released_nodes: list[str] = []
@@ -329,11 +329,12 @@ class RoundState(Struct, dict=True):
         self._conditions.clear()
 
     def forget_power_off(self, holder: str) -> None:
-        """Stop counting the node as powered off."""
-        # It may have booted and received a service since it was off, without writing its lock.
+        """Stop counting the node as powered off, because a service has become new there."""
+        # It may have booted and received the service since it was off, without writing its lock.
         self.holders.add(holder)
-        self.powered_off.discard(holder)
-        self.invalidate_nodes()
+        if holder in self.powered_off:
+            self.powered_off.remove(holder)
+            self.invalidate_nodes()
 
     def set_record(self, sid: str, record: ServiceRecord) -> None:
         """Replace the service's record."""

@@ -269,11 +269,6 @@ def _assign_holder(case: ServiceStep) -> None:
     holder = case.lrm.holders[case.old.request_id]
     case.add_event("service_followed", target=holder)
     _move_to(case, holder)
-    _record_followed(case)
-
-
-def _record_followed(case: ServiceStep) -> None:
-    case.round_state.forget_power_off(case.new.node)
     case.new.followed = True
 
 
@@ -378,7 +373,7 @@ ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
     table.RECORD_RELEASE: _record_release,
     table.END_RELEASES: _end_releases,
     table.RECORD_HANDOVER: lambda case: setattr(case.new, "handed_over", True),
-    table.RECORD_FOLLOWED: _record_followed,
+    table.RECORD_FOLLOWED: lambda case: setattr(case.new, "followed", True),
     table.RECORD_BLOCKED: lambda case: setattr(case.new, "blocked_reported", True),
     table.RECORD_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", True),
     table.CLEAR_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", False),
@@ -416,6 +411,8 @@ def _fire(round_state: RoundState, sid: str) -> Row:
         compiled.actions[action](case)
     if case.new.node == case.new.maintenance_node and case.new.state.partition(".")[0] not in _LEAVING_STATES:
         case.new.maintenance_node = ""  # it has returned, or could not leave
+    if case.new.state == "new" and (old.state, old.node) != ("new", case.new.node):
+        round_state.forget_power_off(case.new.node)
     round_state.set_record(sid, case.new)
     if before != after:
         timeout = {} if case.new.timeout_s is None else {"timeout": case.new.timeout_s}

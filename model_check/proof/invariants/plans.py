@@ -20,7 +20,7 @@ from model_check.models.master_plans import (
     needs_placement,
     verified_off,
 )
-from model_check.models.properties import Property, has_one_token
+from model_check.models.properties import Property, arriving, has_one_token
 from model_check.proof.invariants.predicates import (
     THAW_ROWS,
     about_to_start,
@@ -29,7 +29,6 @@ from model_check.proof.invariants.predicates import (
     freeze_acknowledged,
     guarding,
     may_run,
-    not_taken_on,
     release_in_flight,
     renewal_granted,
     row_planned,
@@ -57,7 +56,8 @@ def nothing_started_since_off(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the node was off and its LRM has not held its lock since, so that it has started nothing."""
     only_stops = ~c.has_worker(n, s) | (c.worker_job[n, s] == "halt")
     idle = ~guarding(c, n) & ~renewal_granted(c, n) & only_stops & ~about_to_start(c, n, s)
-    return idle & ~c.peers_known[n] & (~can_write(c, n, s) | (not_taken_on(c, n, s) & ~c.followed[s]))
+    is_absent = ~can_write(c, n, s) & implies(c.node_of[s] == n, ~c.startable_by_hand[s])
+    return idle & ~c.peers_known[n] & (is_absent | (arriving(c, n, s) & (c.node_of[s] != n)))
 
 
 def plan_matches(c: Cluster, m: Expr) -> Expr:
@@ -155,11 +155,6 @@ PLAN_INVARIANTS = (
         lambda c, m, s: implies(row_planned(c, m, s, *FOLLOW_ROWS), ~c.named_holder[s].is_none()),
     ),
     Property(
-        "PlanRecoversFollowed",
-        "A master recovers a new service only if it was followed.",
-        lambda c, m, s: implies(row_planned(c, m, s, "service.new.node_off"), c.followed[s]),
-    ),
-    Property(
         "PlanFitsRegistration",
         "A registered service becomes new whenever its node changes. No other one leaves a lost node while it is new.",
         lambda c, m, s: (
@@ -190,7 +185,7 @@ PLAN_INVARIANTS = (
     Property(
         "NothingSincePowerOff",
         "If a node was verified to be off, and its lock has not been written since before the power-off request, no "
-        "LRM holds the lock, and only new or arriving services run there, none of which was followed.",
+        "LRM holds the lock, only arriving services run there, and none is started there by hand.",
         lambda c, m, n, s: implies(verified_off(c, m, n), nothing_started_since_off(c, n, s)),
     ),
     Property(

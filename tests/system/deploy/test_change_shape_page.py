@@ -162,10 +162,11 @@ def change_one_address(cluster: DeployedCluster) -> None:
 def test_disasters_have_no_dead_end(cluster: DeployedCluster) -> None:
     cluster.deploy_with_witness()
     cluster.run_ok("alpha", ADD_SERVICE)
-    for check in (continue_on_the_newest_survivor, change_all_addresses, restore_on_one_machine):
+    for check in (continue_on_the_newest_survivor, change_all_addresses):
         check(cluster)
         cluster.wait_for("the service", lambda: [*cluster.find_web_service()] == ["beta"])
         print(f"{check.__name__} has passed")
+    restore_on_one_machine(cluster)
 
 
 def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
@@ -207,17 +208,22 @@ def change_all_addresses(cluster: DeployedCluster) -> None:
 
 
 def restore_on_one_machine(cluster: DeployedCluster) -> None:
-    """The service belongs to a node that does not return."""
-    beta = cluster.operate("beta")
-    beta.back_up("/srv/shared/backup")
+    """The service belongs to beta, which does not return. The backup is restored on an empty alpha."""
+    assert [*cluster.find_web_service()] == ["beta"]
+    cluster.operate("beta").back_up("/srv/shared/backup")
     cluster.run_ok("beta", read_block(HOWTO / "backup.md", "An old machine"))
-    cluster.power_off("delta")
     assert not cluster.find_web_service()
-    restore = "hacore cluster restore /srv/shared/backup --node beta=10.0.0.11 --yes"
-    assert "hacore node fence NODE --already-off" in cluster.run_ok("beta", restore)
+    cluster.power_off("beta", "delta")
+    cluster.add_empty_machine("alpha")
+    cluster.run_ok("alpha", INSTALL)
+    restore = "hacore cluster restore /srv/shared/backup --node alpha=10.0.0.1 --yes"
+    assert "hacore node fence NODE --already-off" in cluster.run_ok("alpha", restore)
+    alpha = cluster.operate("alpha")
+    assert alpha.status().services["proc:web"].node == "beta"
     (commands,) = read_blocks(HOWTO / "backup.md", "With fewer machines")
-    confirm, remove = commands.replace("gamma", "alpha").splitlines()
-    cluster.run_ok("beta", f"timeout 60 sh -c 'until {confirm} --yes; do sleep 2; done'; {remove}")
-    beta.remove_node("gamma")
-    beta.remove_node("delta")
-    assert cluster.run_ok("beta", "grep ^endpoints /etc/hacore/hacore.toml").count("https") == 1
+    confirm, remove = commands.replace("gamma", "beta").splitlines()
+    cluster.run_ok("alpha", f"timeout 60 sh -c 'until {confirm} --yes; do sleep 2; done'; {remove}")
+    alpha.remove_node("gamma")
+    alpha.remove_node("delta")
+    assert cluster.run_ok("alpha", "grep ^endpoints /etc/hacore/hacore.toml").count("https") == 1
+    assert [*cluster.wait_for_web_service()] == ["alpha"]

@@ -33,6 +33,8 @@ transaction by the row ``crm.master.write``.
    would not be enough: it may have been published before a crash.) Nor is it frozen, because a frozen service is thawed
    on that mode. A service that was just configured may also run on another node, left there or started by hand. So
    every node checks that, and the service stays ``new`` until it is known to run on no node but its own.
+   If its own node is lost, it waits until that node is verified to be off. A power-off from before the service became
+   ``new`` there does not count, because the node may have booted since without writing its lock.
 7. Neither lock nor watchdog shows whether a frozen service still runs. If its node does not return, there are two ways
    to recover it. Before a reboot, the LRM stops its services and then answers the requests of their frozen records. A
    service that was stopped in this way runs nowhere, and stays so until it is thawed. Any other frozen service waits
@@ -122,7 +124,8 @@ NODE_OVERDUE = read_fact(
 )
 NODE_OFF = read_fact(
     "NODE_OFF",
-    "The service's node was verified to be off after its lock was written last, by its devices or by an operator.",
+    "The service's node was verified to be off, by its devices or by an operator. Since then, its lock was not "
+    "written, and no service has become new there.",
 )
 IN_MAINTENANCE = read_fact("IN_MAINTENANCE", "The service's node is in maintenance.")
 LRM_RESTARTING = read_fact(
@@ -181,10 +184,7 @@ WANT_STOP = local_action("WANT_STOP", "The requested state becomes stopped.")
 ASSIGN_TARGET_NODE = local_action(
     "ASSIGN_TARGET_NODE", "The target becomes the service's node, in the record and in the resources document."
 )
-ASSIGN_HOLDER = local_action(
-    "ASSIGN_HOLDER",
-    "The holder becomes the service's node, and the record notes why. Earlier power-offs of that node no longer count.",
-)
+ASSIGN_HOLDER = local_action("ASSIGN_HOLDER", "The holder becomes the service's node, and the record notes why.")
 KEEP_TARGET = local_action("KEEP_TARGET", "The record keeps its target.")
 ASSIGN_FOUND_NODE = local_action(
     "ASSIGN_FOUND_NODE",
@@ -224,8 +224,7 @@ RECORD_RELEASE = local_action(
 END_RELEASES = local_action("END_RELEASES", "The record no longer lists online nodes as having released it.")
 RECORD_HANDOVER = local_action("RECORD_HANDOVER", "The record notes that operators may move the service.")
 RECORD_FOLLOWED = local_action(
-    "RECORD_FOLLOWED",
-    "The record notes that the service was moved to its node without hacore. No earlier power-off of that node counts.",
+    "RECORD_FOLLOWED", "The record notes that the service was moved to its node without hacore."
 )
 RECORD_STOP_TRIED = local_action(
     "RECORD_STOP_TRIED", "The record notes that the service was disabled, but could not be stopped."
@@ -366,7 +365,7 @@ START_ROWS = (
     ),
     state_row(
         "service.new.node_off",
-        FOLLOWED & NODE_LOST & NODE_OFF & ~DISARMING,
+        NODE_LOST & NODE_OFF & ~DISARMING & (FOLLOWED | REGISTERED | RUNS_NOWHERE_ELSE),
         "recovery",
         why="the node's lock is no evidence, because its LRM has never guarded the service",
     ),

@@ -176,10 +176,11 @@ CASES = [
         ServiceCase(f"{state}.follow", state, record("new", node="n2", **FOLLOWED), "success", holder="n2")
         for state in ("started", "request_stop", "stopped", "relocate", "request_start_balance")
     ),
-    ServiceCase("new.node_off", FOLLOWED, STARTED_ON_N2, node="off"),
+    *(ServiceCase("new.node_off", notes, STARTED_ON_N2, node="off") for notes in (FOLLOWED, ARRIVED, {})),
+    ServiceCase("new.wait", "new", node="off", presence=""),
     *(
         ServiceCase("new.wait", notes, node=node)
-        for notes, node in ((FOLLOWED, "lost"), (FOLLOWED, "fenced"), ({}, "off"))
+        for notes, node in ((FOLLOWED, "lost"), (FOLLOWED, "fenced"), ({}, "lost"), ({}, "fenced"))
     ),
     ServiceCase("new.start", "new", "started", "success"),
     ServiceCase("new.start", ARRIVED, "started", "success", rebalance=True),
