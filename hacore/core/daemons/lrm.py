@@ -22,6 +22,7 @@ from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
     COPIES_REPORT,
     DEFECTS_REPORT,
+    DEVICES_REPORT,
     HANGS_REPORT,
     PRESENCE_REPORT,
 )
@@ -221,6 +222,7 @@ class Lrm(Daemon):
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
         keys += [DEFECTS_REPORT.key(self.node), HANGS_REPORT.key(self.node), machine_key(self.node)]
+        keys.append(DEVICES_REPORT.prefix)
         if self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys.append(CHECKS_REPORT.prefix)
         return tuple(keys)

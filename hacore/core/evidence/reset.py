@@ -128,6 +128,11 @@ class PowerHistory(Struct, frozen=True, array_like=True):
         # machine answered only after 145 s.
         return self.on_s > 0 and self.alive_s - self.on_s <= MAX_ON_AGE_S
 
+    def counts_after_boot(self, *, is_saved: bool) -> bool:
+        """Whether :meth:`has_been_on` must be kept on disk. ``is_saved``: whether the disk has that now."""
+        # Without a sign of life, the node was last alive before this boot, or before the device was added.
+        return self.has_been_on() if self.alive_s else is_saved
+
 
 def is_explicit(device: DeviceSettings) -> bool:
     """Whether the device reports off only if its machine is off."""

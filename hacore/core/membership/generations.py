@@ -135,9 +135,7 @@ def save_credible_devices(
     saved = yield from _read_credible_devices()
     credible = []
     for device, history in zip(chain.from_iterable(levels), histories, strict=True):
-        # Without a sign of life, the peer was last alive before this boot, or before the device was added.
-        has_been_on = history.has_been_on() if history.alive_s else device in saved
-        if has_been_on and is_explicit(dump(device)):
+        if history.counts_after_boot(is_saved=device in saved) and is_explicit(dump(device)):
             credible.append(device)
     if credible != saved:
         yield from write_durably(CREDIBLE_FILE, msgspec.json.encode(credible).decode(), 0o600)

@@ -8,6 +8,8 @@ off shows that its node has lost power, so the master need not wait for the node
 from __future__ import annotations
 
 import threading
+from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -28,10 +30,11 @@ from hacore.core.protocol.requests import (
     Snapshot,
 )
 from hacore.linux.clock import boot_id, now_s
+from hacore.linux.file_access import replace_private, sync_directory
 from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
 from hacore.node.fence_agents import PowerError, power_off, query_status
 from hacore.node.history.observer import DaemonObserver
-from hacore.node.reports.device_problems import record_answer
+from hacore.node.reports.device_problems import name_device, record_answer
 from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.generation_watch import GenerationWatch
@@ -42,6 +45,8 @@ from hacore.services.registry import describe_service
 
 MONITOR_INTERVAL_S = 60.0
 MONITOR_TIMEOUT_S = 20.0
+SAVE_INTERVAL_S = 1.0
+DEVICES_FILE = "devices-on"
 GATHER_S = 1.0
 """For how long a CRM that is not needed as master lets changes of the documents accumulate."""
 
@@ -105,6 +110,7 @@ class DeviceMonitor:
 
     def __init__(self, target: str, device: DeviceSettings, home: Path) -> None:
         self.target, self.device, self._home = target, device, home
+        self.name = name_device(target, device)
         self.history = PowerHistory()
         self._lock = threading.Lock()
         self._heartbeat_revision, self._read_s = 0, 0.0
@@ -145,12 +151,54 @@ class DeviceMonitor:
         return state
 
 
+class SavedDevices:
+    """Keeps on disk which devices reported on when their nodes were last alive. Only threads wait for that disk.
+
+    A node that boots after the last one has died needs this, because only "already off" can end that node's lock.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._monitors: Sequence[DeviceMonitor] = ()
+        self._names: set[str] | None = None
+        """The content of the file; None until it was read."""
+        self._task = BackgroundTask(self._save, "save the reports of fence devices")
+
+    def follow(self, monitors: Sequence[DeviceMonitor]) -> None:
+        """Update the file in the background, so that it has no other devices than these."""
+        self._monitors = monitors
+        if self._select_names() != self._names:
+            self._task.start_if_due(SAVE_INTERVAL_S)
+
+    def has(self, monitor: DeviceMonitor) -> bool:
+        """Whether the device belongs in the file, even if a write is still due."""
+        return monitor.history.counts_after_boot(is_saved=monitor.name in (self._names or ()))
+
+    def _select_names(self) -> set[str]:
+        return {monitor.name for monitor in self._monitors if self.has(monitor)}
+
+    def _save(self) -> None:
+        if self._names is None:
+            self._names = self._load()
+        names = self._select_names()
+        if names != self._names:
+            replace_private(self._path, "\n".join(sorted(names)).encode())
+            sync_directory(self._path.parent)
+            self._names = names
+
+    def _load(self) -> set[str]:
+        with suppress(FileNotFoundError):
+            return {*self._path.read_text(errors="replace").split()}
+        return set()
+
+
 class FencingWorkers:
     """Starts power-offs and collects their outcomes. ``wake`` is set when one has finished."""
 
     def __init__(self, wake: threading.Event, home: Path) -> None:
         self._tasks, self._home = TaskRunner[PowerOutcome](wake), home
         self._monitors: list[DeviceMonitor] = []
+        self._saved = SavedDevices(home / DEVICES_FILE)
         self._settings_revision = 0
 
     def monitor_devices(self, node: str, snapshot: Snapshot) -> None:
@@ -169,6 +217,7 @@ class FencingWorkers:
         for monitor in self._monitors:
             monitor.observe_heartbeat(snapshot)
             monitor.query_if_due()
+        self._saved.follow(self._monitors)
 
     def _get_monitor(self, target: str, device: DeviceSettings) -> DeviceMonitor:
         """Return the device's monitor; a new one if a parameter has changed, because it may name another machine."""
@@ -190,11 +239,8 @@ class FencingWorkers:
         return self._tasks.collect()
 
     def _switch_off(self, request: PowerOff) -> PowerOutcome:
-        were_on = [
-            monitor.device
-            for monitor in self._monitors
-            if monitor.target == request.target and monitor.history.has_been_on()
-        ]
+        monitors = [monitor for monitor in self._monitors if monitor.target == request.target]
+        were_on = [monitor.device for monitor in monitors if monitor.history.has_been_on() or self._saved.has(monitor)]
         power_off(request.levels, request.until_s, were_on)
         return PowerOutcome(request.target, request.revision, off=True)
 

@@ -122,9 +122,10 @@ class MachineSimulator(MachineControl):
         self.handlers |= dict.fromkeys([*MachineRequest.__subclasses__(), QueryPeerPower], lambda *_: None)
         self.handlers[Wait] = self.wait
 
-    def require_devices(self) -> None:
-        """Give each machine a fence device, before the cluster is started."""
-        devices = {name: [[{"agent": "fence_ipmilan", "parameters": {"ip": name}}]] for name in self.nodes}
+    def require_devices(self, *names: str) -> None:
+        """Give these machines a fence device, by default all, before the cluster is started."""
+        names = names or tuple(self.nodes)
+        devices = {name: [[{"agent": "fence_ipmilan", "parameters": {"ip": name}}]] for name in names}
         self.required_settings = {"fencing": devices}
 
     def _create_members(self) -> RaftLog:

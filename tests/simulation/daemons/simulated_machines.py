@@ -5,10 +5,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from hacore.core.documents.schema import Resource
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import JSON
 from hacore.node.config.store_backends import EtcdBackend
-from hacore_lab.sim.members.machine_simulator import MachineSimulator
+from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 TIMING = Timing.from_settings(EtcdBackend.timing)
@@ -31,6 +32,32 @@ class Machines(SimulatedCluster):
 
     def wait_for_rejoin(self, within_s: float = 200) -> None:
         self.wait_until(within_s, lambda: not self.sim.find_store_problem() and self.is_running(*self.sids))
+
+
+class Trio(Machines):
+    """A pair, and an empty third machine that can become its witness."""
+
+    def __init__(self, services: dict[str, str] = SERVICES, *, has_devices: bool = True) -> None:
+        sim = MachineSimulator(1, nodes=3, timing=TIMING)
+        if has_devices:
+            sim.require_devices(*PEERS)
+        super().__init__(sim, {}, dict(EtcdBackend.timing), 60)
+        sim.replace_machine("n3")
+        self.run(TIMING.offline_delay_s)
+        self.complete(sim.remove_member("n1", "n3"))
+        for sid, node in services.items():
+            self.configure(sid, Resource(node))
+        self.sids = tuple(services)
+        self.wait_for_rejoin()
+        self.run(3)
+
+    def complete(self, command: OperatorCommand) -> None:
+        self.wait_until(200, lambda: not command.process.alive)
+        assert command.has_succeeded, command.error
+
+    def add_witness(self) -> None:
+        self.complete(self.sim.join("n3", "n1", is_witness=True))
+        self.run(5)
 
 
 class Pair(Machines):

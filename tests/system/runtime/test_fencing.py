@@ -68,11 +68,12 @@ def test_node_that_has_lost_power_does_not_wait_for_its_lock(tmp_path: Path) -> 
         assert switches[node].commands == []
 
 
+@pytest.mark.parametrize("has_booted", [False, True])
 @pytest.mark.parametrize(
     "case", ["on", "on long ago", "never on", "alive long after", "alive while off", "other address", "other node"]
 )
 def test_already_off_counts_only_after_an_on_while_alive(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str, has_booted: bool
 ) -> None:
     def set_power(state: str, code: int) -> None:
         script = f"test $action = off && echo Success: Already OFF && exit; echo Status: {state}; exit {code}"
@@ -85,9 +86,11 @@ def test_already_off_counts_only_after_an_on_while_alive(
             documents[heartbeat_key(node)] = Document({}, revision)
         workers.monitor_devices("node1", Snapshot(dict(documents), revision))
         wait_for_threads(f"monitor {node}")
+        wait_for_threads("save the reports of fence devices")
         return PowerOff(node, 1, now_s() + 60, levels)
 
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setattr(crm_host, "SAVE_INTERVAL_S", 0.0)
     wake, revisions, documents = threading.Event(), count(1), dict[str, Document]()
     workers = crm_host.FencingWorkers(wake, tmp_path)
     set_power(*(("OFF", 2) if case == "never on" else ("ON", 0)))
@@ -100,6 +103,8 @@ def test_already_off_counts_only_after_an_on_while_alive(
         monkeypatch.setattr(crm_host, "MONITOR_INTERVAL_S", 0.0)
     for _ in range(3):
         observe(is_alive="alive" in case)
+    if has_booted:
+        workers = crm_host.FencingWorkers(wake, tmp_path)
     workers.power_off(observe("node3" if case == "other node" else "node2", "b" if case == "other address" else "a"))
     wake.wait()
     (outcome,) = workers.collect_outcomes(CollectPowerOutcomes())

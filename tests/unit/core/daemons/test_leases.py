@@ -1,12 +1,15 @@
 """The parts of a lease: the peers in the lock, their agreements, the watchdog's deadline, and the final kill."""
 
+from math import ceil
+
 import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, LeaseExtension, PeerSelection, WatchdogDeadline
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, STATUS, Status
-from hacore.core.protocol.locks import DEPARTED, Lock, heartbeat_key
+from hacore.core.documents.node_reports import DEVICES_REPORT
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, Status
+from hacore.core.protocol.locks import DEPARTED, Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import (
     ABSENT,
     NO_ANSWER,
@@ -71,6 +74,32 @@ def test_node_of_a_pair_lists_only_itself_without_a_grace_period() -> None:
     peers.put(MEMBERS, [*"ab"])
     peers.put(PAIR_KEY, {"nodes": [*"ab"]})
     assert (peers.select(105, "b"), peers.selection.grace_s) == ("a", 0)
+
+
+@pytest.mark.parametrize(
+    ("members", "state", "owner", "silent_s", "device", "listed"),
+    [
+        ("ab", "unknown", "", 0, "works", "a"),
+        ("ab", "unknown", "b", TIMING.offline_delay_s, "works", "a"),
+        ("ab", "unknown", "b", 0, "works", "ab"),
+        ("ab", "fence", "b", TIMING.offline_delay_s, "works", "ab"),
+        ("ab", "online", "", 0, "works", "ab"),
+        ("ab", "unknown", "", 0, "fails", "ab"),
+        ("ab", "unknown", "", 0, "none", "ab"),
+        ("abc", "unknown", "", TIMING.offline_delay_s, "works", "abc"),
+    ],
+)
+def test_last_of_two_nodes_lists_only_itself_if_a_device_can_fence_it(
+    members: str, state: str, owner: str, silent_s: float, device: str, listed: str
+) -> None:
+    peers = Peers(members)
+    peers.put(STATUS, Status(nodes=dict.fromkeys(members, state) | {"a": "online"}))
+    peers.put(agent_lock_key("b"), Lock(owner).to_document())
+    peers.put(SETTINGS, {"fencing": {"b" if device == "none" else "a": [[{"agent": "fence_ipmilan"}]]}})
+    peers.put(DEVICES_REPORT.key("b"), {"a": ["timed out"]} if device == "fails" else {})
+    for second in range(1, ceil(silent_s) + 1):
+        peers.select(100 + second)
+    assert (peers.select(100 + ceil(silent_s)), peers.selection.grace_s) == (listed, 0)
 
 
 def test_removed_node_is_listed_while_it_runs() -> None:
