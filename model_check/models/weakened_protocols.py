@@ -258,12 +258,11 @@ MOVED_TO_BOOTED_NODE = (
     "world.operator_confirms_node_off m=0 n=1",
     *start_steps(0),
     "worker.starting.up n=0 s=0",
-    *decide_and_write("service.started.migrate", "s=0 d=1"),
-    "lrm.active.job migrate n=0 s=0",
-    "lrm.active.spawn n=0",
-    "worker.begin.move n=0 s=0",
+    *lrm_steps(0, "active", "report", "publish", "published"),
+    "world.service_is_moved_outside n=1 s=0",
+    "world.holder_is_published n=0 s=0",
 )
-"""Node 1 is confirmed to be off. It boots, and gets the service by a live move, before its LRM has taken its lock."""
+"""Node 1 is confirmed to be off. It boots, and gets the service without hacore, before its LRM takes its lock."""
 
 # ---------------------------------------------------------------------------------------------------------- catalogue
 
@@ -518,16 +517,20 @@ WEAKENED_PROTOCOLS = (
         "forgets a node's power-off whenever a service becomes new there",
         (
             *MOVED_TO_BOOTED_NODE,
-            "worker.moving.done n=0 s=0",
-            *lrm_steps(0, "active", "report", "publish", "published"),
-            *decide_and_write("service.migrate.done"),
+            *decide_and_write("service.started.follow"),
             *decide_and_write("service.new.node_off"),
-            *decide_and_write("service.recovery.start", "s=0 d=0"),
+            *decide_and_write("service.recovery.registered", "s=0 d=0"),
+            "lrm.active.job guard n=0 s=0",
+            "lrm.active.spawn n=0",
+            "worker.begin.guard n=0 s=0",
+            *lrm_steps(0, "active", "report", "publish", "published"),
+            *decide_and_write("service.new.start"),
             *spawn_steps(0),
         ),
         "always",
-        SUSPICION_CONFIG.adding("confirmed_off move live_migration", name="confirmed"),
+        SUSPICION_CONFIG.adding("confirmed_off outside_move", name="confirmed"),
         change_model=keep_power_offs,
+        broken_property="FenceBeforeRecover",
         prefix_length=len(MOVED_TO_BOOTED_NODE),
     ),
     WeakenedProtocol(
