@@ -1,4 +1,4 @@
-"""Power fencing with fence agents: switch a node off, then verify that it is off.
+"""Power fencing with fence agents: switch a node off, then verify that it is off; and switch it on again.
 
 An agent is a program that reads ``name=value`` lines from its standard input, one of them the action (its manual page,
 and ``fence_NAME -o metadata``, list the others). It exits with 0 if the action has succeeded. The action ``status``
@@ -13,6 +13,9 @@ parameters are checked before every use of a device, because the settings may be
 A node's devices are arranged in *levels*. The devices of a level are used together, as for a node with two power
 supplies: all are switched off first, then the status of each is queried. The levels are tried in order until every
 device of one level reports off; the levels share the remaining time in proportion to their agents' timeouts.
+
+A power-on may overlap with a newer power-off. So both the power-on and those queries go through the outlets of a level
+one at a time, in the same order: see :mod:`hacore.core.protocol.tables.power_table`.
 
 :mod:`hacore.core.evidence.reset` decides whether the answers show that the node is off.
 """
@@ -41,6 +44,7 @@ from hacore.core.evidence.reset import (
     Device,
     DeviceSettings,
     Levels,
+    PowerFinding,
     explain_doubtful_switch,
     explain_remaining_power,
     find_power_off_limit_s,
@@ -232,10 +236,10 @@ class Outlet(Struct, frozen=True):
     """The values that no error may repeat."""
 
 
-def power_off(levels: Levels, until_s: float, were_on: Sequence[DeviceSettings] = ()) -> str:
+def power_off(levels: Levels, until_s: float, were_on: Sequence[DeviceSettings] = ()) -> PowerFinding:
     """Switch a node off. Returns once all devices of one level have reported off, after they were switched off.
 
-    ``were_on``: the devices that reported on when the node was last alive. The result is a clause for the history.
+    ``were_on``: the devices that reported on when the node was last alive.
 
     Raises :class:`PowerError`, with the reason for each level, no later than ``until_s``. The power may be off or on
     then.
@@ -244,25 +248,37 @@ def power_off(levels: Levels, until_s: float, were_on: Sequence[DeviceSettings] 
     for index, devices in enumerate(levels):
         share = find_power_off_limit_s([devices]) / find_power_off_limit_s(levels[index:])
         try:
-            outcome = _switch_off(devices, now_s() + share * (until_s - now_s()), were_on)
+            was_off = _switch_off(devices, now_s() + share * (until_s - now_s()), were_on)
         except PowerError as problem:
             reasons.append(f"level {index + 1}: {problem}")
         else:
             agents = " and ".join(device["agent"] for device in devices)
-            return f"{agents} (level {index + 1}) {outcome}"
+            if was_off:
+                return PowerFinding(f"{agents} (level {index + 1}) found it off", 0)
+            return PowerFinding(f"{agents} (level {index + 1}) switched it off", index + 1)
     raise PowerError("; ".join(reasons))
 
 
-def _switch_off(devices: Sequence[DeviceSettings], until_s: float, were_on: Sequence[DeviceSettings]) -> str:
+def _switch_off(devices: Sequence[DeviceSettings], until_s: float, were_on: Sequence[DeviceSettings]) -> bool:
+    """Switch one level off, and return whether it was off already. Raises :class:`PowerError`."""
     found = map_in_parallel(lambda device: _find_outlets(device, until_s), devices)
     described = [
         (Device(device["agent"], is_explicit(device) and device in were_on), outlets)
         for device, outlets in zip(devices, found, strict=True)
     ]
     were_off = map_in_parallel(lambda pair: _cut_power(*pair, until_s), described)
-    if doubt := explain_remaining_power(map_in_parallel(lambda outlets: _read_state(outlets, until_s), found)):
+    if doubt := explain_remaining_power([_read_state(outlets, until_s) for outlets in found]):
         raise PowerError(doubt)
-    return "found it off" if all(were_off) else "switched it off"
+    return all(were_off)
+
+
+def power_on(devices: Sequence[DeviceSettings], until_s: float) -> None:
+    """Switch on the outlets of one level, each after the previous one has reported on. Raises :class:`PowerError`."""
+    outlets = [outlet for device in devices for outlet in _find_outlets(device, until_s)]
+    for outlet in outlets:
+        run_action(outlet, "on", until_s)
+        if _run_status(outlet, until_s) != "on":
+            raise PowerError(f"{outlet.agent} has switched on, but the status is off")
 
 
 def query_status(device: DeviceSettings, until_s: float) -> str:

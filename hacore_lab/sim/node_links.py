@@ -17,10 +17,13 @@ from hacore.core.protocol.properties import ONE_LOCK_OWNER
 from hacore.core.protocol.requests import (
     JSON,
     AskPeers,
+    CollectPowerOnOutcomes,
     CollectPowerOutcomes,
     Committed,
     LeaseMessage,
     PowerOff,
+    PowerOn,
+    PowerOnOutcome,
     PowerOutcome,
     SendAgreement,
 )
@@ -46,6 +49,8 @@ class FenceDevices(Struct):
 
     sim: SimulatorControl
     behaviours: Sequence[str] = DEVICE_BEHAVIOURS
+    power_on_behaviours: Sequence[str] = ()
+    """Those for a power-on, if they are others."""
     device: Device = Device("fence_sim", is_off_credible=True)
 
     def power_off(self, process: SimProcess, request: PowerOff) -> Task:
@@ -53,6 +58,7 @@ class FenceDevices(Struct):
         node = sim.nodes[request.target]
         behaviour = sim.rng.choice(self.behaviours)
         sim.log(process, f"powers off {node.name}, revision {request.revision}; the device's behaviour: {behaviour}")
+        was_on = node.is_on
         if behaviour == "fails":
             reason = "the device failed"
             yield sim.rng.uniform(0, MAX_STATUS_S)
@@ -60,14 +66,16 @@ class FenceDevices(Struct):
             reason = "no answer in time"
             yield max(0.0, request.until_s - sim.read_clock(process.node))
         else:
-            doubt = explain_doubtful_switch(self.device, was_off=not node.powered)
+            doubt = explain_doubtful_switch(self.device, was_off=not was_on)
             switch_s = sim.rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
+            sim.checker.on_power_cut(node, was_on=was_on)
             sim.schedule(switch_s, self._switch_off, node)
             yield switch_s + sim.rng.uniform(0, MAX_STATUS_S)
-            reason = doubt or explain_remaining_power(["on" if node.powered else "off"])
+            reason = doubt or explain_remaining_power(["on" if node.is_on else "off"])
             yield sim.rng.uniform(0, MAX_STATUS_S)
         if process.alive:
-            process.power_outcomes.append(PowerOutcome(node.name, request.revision, not reason, reason))
+            level = 1 if was_on and not reason else 0
+            process.power_outcomes.append(PowerOutcome(node.name, request.revision, not reason, reason, level))
             sim.wake(process)
 
     def collect_outcomes(self, process: SimProcess, _: CollectPowerOutcomes) -> object:
@@ -75,8 +83,33 @@ class FenceDevices(Struct):
         process.power_outcomes = []
         return ended
 
+    def power_on(self, process: SimProcess, request: PowerOn) -> Task:
+        sim = self.sim
+        node = sim.nodes[request.target]
+        behaviour = sim.rng.choice(self.power_on_behaviours or self.behaviours)
+        sim.log(process, f"powers on {node.name}; the device's behaviour: {behaviour}")
+        sim.checker.on_power_on(node)
+        if behaviour == "fails":
+            reason = "the device failed"
+            yield sim.rng.uniform(0, MAX_STATUS_S)
+        elif behaviour == "hangs":
+            reason = "no answer in time"
+            yield max(0.0, request.until_s - sim.read_clock(process.node))
+        else:
+            yield sim.rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
+            sim.switch_on(node.name)
+            reason = ""
+        if process.alive:
+            process.power_on_outcomes.append(PowerOnOutcome(node.name, reason))
+            sim.wake(process)
+
+    def collect_power_ons(self, process: SimProcess, _: CollectPowerOnOutcomes) -> object:
+        ended = tuple(process.power_on_outcomes)
+        process.power_on_outcomes = []
+        return ended
+
     def _switch_off(self, node: Node) -> None:
-        if node.powered:
+        if node.is_on:
             self.sim.power_off(node.name, "fencing device")
             self.sim.power_on_later(node.name)
 

@@ -19,6 +19,7 @@ from hacore.core.protocol.requests import (
     Facility,
     Message,
     Outcome,
+    PowerOnOutcome,
     PowerOutcome,
     Request,
     RequestGenerator,
@@ -122,6 +123,7 @@ class SimProcess(Struct, eq=False):
     """Continues a worker that waits for the tasks of its parts."""
     power_outcomes: list[PowerOutcome] = []
     """Outcomes of a CRM's power-offs that it has not yet collected."""
+    power_on_outcomes: list[PowerOnOutcome] = []
     check_results: dict[str, tuple[str, str]] = {}
     """Results of an LRM's node checks that it has not yet collected."""
     prerequisites: object = None
@@ -257,6 +259,11 @@ class Node(Struct, eq=False):
     def has_remains(self, sid: str) -> bool:
         """Whether something of the service runs here that its own probe does not find."""
         return sid in self.survivors or sid in self.side_effects.present.values()
+
+    @property
+    def is_on(self) -> bool:
+        """Whether its fence device reports on."""
+        return self.powered
 
     @property
     def boot_id(self) -> str:

@@ -55,6 +55,12 @@ class SimulatorControl(SimulatorCore, ABC):
         if self.max_off_time_s:
             self.schedule(self.rng.uniform(0, self.max_off_time_s), self.boot, name)
 
+    def switch_on(self, name: str) -> None:
+        """Give the node power, as a fence device does."""
+        if not self.nodes[name].is_on:
+            self.log(name, "on: fencing device")
+            self.reboot(name)
+
     def proceed(self, process: SimProcess, step: Callable[[*Args], None], *args: *Args) -> None:
         """Take the next step of a process, immediately or when it is resumed."""
         root = process.root

@@ -30,6 +30,7 @@ from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.properties import (
     ACK_ONCE,
     ACTIONS_GUARDED,
+    CALM,
     CONVERGES,
     FENCE_BEFORE_RECOVER,
     NO_LATE_WRITE,
@@ -51,6 +52,8 @@ from hacore_lab.sim.simulator_core import SimulatorCore
 
 RESET_GRACE_S = 30.0
 """A reset may be the result of a fault that ended up to this time before."""
+MIN_POWER_ON_INTERVAL_S = 86_400.0 - 600.0
+"""A day, less the time for which a master may be paused between its decision and its request."""
 
 
 class ViolationError(AssertionError, HacoreError):
@@ -81,11 +84,28 @@ class SafetyChecker:
         self._masters: dict[int, SimProcess] = {}
         self._outcomes = defaultdict[SimProcess, dict[str, str]](dict)
         """By LRM and request id."""
+        self._cut_nodes = set[str]()
+        """Those that had power when a device was asked to cut it, since their last power-on."""
+        self._powered_on_s: dict[str, float] = {}
 
     def fail(self, broken: PropertyDeclaration, text: str) -> None:
         if broken not in self.disabled_properties:
             self.sim.log("", f"VIOLATION {broken.name}: {text}")
             raise ViolationError(broken, f"{text} (at {self.sim.now:.3f} s, seed {self.sim.seed})")
+
+    def on_power_cut(self, node: Node, *, was_on: bool) -> None:
+        if was_on:
+            self._cut_nodes.add(node.name)
+
+    def on_power_on(self, node: Node) -> None:
+        """Check that a master may ask the node's device for a power-on."""
+        last_s = self._powered_on_s.get(node.name)
+        if node.name not in self._cut_nodes:
+            self.fail(CALM, f"{node.name} is switched on, although hacore has not switched it off")
+        if last_s is not None and self.sim.now - last_s < MIN_POWER_ON_INTERVAL_S:
+            self.fail(CALM, f"{node.name} is switched on twice within a day")
+        self._cut_nodes.discard(node.name)
+        self._powered_on_s[node.name] = self.sim.now
 
     def read_records(self) -> Mapping[str, Any]:
         services: Mapping[str, Any] = self.sim.store.get(STATUS).get("services", {})
@@ -175,8 +195,9 @@ class SafetyChecker:
                 self.fail(ONE_MASTER, f"token {written['token']} is taken by two processes")
 
     def on_writes_lost(self) -> None:
-        """Allow the tokens of the lost writes to be taken again."""
+        """Allow the tokens of the lost writes to be taken again, and the lost power-ons to be repeated."""
         self._masters.clear()
+        self._powered_on_s.clear()
 
     def on_worker_spawned(self, lrm: SimProcess, job: Job) -> None:
         state = self.read_records().get(job.sid, {}).get("state")

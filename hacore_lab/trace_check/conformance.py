@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatch
 from typing import Any
 
+from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.documents.progress import mark_key, progress_key
 from hacore.core.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.core.documents.validation import valid_value
@@ -147,9 +148,10 @@ def _may_write(action: str, line: Line) -> bool:
     if action == "HEARTBEAT":
         own = {f"presence/{node}", f"copies/{node}", f"checks/{node}", f"hangs/{node}", expiry_key(node)}
         others = writes.keys() - own - heartbeat_keys
-        # The master reports the stalls of all nodes.
-        are_stalls = all(fnmatch(key, "defects/*") or fnmatch(key, mark_key("*")) for key in others)
-        return are_stalls and heartbeat_key(node) in writes
+        # A CRM also reports the stalls and the power cuts of other nodes.
+        patterns = ("defects/*", mark_key("*"), power_cut_key("*"))
+        are_reports = all(any(fnmatch(key, pattern) for pattern in patterns) for key in others)
+        return are_reports and heartbeat_key(node) in writes
     if action == "WRITE_CHANGES":
         return all(
             key.startswith(LOCK_PREFIX) and writes[key]["owner"] == "" for key in writes.keys() - MASTER_DOCUMENTS

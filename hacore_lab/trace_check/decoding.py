@@ -18,6 +18,7 @@ from hacore.core.protocol.requests import (
     Notice,
     Observation,
     Outcome,
+    PowerOnOutcome,
     PowerOutcome,
     Refused,
     ServiceFacts,
@@ -48,6 +49,7 @@ def as_recorded(value: object) -> Any:
 _ANSWER_TYPES: dict[str, Any] = {
     "CollectAgreements": tuple[LeaseMessage, ...],
     "CollectLeaseRequests": tuple[LeaseMessage, ...],
+    "CollectPowerOnOutcomes": tuple[PowerOnOutcome, ...],
     "CollectPowerOutcomes": tuple[PowerOutcome, ...],
     "DescribeServices": dict[str, ServiceFacts],
     "FindResetReasons": tuple[str, ...],

@@ -11,7 +11,17 @@ from model_check.checks.proof import summarise_proof
 from model_check.checks.safety import explore_model
 from model_check.language.expr import Expr
 from model_check.language.model import Context, Model
-from model_check.models import job_gate, multiplexer, parts, pmxcfs, pmxcfs_processes, replica, second_copy, takeover
+from model_check.models import (
+    job_gate,
+    multiplexer,
+    outlets,
+    parts,
+    pmxcfs,
+    pmxcfs_processes,
+    replica,
+    second_copy,
+    takeover,
+)
 from model_check.proof.induction import Prover
 from model_check.report.outcome import Check, Figure
 
@@ -91,7 +101,13 @@ TAKEOVER_MODEL = SeparateModel(
     takeover.auxiliary_invariants,
     "any number of takeovers and returns",
 )
-TABLE_MODELS = (WATCHDOG_MODEL, GATE_MODEL, PART_MODEL, COPY_MODEL, REPLICA_MODEL, TAKEOVER_MODEL)
+OUTLET_MODEL = SeparateModel(
+    "outlets",
+    lambda _: outlets.build_outlet_model(),
+    "A verified power-off has ended the machine, although a power-on arrives late and other nodes switch it off, too",
+    {"outlets": outlets.OUTLET.size},
+)
+TABLE_MODELS = (WATCHDOG_MODEL, GATE_MODEL, PART_MODEL, COPY_MODEL, REPLICA_MODEL, TAKEOVER_MODEL, OUTLET_MODEL)
 
 _PMXCFS_SIZE: dict[str, Figure] = {"clients": pmxcfs.CLIENT.size, "writes": pmxcfs.HEAD.size - 1}
 PMXCFS_MODEL = SeparateModel(

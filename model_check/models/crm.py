@@ -3,6 +3,9 @@
 The manager lock needs no timing: any CRM may take it at any moment, because the fencing token alone makes the store
 reject the writes of a deposed master. A decision that a master has not written yet is its plan
 (:mod:`model_check.models.master_plans`).
+
+A node that is off may boot at any moment, even right after it was verified to be off. That includes each power-on,
+however late, so ``POWER_ON`` needs no effect. :mod:`model_check.models.outlets` checks that it cannot falsify an "off".
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from model_check.language.model import ActionBody
 from model_check.models import fault_episodes, leases
 from model_check.models.fields import Cluster
 from model_check.models.master_plans import invalidate_late_release, list_decisions, list_planned_rows, write_plan
-from model_check.models.rows import UNKNOWN, TableSemantics, assign, unknown_if
+from model_check.models.rows import UNKNOWN, TableSemantics, assign, do_nothing, unknown_if
 
 UNTRACKED_FACTS = (
     protocol.ELIGIBLE,
@@ -42,6 +45,7 @@ def build_semantics(c: Cluster, plans: Mapping[str, TableSemantics]) -> TableSem
             protocol.RETIRE_DUE: unknown_if(c.has("master_idle")),
             protocol.POWERED_OFF: unknown_if(c.has("power_fencing")),
             protocol.POWER_OFF_DUE: unknown_if(c.has("power_fencing")),
+            protocol.POWER_ON_DUE: unknown_if(c.has("power_fencing")),
             protocol.LOCK_EXPIRED: fault_episodes.manager_lock_available(c, m),
             protocol.LEASE_REQUESTED: ~c.requester[m].is_none(),
             GRANTED: c.granted[m],
@@ -66,6 +70,7 @@ def build_semantics(c: Cluster, plans: Mapping[str, TableSemantics]) -> TableSem
             protocol.WRITE_CHANGES: dict(_list_write_outcomes(c, plans)),
             protocol.AGREE: leases.agree,
             protocol.POWER_OFF: _power_off,
+            protocol.POWER_ON: do_nothing,
             protocol.TAKE_AGENT_LOCK: {
                 "": _take_agent_lock,
                 "(unanswered)": partial(_take_agent_lock, is_answered=False),

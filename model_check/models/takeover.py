@@ -2,7 +2,8 @@
 
 The model has no time, and no step is bound to happen. So a daemon may pause anywhere, and may suspect a healthy peer. A
 cut link is a run without steps that need both members, a dead device one in which each power-off fails, and a late
-power-off command is a loss of power. The model follows one write, which may be any. It assumes this of etcd:
+power-off command is a loss of power. A power-on is a boot, which may follow any power-off at once, however long ago it
+was requested. The model follows one write, which may be any. It assumes this of etcd:
 
 1. A call is confirmed only with all members that vote, and not by a learner.
 2. After a barrier, each member that votes has marked all earlier entries as committed, on its disk.

@@ -100,6 +100,7 @@ CONSEQUENCES = {
         "node, so the service can run twice."
     ),
     properties.NO_LATE_WRITE.name: "The pending write can overwrite data that the service has synced on its next node.",
+    properties.TRUE_POWER_OFF.name: "The machine has kept running, so the recovery of its services runs them twice.",
     properties.ONE_JOB_PER_SERVICE.name: "A start can overtake a stop, so a service that counts as stopped can run.",
     properties.NO_EARLY_START.name: "The service starts without what it needs, or fails repeatedly without a pause.",
     properties.ONE_MASTER.name: "Two masters can overwrite each other's decisions, and start a service on two nodes.",

@@ -25,6 +25,7 @@ from hacore.core.protocol.tables import GRANTED, HEARTBEAT, node_table
 from hacore.core.protocol.tables import crm_table as protocol
 from hacore_lab.sim.node_state import SimProcess
 from model_check.language.model import Action
+from model_check.models.fields import PLANNED_TABLES
 from model_check.models.master_plans import changes_record, relies_on_lock
 from tests.conformance.documents import Documents, is_listed
 from tests.conformance.formulas import Binding, Index, State, Values, place
@@ -183,6 +184,8 @@ class CrmMonitor(Monitor):
         find = CompiledTable.find
 
         def record(compiled: CompiledTable[Any], state: str, case: Any) -> Match:
+            if compiled.table.name not in PLANNED_TABLES:
+                return find(compiled, state, case)
             requests = _map_requests(getattr(case, "round_state", case))
             steps.append(RecordStep(compiled.table.name, find(compiled, state, case), case, requests))
             return steps[-1].match

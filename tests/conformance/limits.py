@@ -62,6 +62,7 @@ OPEN_FACTS = {
         service.LIVE_MIGRATABLE service.FENCE_IF_STUCK service.CONFIGURED_ELSEWHERE service.CHANGE_HELD_BACK
         service.STOP_CHOSEN service.SERVICES_MAY_HAVE_MOVED node.MEMBER disarm.DISARM_COMMAND disarm.ARM_COMMAND
         worker.ASSIGNED_HERE""",
+    "A node may boot at any time, with or without a power-on.": "crm.POWER_ON_DUE",
     "Placement may choose any online node.": "service.BETTER_NODE_FOUND service.NODE_FOUND service.LACKS_ROOM",
     "The model has no defects, and no locks on services.": """
         lrm.WATCHDOG_DEFECT worker.BROKEN worker.BUSY worker.OPERATION_RUNS worker.URGENT worker.RECOVERED

@@ -48,6 +48,10 @@ TWO_STORES = on(1, HOLD, DECIDE, FORCE, "machine_loses_power") + on(0, BOOT, REC
 """Node 1 has taken over and failed. Then an operator has recovered node 0, which had old data."""
 RUNS = {
     "both try at once": on(1, HOLD) + TAKEN_OVER,
+    "late power-on boots the loser before the decision": (
+        on(0, HOLD, "held.continue") + on(1, BOOT, "watching.maybe_old") + on(0, "switched.continue")
+    ),
+    "loser is switched on behind a cut link": TAKEN_OVER + on(1, BOOT, "watching.maybe_old"),
     "boots alone with old data": (
         TAKEN_OVER + on(0, "machine_loses_power") + on(1, BOOT, "watching.maybe_old") + on(0, "machine_boots")
     ),
@@ -123,6 +127,14 @@ WEAKENED = {
     "failed power-off is ignored": (weaken("switched.continue", guard=ALWAYS), ONE_STORE),
     "failed confirmation is ignored": (weaken("confirmed.continue", guard=ALWAYS), FORCED_IN_PRIVATE),
 }
+
+
+def test_late_power_on_makes_the_loser_current_only_if_the_member_is_held_too_late(ground: GroundModel) -> None:
+    too_late, _ = WEAKENED["power-off before the hold"]
+    returns = on(1, BOOT, NOTE)
+    run_script(GroundModel(build_takeover_model(too_late)), HEALTHY + on(0, HOLD) + returns + on(0, DECIDE, FORCE))
+    with pytest.raises(LookupError):
+        run_script(ground, HEALTHY + on(0, HOLD, "held.continue") + returns)
 
 
 @pytest.mark.slow

@@ -55,8 +55,12 @@ NOT_MODELLED = {
     "STOP_MEMBERS",  # the earlier members keep running, and a group runs if any member does
     "END_UPKEEP",  # in the model, the upkeep may be left out at any time
     "LIST_PEERS",  # in the model, each lock request may list any nodes
+    # In the model, a node may boot at any time, whatever the power table decides.
+    *("NEW_CUT", "RETURNED", "OPERATOR_FENCES", "BEING_FENCED", "CUT_COMMANDED", "LEFT_BEHIND", "POWER_ON_WANTED"),
+    *("DEVICES_KNOWN", "SWITCHED_ON_TODAY", "OTHER_STARTER", "CLUSTER_HALTED", "FAILOVER_DONE"),
+    *("NOTE_SEEN", "WITHHOLD", "RECORD_POWER_ON"),
 }
-"""Actions without an effect on the model's state."""
+"""Actions without an effect on the model's state, and facts on which only such actions depend."""
 
 
 def test_all_other_names_have_a_model() -> None:

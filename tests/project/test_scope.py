@@ -19,7 +19,7 @@ SCOPE = {
     "commands": 60,
     "options": 327,
     "settings of a service": 13,
-    "settings of the cluster, with its timing": 18,
+    "settings of the cluster, with its timing": 19,
     "codes": 118,
     "methods that a driver must have": 6,
     "methods of all drivers": 25,

@@ -57,6 +57,7 @@ UNREACHABLE_ROWS = {
         "crm.master.fence_powered_off",
         "crm.master.choose_power_off",
         "crm.master.power_off",
+        "crm.master.power_on",
         "crm.master.take_powered_off_lock",
         "service.freeze.node_off",
     ),

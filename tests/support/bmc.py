@@ -23,6 +23,8 @@ class PowerSwitch:
 
     turn_off: Callable[[], object]
     is_on: Callable[[], bool]
+    turn_on: Callable[[], object] | None = None
+    """Without it, the controller refuses a power-on."""
     port: int = 0
     commands: list[str] = field(default_factory=list)
     queries: int = 0
@@ -88,6 +90,12 @@ def serve_bmcs(*switches: PowerSwitch) -> Iterator[None]:
         def power_off(self) -> None:
             self.switch.commands.append("off")
             self.switch.turn_off()
+
+        def power_on(self) -> None:
+            if self.switch.turn_on is None:
+                raise NotImplementedError  # pyghmi answers with an error
+            self.switch.commands.append("on")
+            self.switch.turn_on()
 
     made: list[Any] = [Controller(switch) for switch in switches]
     over = threading.Event()

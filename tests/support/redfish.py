@@ -34,7 +34,9 @@ def serve_redfish(switches: Mapping[str, PowerSwitch], address: str, directory: 
             self.wfile.write(json.dumps({"PowerState": state, "Actions": actions}).encode())
 
         def do_POST(self) -> None:
-            assert json.loads(self.rfile.read(int(self.headers["Content-Length"]))) == {"ResetType": "ForceOff"}
+            if json.loads(self.rfile.read(int(self.headers["Content-Length"]))) != {"ResetType": "ForceOff"}:
+                self.send_error(HTTPStatus.NOT_IMPLEMENTED)  # the tests switch their machines on themselves
+                return
             self.find_switch().commands.append("off")
             timers.append(timer := threading.Timer(lag_s, self.find_switch().turn_off))
             timer.start()

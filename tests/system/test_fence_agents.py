@@ -14,7 +14,7 @@ import pytest
 from hacore.admin.machine.fence_devices import find_agents
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, is_alive, read_process
-from hacore.node.fence_agents import REFUSED_AGENTS, PowerError, power_off, query_status, read_metadata
+from hacore.node.fence_agents import REFUSED_AGENTS, PowerError, power_off, power_on, query_status, read_metadata
 from tests.support.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
@@ -23,11 +23,11 @@ from tests.support.repository import ROOT
 from tests.support.waiting import ends_within, wait_for
 
 AGENT_SCRIPT = """
-# Its parameters say what it does: $off and $status are commands.
+# Its parameters say what it does: $off, $on and $status are commands.
 echo "$action $name" >> "$log"
-case $action in off) eval "$off" ;; status) eval "$status" ;; *) exit 1 ;; esac
+case $action in off) eval "$off" ;; on) eval "$on" ;; status) eval "$status" ;; *) exit 1 ;; esac
 """
-AGENT_PARAMETERS = ("off", "status", "log", "name", "password", "plug", "plug_separator", "power_timeout")
+AGENT_PARAMETERS = ("off", "on", "status", "log", "name", "password", "plug", "plug_separator", "power_timeout")
 STATUS_OFF, STATUS_ON = "echo Status: OFF; exit 2", "echo Status: ON; exit 0"
 HANG_SCRIPT = 'sleep 1000 & echo $! > "$log.child"; wait'
 OUTLET_ON, OUTLET_OFF = "1", "2"
@@ -82,7 +82,7 @@ def is_running(pid: int) -> bool:
 
 
 def switch_off(*levels: list[dict[str, Any]], within_s: float = MAX_WAIT_S) -> str:
-    return power_off([*levels], now_s() + within_s)
+    return power_off([*levels], now_s() + within_s).text
 
 
 def read_power(switch: dict[str, Any]) -> str:
@@ -98,6 +98,24 @@ def power_off_error(*levels: list[dict[str, Any]], **options: float) -> str:
 def test_status_off_after_power_off_is_evidence(log: Path) -> None:
     switch_off([device(log)])
     assert logged_calls(log) == ["off a", "status a"]
+
+
+def test_outlets_are_queried_one_after_the_other(log: Path) -> None:
+    slow = device(log, status=f'sleep 0.3; echo answered >> "$log"; {STATUS_OFF}')
+    switch_off([slow, device(log, name="b")])
+    assert logged_calls(log)[2:] == ["status a", "answered", "status b"]
+
+
+def test_outlets_are_switched_on_one_after_the_other(log: Path) -> None:
+    power_on([device(log, status=STATUS_ON, on="exit 0", name=name) for name in "ab"], now_s() + MAX_WAIT_S)
+    assert logged_calls(log) == ["on a", "status a", "on b", "status b"]
+
+
+@pytest.mark.parametrize(("on", "because"), [("exit 1", "on exited with 1"), ("exit 0", "the status is off")])
+def test_power_on_ends_at_an_outlet_whose_command_may_still_arrive(log: Path, on: str, because: str) -> None:
+    with pytest.raises(PowerError, match=because):
+        power_on([device(log, on=on), device(log, on="exit 0", name="b")], now_s() + MAX_WAIT_S)
+    assert "on b" not in logged_calls(log)
 
 
 @pytest.mark.parametrize(
@@ -307,7 +325,7 @@ def test_guest_is_off_only_if_libvirt_states_that_it_has_ended(
     ssh = str(tmp_path / "ssh")
     guest = real_device("fence_virsh", ip="192.0.2.1", username="root", identity_file=ssh, ssh_path=ssh, port="guest")
     if outcome:
-        assert power_off([[guest]], now_s() + MAX_WAIT_S, [guest]) == f"fence_virsh (level 1) {outcome}"
+        assert power_off([[guest]], now_s() + MAX_WAIT_S, [guest]).text == f"fence_virsh (level 1) {outcome}"
     else:
         with pytest.raises(PowerError, match="libvirt does not state that guest was shut down"):
             power_off([[guest]], now_s() + MAX_WAIT_S, [guest])

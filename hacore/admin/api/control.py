@@ -36,7 +36,7 @@ from hacore.core.documents.instructions import (
     ResumeNode,
     list_instructions,
 )
-from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
+from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, settings_of, status_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.manager import commands
@@ -278,7 +278,8 @@ class Controller(StoreConnection):
         """Fence a node that seems to run; done when its services are recovered. Raises RefusedError if paused."""
         outcome = f"{node} is fenced, and its services have left it."
         before = self._check_fenceable(node)
-        is_needed = before.manager.nodes.get(node) != "fence"
+        # For a node that is marked already, the command only keeps its devices from switching it on again.
+        is_needed = before.manager.nodes.get(node) != "fence" or node in settings_of(before.snapshot).fencing
         return self._queue_moves(before, FenceNode(node), partial(goals.fence_node, node), outcome, is_needed=is_needed)
 
     def confirm_off(self, node: str) -> Operation:
@@ -290,7 +291,7 @@ class Controller(StoreConnection):
         revision = before.snapshot[agent_lock_key(node)].revision
         outcome = f"{node} counts as off, so its services can run elsewhere."
         is_needed = any(node in {record.node, record.target} for record in before.manager.services.values())
-        is_needed = is_needed or node in before.manager.left_running
+        is_needed = is_needed or node in before.manager.left_running or before.manager.get_power_state(node) == "off"
         goal = partial(goals.release_services, node)
         return self._queue(ConfirmOff(node, revision), goal, outcome=outcome, is_needed=is_needed)
 

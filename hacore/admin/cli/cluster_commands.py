@@ -179,7 +179,7 @@ def device(
 
     Fence devices are optional, except in a pair. Without one, the services of a lost node are recovered once its
     watchdog must have reset it. With one, they are recovered as soon as the device reports that it has switched the
-    node off. The node then stays off until you power it on.
+    node off. With the setting power_on, hacore switches it on again after the failover, at most once per day.
 
     AGENT is from the package fence-agents, which every node needs. It must be able to cut a node's power and to report
     that. Its manual page lists its parameters, which are checked before anything is stored. Pass passwords with

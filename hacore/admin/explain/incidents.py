@@ -45,7 +45,15 @@ EMIT_DELAY_S = 0.5
 """How far apart the times of two records of the same moment may be."""
 START_DELAY_S = 10.0
 """How long after the first heartbeat of a node's LRM its CRM may record the start."""
-FENCING_EVENTS = ("fencing_requested", "powered_off", "power_off_failed", "store_unavailable", *OUTAGE_EVENTS)
+FENCING_EVENTS = (
+    "fencing_requested",
+    "power_cut",
+    "powered_off",
+    "power_off_failed",
+    "store_unavailable",
+    *OUTAGE_EVENTS,
+)
+POWER_ON_EVENTS = ("power_on_withheld", "power_on_asked", "powered_on", "power_on_failed")
 EXIT_EVENTS = ("service_exited", "service_crash_looping")
 RESTART_EVENTS = (*EXIT_EVENTS, "member_failed", "operation_failed", "service_state", "changed")
 
@@ -80,12 +88,31 @@ def explain_node_past(history: ClusterHistory, node: str, is_marked: bool, now_s
     signs = history.find(node, "node_started", "lock_renewed")
     latest = explain_fencing(history, node, is_marked, now_s)
     if is_marked:
-        return latest
+        return latest and _add_power(history, node, latest)
     for other in filter(None, (_explain_outage(history, node, now_s), _explain_absence(history, node, now_s))):
         begin_s = latest.at_s if latest else -inf
         if other.at_s > begin_s + INCIDENT_S or any(begin_s < sign.at_s < other.at_s for sign in signs):
             latest = other
-    return latest
+    return latest and _add_power(history, node, latest)
+
+
+def _add_power(history: ClusterHistory, node: str, incident: Incident) -> Incident:
+    """Add who has cut the machine's power during the incident or since, and who has switched it on, or why not."""
+    # What was recorded before the node's last start has ended an earlier incident.
+    starts_s = [entry.at_s for entry in history.find(node, "node_started") if entry.at_s < incident.at_s]
+    begin_s = max([incident.at_s - INCIDENT_S, *starts_s])
+    found = history.find(node, "power_cut", "powered_off", TAKEOVER_EVENT, *POWER_ON_EVENTS)
+    entries = [entry for entry in found if entry.at_s >= begin_s]
+    cuts = [entry for entry in entries if entry.event == "power_cut" or entry.about.get("was_off") == "False"]
+    power_ons = [entry for entry in entries if entry.event in POWER_ON_EVENTS]
+    if cuts:
+        texts = [describe_entry(history, entry) for entry in (replace(cuts[-1], event="power_cut"), *power_ons[-1:])]
+    elif any(entry.about.get("was_off") == "True" for entry in entries):
+        texts = ["it was off already, so hacore did not switch it on"]
+    else:
+        return incident
+    steps = [*incident.steps, *describe_course(history, power_ons)]
+    return replace(incident, text=(incident.text + _join_sentences(texts, node)).lstrip(), steps=steps)
 
 
 def _explain_absence(history: ClusterHistory, node: str, now_s: float) -> Incident | None:
@@ -229,9 +256,11 @@ def _describe_fate(history: ClusterHistory, mark: Entry) -> list[str]:
     """Return the sentences that the node's own entries add: how its services ended, and whether it has booted."""
     if reset := _find_reset(history, mark):
         return _describe_reset(history, reset)
-    texts = [describe_entry(history, entry) for entry in _list_own_events(history, mark) if entry.event in KILL_EVENTS]
+    own_events = _list_own_events(history, mark)
+    texts = [describe_entry(history, entry) for entry in own_events if entry.event in KILL_EVENTS]
+    was_cut = any(entry.event == "power_cut" for entry in own_events)
     back = _find_return(history, mark)
-    if mark.boot and back and back.boot not in {"", mark.boot}:
+    if mark.boot and back and back.boot not in {"", mark.boot} and not was_cut:
         texts.append(
             "the whole machine went down, as in a power loss: it has booted since, and has no record of a reset"
         )

@@ -26,11 +26,13 @@ from hacore.core.documents.node_reports import (
     describe_hang,
     hangs_of,
 )
+from hacore.core.documents.power_cuts import power_cut_key, power_cut_of
 from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.schema import (
     PAIR_KEY,
     dump,
     format_memory,
+    is_from_this_boot,
     join_names,
     settings_of,
     update_of,
@@ -63,7 +65,7 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
         if has_departed(view.snapshot, name) and not is_switched_off(view.snapshot, name):
             cause = "it has shut down in order"
             remedy = "wait for its reboot, switch it on, or run `systemctl start hacore` there"
-        yield WarningCode.NODE_OFFLINE(name, f"{name} is offline", remedy, cause)
+        yield _describe_power_cut(view, name) or WarningCode.NODE_OFFLINE(name, f"{name} is offline", remedy, cause)
     elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
         advice = join_remedies("fix any stop that fails", view.advise_fencing(name, "if the shutdown does not end"))
         yield WarningCode.NODE_SHUTTING_DOWN(
@@ -88,6 +90,26 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
             yield WarningCode.NODE_CHECK_FAILING(
                 name, check.problem, "fix what the check tests; `hacore export` shows it"
             )
+
+
+def _describe_power_cut(view: ClusterView, name: str) -> Condition | None:
+    """Return the condition of an offline node whose power hacore has cut; None if it is offline for another reason."""
+    record = view.manager.power.get(name)
+    if not record or record.state not in {"off", "kept_off", "switched_on"}:
+        return None
+    problem = f"{name} is offline"
+    cut = power_cut_of(view.snapshot, name)
+    if not cut or not is_from_this_boot(view.snapshot, power_cut_key(name), name):
+        return None
+    cause = f"hacore on {cut.by} has cut its power"
+    if record.state == "switched_on":
+        cause += f", and hacore on {record.switched_on_by} has asked its fence devices to switch it on again"
+        remedy = "if it does not return, check its power and its network"
+        return WarningCode.NODE_OFFLINE(name, problem, remedy, cause)
+    if not record.reason:
+        return WarningCode.NODE_OFFLINE(name, problem, cause=cause, outlook="it is switched on after the failover")
+    cause += f", and does not switch it on, because {record.reason}"
+    return WarningCode.NODE_OFFLINE(name, problem, "find out what is wrong with it, and then switch it on", cause)
 
 
 def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Conditions:

@@ -24,6 +24,7 @@ from hacore.admin.explain.vocabulary import REQUEST_WORDS, STORED_SERVICE_WORDS,
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNMONITORED, UNOBSERVED, is_ready
 from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.documents.node_reports import (
+    COPY_WARNING_S,
     HANGS_REPORT,
     describe_defects,
     read_stable_names,
@@ -37,8 +38,6 @@ from hacore.core.manager.start_order import STOPPING_STATES, describe_requiremen
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import NO_HOLDS, HoldState
 
-COPY_WARNING_S = 86400.0
-"""For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
 STABLE_NAMES = "a name in /dev/disk/by-id or /dev/disk/by-uuid, or that of the DRBD, LVM or multipath device"
 
 

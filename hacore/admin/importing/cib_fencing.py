@@ -144,7 +144,7 @@ def _translate_device(cib: Cib, primitive: Primitive, users: list[str]) -> dict[
     by_node = {node: parameters if is_fixed else {**parameters, argument: plug} for node, plug in targets.items()}
     for values in by_node.values():
         _check_parameters(agent, values)
-    text = "a fenced node stays off, and the device is no resource; test it with `hacore node device NODE`"
+    text = "the device is no resource; test it with `hacore node device NODE`"
     if left_out := sorted(dropped - {"pcmk_host_list", "pcmk_host_map", "pcmk_host_argument", "pcmk_host_check"}):
         text += f". Left out: {', '.join(left_out)}"
     element.is_judged, tables = True, {}

@@ -37,7 +37,7 @@ INTERNAL_PROPERTIES = (
 )
 DIFFERENT_PROPERTIES = {
     "(stonith|fencing)-enabled": ("true", "fencing cannot be switched off: a lost node is reset by its watchdog"),
-    "(stonith|fencing)-action": ("off poweroff", "a node that a device has fenced stays off"),
+    "(stonith|fencing)-action": ("", "the setting power_on switches a fenced node on again, at most once per day"),
     "(stonith|fencing)-(watchdog-)?timeout|dc-deadtime|cluster-delay|shutdown-escalation": (
         "",
         "hacore has its own; see `hacore cluster timing`",

@@ -7,6 +7,7 @@ from functools import partial
 from math import inf
 from typing import ClassVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.base import Daemon
@@ -14,12 +15,15 @@ from hacore.core.daemons.defects import LrmWatch, StallWatch, Stopwatch
 from hacore.core.daemons.shutdown import Departure
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
+from hacore.core.documents.power_cuts import PowerCut, find_cut_level, power_cut_key, power_cut_of
 from hacore.core.documents.progress import LastRound, progress_key
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import (
     SCHEMA_LEVEL,
     STATUS,
     NodeFailure,
+    PowerRecord,
+    Status,
     dump,
     node_names_of,
     settings_of,
@@ -57,6 +61,7 @@ from hacore.core.protocol.requests import (
     JSON,
     Clock,
     CollectLeaseRequests,
+    CollectPowerOnOutcomes,
     CollectPowerOutcomes,
     Committed,
     CountVotes,
@@ -65,6 +70,7 @@ from hacore.core.protocol.requests import (
     EmitEvent,
     LeaseMessage,
     PowerOff,
+    PowerOn,
     Read,
     RequestGenerator,
     RowDecision,
@@ -73,6 +79,7 @@ from hacore.core.protocol.requests import (
     Sleep,
     Snapshot,
     Unavailable,
+    WallClock,
     ask,
 )
 from hacore.core.protocol.table import Action, Fact, Row, Table
@@ -122,6 +129,9 @@ class FailureTimer:
 
 ABSENCE_TIMEOUT_S = 3600.0
 """A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""
+
+CUT_REPORT_S = 600.0
+"""For how long a CRM tries to record a power cut. Later, an operator may have switched the machine on and off again."""
 
 EXPIRY_DELAY_S = 0.001
 """How long after the expiry of a lock a CRM wakes up, so that rounding does not make it wake too early."""
@@ -225,6 +235,13 @@ class NodeWatch:
         return [now_s + wait_s + EXPIRY_DELAY_S for wait_s in waits_s if wait_s > 0]
 
 
+class UnrecordedCut(Struct, frozen=True):
+    """A power cut that a CRM must still record, and until when it tries that."""
+
+    cut: PowerCut
+    until_s: float
+
+
 class PowerOffs:
     """The power-offs that a CRM has requested.
 
@@ -241,25 +258,45 @@ class PowerOffs:
         """By node: when a power-off that has failed may be requested again."""
         self._pending = 0
         """How many power-offs are still without an outcome, including those that no longer matter."""
+        self._commanded: dict[str, int] = {}
+        """By node: the revision of its lock at the last power-off that an operator has asked for."""
+        self._cuts: dict[str, UnrecordedCut] = {}
+        """By node. In a pair, the store takes the record only after the takeover that follows the power-off."""
 
-    def request(self, node: str, until_s: float, levels: JSON) -> RequestGenerator[None]:
+    def request(self, node: str, until_s: float, levels: JSON, *, is_commanded: bool) -> RequestGenerator[None]:
         self._pending += 1
+        if is_commanded:
+            self._commanded[node] = self.revisions[node]
         yield EmitEvent("power_off_asked", {"node": node})
         yield PowerOff(node, self.revisions[node], until_s, levels)
 
-    def collect_outcomes(self, now_s: float) -> RequestGenerator[None]:
+    def collect_outcomes(self, own_node: str, now_s: float) -> RequestGenerator[None]:
         if not self._pending:
             return
         outcomes = yield from ask(CollectPowerOutcomes())
         for outcome in outcomes:
             self._pending -= 1
+            if outcome.level:  # even if it comes too late to be evidence
+                is_commanded = self._commanded.get(outcome.target) == outcome.revision
+                cut = PowerCut(own_node, round((yield from ask(WallClock())), 1), outcome.level, is_commanded)
+                self._cuts[outcome.target] = UnrecordedCut(cut, now_s + CUT_REPORT_S)
+                yield EmitEvent("power_cut", {"node": outcome.target, "level": outcome.level})
             if outcome.off and self.revisions.get(outcome.target) == outcome.revision:
                 self.verified.add(outcome.target)
-                yield EmitEvent("powered_off", {"node": outcome.target})
+                yield EmitEvent("powered_off", {"node": outcome.target, "was_off": not outcome.level})
             else:
                 self._retries_s[outcome.target] = now_s + self._retry_pause_s
                 reason = outcome.reason or "the answer came too late"
                 yield EmitEvent("power_off_failed", {"node": outcome.target, "reason": reason})
+
+    def report_cuts(self, snapshot: Snapshot, now_s: float) -> dict[str, JSON]:
+        """Return the records of the power cuts that the snapshot lacks."""
+        self._cuts = {
+            node: unrecorded
+            for node, unrecorded in self._cuts.items()
+            if now_s < unrecorded.until_s and power_cut_of(snapshot, node) != unrecorded.cut
+        }
+        return {power_cut_key(node): dump(unrecorded.cut) for node, unrecorded in self._cuts.items()}
 
     def record_confirmation(self, node: str, revision: int) -> None:
         """Treat a node as powered off, because an operator has confirmed that at this revision of its lock."""
@@ -280,6 +317,39 @@ class PowerOffs:
             self.revisions.pop(node, None)
             self._retries_s.pop(node, None)
             self.verified.discard(node)
+
+
+class PowerOns:
+    """The power-ons that a CRM has decided. Only this process requests them, so each is requested at most once."""
+
+    def __init__(self) -> None:
+        self.decided: dict[str, PowerRecord] = {}
+        """By node: its record in a decision that may have been written."""
+        self._pending = 0
+        """How many requests are still without an outcome."""
+
+    def find_due(self, snapshot: Snapshot, status: Status) -> str:
+        """Return a node whose power-on the store has recorded, and that still has its devices; "" if there is none."""
+        recorded = (node for node, record in self.decided.items() if status.power.get(node) == record)
+        return next((node for node in recorded if find_cut_level(snapshot, node)), "")
+
+    def request(self, node: str, snapshot: Snapshot, now_s: float) -> RequestGenerator[None]:
+        del self.decided[node]
+        self._pending += 1
+        levels = dump(settings_of(snapshot).fencing[node])
+        yield EmitEvent("power_on_asked", {"node": node})
+        yield PowerOn(node, now_s + find_power_off_limit_s(levels), levels, find_cut_level(snapshot, node))
+
+    def collect_outcomes(self) -> RequestGenerator[None]:
+        if not self._pending:
+            return
+        outcomes = yield from ask(CollectPowerOnOutcomes())
+        for outcome in outcomes:
+            self._pending -= 1
+            if outcome.reason:
+                yield EmitEvent("power_on_failed", {"node": outcome.target, "reason": outcome.reason})
+            else:
+                yield EmitEvent("powered_on", {"node": outcome.target})
 
 
 class Crm(Daemon):
@@ -328,6 +398,7 @@ class Crm(Daemon):
         self._facts_basis: object = None
         self.node_to_fence = ""
         self.power_offs = PowerOffs(timing.reboot_s)
+        self.power_ons = PowerOns()
         self.lease_requests: list[LeaseMessage] = []
         """The requests of LRMs to extend their leases, which this round must still answer."""
         self.departure = Departure(node, timing)
@@ -378,7 +449,8 @@ class Crm(Daemon):
 
     def _read_documents(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.watch.count_outage(self.round_start_s)
-        yield from self.power_offs.collect_outcomes(self.now_s)
+        yield from self.power_offs.collect_outcomes(self.node, self.now_s)
+        yield from self.power_ons.collect_outcomes()
         answer = yield from ask(Read(("",)))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
@@ -472,7 +544,7 @@ class Crm(Daemon):
         counting = {"lrm": timed - seen.expired, "crm": timed & seen.online}
         stalls = self.stall_watch.make_reports(self.snapshot, nodes, counting, self.now_s)
         absence = self.lrm_watch.make_reports(self.snapshot, self.now_s, is_missing=self._is_lrm_missing())
-        return self._report_expiries() | stalls | absence
+        return self._report_expiries() | stalls | absence | self.power_offs.report_cuts(self.snapshot, self.now_s)
 
     def _is_lrm_missing(self) -> bool:
         # While the store refuses the writes of this CRM, the LRM cannot take its lock either.
@@ -499,6 +571,7 @@ class Crm(Daemon):
         protocol.FENCE_LOCK_DUE: lambda crm: crm.decision.node_to_fence in crm.watch.observations.expired,
         protocol.POWERED_OFF: lambda crm: crm.decision.node_to_fence in crm.watch.observations.powered_off,
         protocol.POWER_OFF_DUE: lambda crm: crm.decision.node_to_power_off,
+        protocol.POWER_ON_DUE: lambda crm: crm._find_node_to_power_on(),
         protocol.DEPARTURE_PENDING: lambda crm: crm.departure.is_pending,
         protocol.LEASE_REQUESTED: lambda crm: crm.lease_requests,
         protocol.REQUESTER_MARKED: lambda crm: status_summary_of(crm.snapshot).nodes.get(crm._requester) == "fence",
@@ -517,6 +590,11 @@ class Crm(Daemon):
             or self.watch.tracker.is_expired(MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s)
             or (lock.owner in self.watch.observations.lost and lock.owner in self._nodes_with_devices())
         )
+
+    def _find_node_to_power_on(self) -> str:
+        if not self.power_ons.decided or self.documents.is_blocked:
+            return ""
+        return self.power_ons.find_due(self.snapshot, self.cache.status(self.snapshot))
 
     def _nodes_with_devices(self) -> Iterable[str]:
         return () if self.documents.is_blocked else settings_of(self.snapshot).fencing
@@ -565,6 +643,7 @@ class Crm(Daemon):
         self._has_campaigned = True
         if before.owner != self.node:  # another master may have put a new service on a node that has booted since
             self.power_offs.forget(self.power_offs.revisions)
+            self.power_ons.decided.clear()
         yield from self._write_lock(before.acquire(self.node, self.timing.lock_ttl_s))
         if self.granted:
             yield EmitEvent(before.acquisition_event(self.node), {"lock": MANAGER_LOCK_KEY})
@@ -595,6 +674,7 @@ class Crm(Daemon):
     @performs(protocol.WRITE_CHANGES)
     def _write(self) -> RequestGenerator[None]:
         self.power_offs.forget(self.chosen.holders)  # first: the write may succeed without an answer
+        self.power_ons.decided |= self.chosen.power_ons
         writes = {}
         for key, value in self.chosen.writes.items():
             writes[key] = keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)
@@ -626,7 +706,12 @@ class Crm(Daemon):
         expires_s = self.watch.find_remaining_s(self.snapshot, agent_lock_key(node), self.now_s)
         levels = dump(settings_of(self.snapshot).fencing[node])
         timeout_s = expires_s if expires_s > 0 else find_power_off_limit_s(levels)
-        yield from self.power_offs.request(node, self.now_s + timeout_s, levels)
+        is_commanded = self.cache.status(self.snapshot).get_power_state(node) == "commanded"
+        yield from self.power_offs.request(node, self.now_s + timeout_s, levels, is_commanded=is_commanded)
+
+    @performs(protocol.POWER_ON)
+    def _power_on(self) -> RequestGenerator[None]:
+        yield from self.power_ons.request(self._find_node_to_power_on(), self.snapshot, self.now_s)
 
     @performs(protocol.TAKE_AGENT_LOCK)
     def _take_agent_lock(self) -> RequestGenerator[None]:

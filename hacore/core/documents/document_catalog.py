@@ -17,6 +17,7 @@ from msgspec import Struct
 from hacore.core.documents import node_reports
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.node_reports import Lifetime, NodeReport, ReplicaRecord, record_key
+from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.progress import LastRound, mark_key, progress_key
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import (
@@ -51,6 +52,7 @@ from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, e
 from hacore.core.protocol.requests import HISTORY
 from hacore.core.protocol.tables.disarm_table import DISARM
 from hacore.core.protocol.tables.node_table import NODE
+from hacore.core.protocol.tables.power_table import POWER
 from hacore.core.protocol.tables.service_table import SERVICE
 from hacore.core.protocol.tables.worker_table import WORKER
 
@@ -94,6 +96,7 @@ def _find_unknown_state(status: Status) -> str:
         (SERVICE, {record.state for record in status.services.values()}, ".services[...].state"),
         (NODE, {*status.nodes.values()}, ".nodes[...]"),
         (DISARM, {disarm.state for disarm in [status.disarm] if disarm}, ".disarm.state"),
+        (POWER, {record.state for record in status.power.values()}, ".power[...].state"),
     ):
         if unknown := states - table.states_by_name.keys():
             return f"state '{min(unknown)}' is unknown to this version of hacore - at `${place}`"
@@ -134,6 +137,8 @@ _STATUS_PARTS = (
     "failed_starts",
     "left_running",
     "declared_holds",
+    "power/*",
+    "power",
 )
 _LRM_PARTS = (
     "results/*",
@@ -261,6 +266,13 @@ DOCUMENT_TYPES = (
         "`cluster recover`, `cluster restore`",
         "Which of two stores with a common past counts.",
         Repair.DELETE,
+    ),
+    DocumentType(
+        power_cut_key("NODE"),
+        PowerCut,
+        "the CRM or the takeover that has used the fence devices",
+        "Who has last cut the power of the node's machine.",
+        lifetime=Lifetime.MEMBERSHIP,
     ),
     DocumentType(record_key("NAME"), ReplicaRecord, "nodes with replicated data", "Which replicas are current."),
     DocumentType(timer_key("ID"), TimerRecord, "the LRM that has the timer", "Its runs, so that none is repeated."),

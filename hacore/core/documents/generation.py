@@ -53,6 +53,11 @@ def raise_generation(snapshot: Snapshot, node: str, number: int) -> Generation:
     return Generation(max(number, old.number + 1), lost, old.old_clusters)
 
 
+def is_left_behind(snapshot: Snapshot, node: str) -> bool:
+    """Whether the node's last heartbeat is from before a recovery or a restore. A later takeover does not count."""
+    return snapshot[heartbeat_key(node)].revision < snapshot[GENERATION_KEY].revision
+
+
 def is_missing(snapshot: Snapshot, node: str) -> bool:
     """Whether the node has not run on this store since it was recovered or restored."""
     return is_switched_off(snapshot, node) or not snapshot[heartbeat_key(node)].revision

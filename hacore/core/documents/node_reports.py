@@ -216,6 +216,8 @@ Only ``absent`` permits the start. The reason for ``unknown`` is in the entry th
 """
 COPIES_REPORT = NodeReport("copies/", dict[str, CopyReport])
 """The second copies of other nodes' services, by service. A search that fails shows no copy."""
+COPY_WARNING_S = 86400.0
+"""For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
 CHECKS_REPORT = NodeReport[Mapping[str, CheckReport]]("checks/", dict[str, CheckReport], Lifetime.BOOT)
 """The results of the node checks, by name."""
 DEFECTS_REPORT = NodeReport("defects/", dict[str, str])

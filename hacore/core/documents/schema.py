@@ -453,6 +453,19 @@ class LeftService(Struct, frozen=True):
     """Those of all that it may use; None if that is unknown. See hacore.core.documents.service_facts."""
 
 
+class PowerRecord(Struct, frozen=True, omit_defaults=True):
+    """What the master has decided about a machine's power: see hacore.core.protocol.tables.power_table."""
+
+    state: str = "on"
+    seen_revision: int = 0
+    """Power cuts and heartbeats up to this revision no longer count."""
+    reason: str = ""
+    """Why the machine is not switched on, as a clause about it."""
+    switched_on_s: float | None = None
+    """The master's time of day at the last power-on."""
+    switched_on_by: str = ""
+
+
 class Status(Struct, omit_defaults=True):
     """The manager status: everything that a new master needs to continue."""
 
@@ -498,6 +511,12 @@ class Status(Struct, omit_defaults=True):
     """By node and service."""
     declared_holds: dict[str, list[str]] = {}
     """By service with a record: its ``holds``. The master needs them when the service's configuration is gone."""
+    power: dict[str, PowerRecord] = {}
+    """By node that hacore has switched off, or that has fence devices and was fenced by an operator."""
+
+    def get_power_state(self, node: str) -> str:
+        """Return the state of the node's machine in the power table."""
+        return self.power.get(node, PowerRecord()).state
 
     def list_crashing(self) -> frozenset[str]:
         """The services that are in a crash loop."""
@@ -714,6 +733,14 @@ class Settings(Struct, omit_defaults=True):
         float,
         Setting("A node is fenced if its disk, a job or a daemon has been stuck for this long; 0: never.", minimum=0),
     ] = 60.0
+    power_on: Annotated[
+        bool,
+        Setting(
+            "Switch a machine on again that hacore has switched off by itself, at most once per day.",
+            level=2,
+            new_default=True,
+        ),
+    ] = False
     max_workers: Annotated[
         int, Setting("How many services a node starts, stops or moves at a time, besides small programs.", minimum=1)
     ] = 4

@@ -20,7 +20,13 @@ from shlex import join
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.node_reports import AUTOSTART_REPORT, Autostart
+from hacore.core.documents.node_reports import (
+    AUTOSTART_REPORT,
+    BOOT_STARTERS_REPORT,
+    COPIES_REPORT,
+    COPY_WARNING_S,
+    Autostart,
+)
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
     LrmStatus,
@@ -131,6 +137,22 @@ def list_unowned_autostarts(snapshot: Snapshot, resources: Mapping[str, Resource
         return []
     settled = {name for resource in resources.values() for name in (*resource.holds, *resource.dismissed)}
     return [autostart for autostart in reported if settled.isdisjoint(autostart.names)]
+
+
+def has_other_starter(snapshot: Snapshot, resources: Mapping[str, Resource], node: str, at_s: float) -> bool:
+    """Whether the node has reported that something else than hacore may start a service there, or use its disk.
+
+    A second copy counts if it was a warning at the time of day ``at_s``. Raises DocumentError.
+    """
+    lrm = lrm_of(snapshot, node)
+    suspects = {*BOOT_STARTERS_REPORT.read(snapshot, node)}
+    for sid, copy in COPIES_REPORT.read(snapshot, node).items():
+        if copy.may_run or at_s - copy.at_s < COPY_WARNING_S:
+            suspects.add(sid)
+    for sid, names in lrm.side_effects.items():
+        if sid in resources and lrm.holds.get(sid, NO_HOLDS).starter and {*names} - {*resources[sid].dismissed}:
+            suspects.add(sid)
+    return not suspects.isdisjoint(resources) or bool(list_unowned_autostarts(snapshot, resources, node))
 
 
 def dismiss_autostarts(resources: Mapping[str, Resource], names: Collection[str]) -> dict[str, Resource]:

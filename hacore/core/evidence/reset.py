@@ -105,6 +105,15 @@ class Device(Struct, frozen=True):
     """Whether :func:`is_explicit` holds for it, and :meth:`PowerHistory.has_been_on` for its reports."""
 
 
+class PowerFinding(Struct, frozen=True):
+    """What the devices have done that have verified a node to be off."""
+
+    text: str
+    """A clause for the history."""
+    level: int
+    """The level that has cut the power, from 1; 0 if the node was off already."""
+
+
 class PowerHistory(Struct, frozen=True, array_like=True):
     """When a device has reported what, and when its node was last alive. The times are of one boot; 0 is never."""
 

@@ -46,7 +46,7 @@ from hacore.core.manager import disarm_steps
 from hacore.core.manager.placement.filters import APART
 from hacore.core.manager.round_state import PendingCommand, RoundState
 from hacore.core.manager.start_order import find_dependents, start_orders_of
-from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.locks import agent_lock_key, is_switched_off
 from hacore.core.protocol.requests import Snapshot, Transact
 
 _STOPPABLE_STATES = frozenset({"started", "request_stop", "migrate", "relocate", "freeze"})
@@ -119,7 +119,7 @@ def refuse_unhandled(round_state: RoundState) -> None:
     for node, command in round_state.fence_commands.items():
         if node in lost_nodes:
             round_state.add_event("fencing_requested", node=node)
-        else:
+        elif round_state.status.get_power_state(node) in {"on", "switched_on"}:  # otherwise it keeps the node off
             round_state.refuse(command, f"no service is guarded on {node}, so fencing would change nothing")
 
 
@@ -160,7 +160,7 @@ def _handle(round_state: RoundState, command: Command) -> None:
         case FenceNode(node):
             _request_fencing(round_state, command, node)
         case ConfirmOff(node, revision):
-            _confirm_off(round_state, node, revision)
+            _confirm_off(round_state, command, node, revision)
         case BeginShutdown() | EndShutdown():
             _set_shutdown(round_state, is_requested=isinstance(instruction, BeginShutdown))
         case _:
@@ -173,6 +173,7 @@ def _request_fencing(round_state: RoundState, command: Command, node: str) -> No
         raise CommandError(f"{node} is not a node of this cluster")
     _require_armed(round_state.status)
     round_state.fence_commands[node] = command
+    round_state.fenced_by_operator.add(node)
     round_state.invalidate_nodes()
 
 
@@ -222,7 +223,7 @@ def _enable_maintenance(round_state: RoundState, node: str) -> None:
         round_state.invalidate_nodes()
 
 
-def _confirm_off(round_state: RoundState, node: str, revision: int) -> None:
+def _confirm_off(round_state: RoundState, command: Command, node: str, revision: int) -> None:
     """Accept an operator's confirmation that a node is off.
 
     Like a device's answer, it is valid only while the node's lock is as it was when the operator confirmed.
@@ -233,6 +234,9 @@ def _confirm_off(round_state: RoundState, node: str, revision: int) -> None:
         raise CommandError(f"{node} has been running since it was confirmed to be off")
     _require_armed(round_state.status)
     round_state.powered_off.add(node)
+    is_from_takeover = command.queued_at_s is None and is_switched_off(round_state.snapshot, node)
+    if not is_from_takeover:
+        round_state.fenced_by_operator.add(node)
     round_state.invalidate_nodes()
 
 

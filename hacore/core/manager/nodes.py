@@ -6,7 +6,9 @@ from collections.abc import Callable, Collection, Iterator
 
 from msgspec import Struct
 
+from hacore.core.documents.schema import is_from_this_boot
 from hacore.core.manager.round_state import RoundState
+from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED
 from hacore.core.protocol.tables import node_table as table
@@ -88,7 +90,23 @@ def next_to_power_off(round_state: RoundState) -> str:
     observations = round_state.observations
     candidates = round_state.settings.fencing.keys() - observations.power_off_requested - {round_state.own_node}
     marked = (node for node in _unfenced_nodes(round_state) if node not in observations.expired)
-    return next((node for node in (*marked, *_overdue_nodes(round_state)) if node in candidates), "")
+    due = (node for node in (*marked, *_overdue_nodes(round_state)) if node in candidates)
+    return next((node for node in due if _is_power_off_needed(round_state, node)), "")
+
+
+def _is_power_off_needed(round_state: RoundState, node: str) -> bool:
+    """Whether the node has a fault, or an operator or a service that should run waits for its fencing."""
+    # A silent node may be booting, with hacore behind a slow unit. Once hacore runs there, the old lock can expire.
+    has_booted = not is_from_this_boot(round_state.snapshot, agent_lock_key(node), node)
+    may_be_booting = has_booted or node in round_state.observations.lost
+    if not may_be_booting or round_state.status.get_power_state(node) == "commanded":
+        return True
+    return any(
+        round_state.resources[sid].state == "started"
+        for sid, record in round_state.records.items()
+        # A new service starts only when the locks of all lost nodes have ended.
+        if sid in round_state.resources and (node in {record.node, record.target} or record.state == "new")
+    )
 
 
 def _overdue_nodes(round_state: RoundState) -> list[str]:

@@ -22,6 +22,7 @@ from hacore.core.documents.schema import (
     STATUS,
     UNREADABLE,
     Command,
+    PowerRecord,
     ServiceRecord,
     admitted_of,
     agent_lock_of,
@@ -29,7 +30,7 @@ from hacore.core.documents.schema import (
     status_summary_of,
 )
 from hacore.core.documents.validation import keep_unread_parts
-from hacore.core.manager import commands, disarm_steps, nodes, removals, services
+from hacore.core.manager import commands, disarm_steps, nodes, power_steps, removals, services
 from hacore.core.manager.admission import admit
 from hacore.core.manager.commands import find_due_stops
 from hacore.core.manager.decision_cache import DecisionCache
@@ -40,11 +41,13 @@ from hacore.core.manager.round_state import OWN_COMMAND_ID, Event, NodeObservati
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFacts, Snapshot
 from hacore.core.protocol.table import CompiledTable, Table
-from hacore.core.protocol.tables import disarm_table, node_table, service_table
+from hacore.core.protocol.tables import disarm_table, node_table, power_table, service_table
 
-_BINDINGS = {"service": services, "node": nodes, "disarm": disarm_steps}
+_BINDINGS = {"service": services, "node": nodes, "disarm": disarm_steps, "power": power_steps}
 """By table: the module with its facts and actions."""
-MASTER_TABLES = {table.name: table for table in (service_table.SERVICE, node_table.NODE, disarm_table.DISARM)}
+MASTER_TABLES = {
+    table.name: table for table in (service_table.SERVICE, node_table.NODE, disarm_table.DISARM, power_table.POWER)
+}
 
 
 class Decision(Struct, frozen=True):
@@ -63,6 +66,8 @@ class Decision(Struct, frozen=True):
     """Nodes that an operator has just confirmed to be off. ``basis`` has the revisions of their locks."""
     holders: frozenset[str] = frozenset()
     """Nodes whose earlier power-offs no longer count: see :meth:`RoundState.forget_power_off`."""
+    power_ons: Mapping[str, PowerRecord] = {}
+    """The machines to switch on, once the store has these records of them."""
 
 
 NO_DECISION = Decision({}, {}, (), "", "")
@@ -153,6 +158,7 @@ def run_round(round_state: RoundState) -> Decision:
         _rebalance(round_state)
     _step_services(round_state)
     commands.refuse_unhandled(round_state)
+    power_steps.step_all(round_state)
     commands.cancel_futile_moves(round_state)
     return _build_decision(round_state)
 
@@ -301,6 +307,7 @@ def _build_decision(round_state: RoundState) -> Decision:
         node_to_fence="" if writes else nodes.next_to_fence(round_state),
         node_to_power_off="" if writes else nodes.next_to_power_off(round_state),
         row_decisions=tuple(round_state.row_decisions),
+        power_ons=round_state.power_ons,
         holders=frozenset(round_state.holders),
         confirmed_off=frozenset(round_state.powered_off - round_state.observations.powered_off),
     )

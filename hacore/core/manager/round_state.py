@@ -30,6 +30,7 @@ from hacore.core.documents.schema import (
     LeftService,
     LrmStatus,
     NodeFailure,
+    PowerRecord,
     Refusal,
     Resource,
     ServiceRecord,
@@ -152,6 +153,10 @@ class RoundState(Struct, dict=True):
     """This round's command to each service, until a row takes it."""
     fence_commands: dict[str, Command] = {}
     """This round's commands to fence a node."""
+    fenced_by_operator: set[str] = set()
+    """The nodes that this round's commands fence, or confirm to be off. A takeover's confirmation does not count."""
+    power_ons: dict[str, PowerRecord] = {}
+    """The machines that this decision switches on, with their new records."""
     faulty: set[str] = set()
     """The nodes that count as lost because of a defect or a hang: see :meth:`judge_faults`."""
     disarm_command: DisarmCluster | ArmCluster | None = None

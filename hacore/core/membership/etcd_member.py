@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 
 from msgspec import DecodeError, json
+from msgspec.structs import replace
 
 from hacore.core.documents.generation import GENERATION_KEY, generation_of
 from hacore.core.errors import StoreUnavailableError
@@ -362,7 +363,7 @@ def release_member() -> RequestGenerator[None]:
 
 
 def record_decision(
-    *, may_be_old: bool, generation: int = 0, fault: str = "", finding: str = ""
+    *, may_be_old: bool, generation: int = 0, cause: TakeoverCause | None = None
 ) -> RequestGenerator[None]:
     """Make each start force the member. ``may_be_old``: its data may lack confirmed writes.
 
@@ -373,7 +374,7 @@ def record_decision(
         text += MAY_BE_OLD
     if generation:
         text += f"{NEW_GENERATION}{generation}\n"
-    cause = TakeoverCause((yield from ask(WallClock())), fault, finding)
+    cause = replace(cause or TakeoverCause(), at_s=(yield from ask(WallClock())))
     yield from write_durably(DECISION_FILE, f"{text}{CAUSE}{json.encode(cause).decode()}\n")
 
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from hacore.core.documents.schema import FenceDevice
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.evidence.reset import PowerHistory
+from hacore.core.evidence.reset import PowerFinding, PowerHistory
 from hacore.core.protocol.requests import Clock, Request, RequestGenerator, Snapshot, ask
 
 A = TypeVar("A")
@@ -161,7 +161,7 @@ class RecordCommand(MachineRequest[None], frozen=True):
 
 
 class TakeoverCause(Struct, frozen=True, array_like=True):
-    """Why a machine continues the store alone. Only the history needs that."""
+    """Why a machine continues the store alone, for the history and the record of the power cut."""
 
     at_s: float = 0.0
     """The time of day of the decision, just after the power-off or the confirmation."""
@@ -169,6 +169,10 @@ class TakeoverCause(Struct, frozen=True, array_like=True):
     """What the peer did, such as "fell silent"; "" for a confirmation by an operator."""
     finding: str = ""
     """What its devices did."""
+    level: int = 0
+    """See :class:`PowerFinding`."""
+    is_commanded: bool = False
+    """Whether an operator has asked for the power-off."""
 
 
 class RecordTakeover(MachineRequest[None], frozen=True):
@@ -272,7 +276,7 @@ class QueryDevices(MachineRequest[list[str]], frozen=True):
     devices: Sequence[FenceDevice]
 
 
-class SwitchOff(MachineRequest[str], frozen=True):
+class SwitchOff(MachineRequest[PowerFinding], frozen=True):
     """Switch a machine off, and return what its devices did. Raises a HacoreError unless it is verified to be off."""
 
     levels: list[list[FenceDevice]]

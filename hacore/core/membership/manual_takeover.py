@@ -10,8 +10,7 @@ from typing import ClassVar
 from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.errors import OperationFailedError, RefusedError
-from hacore.core.membership.etcd_member import record_decision
-from hacore.core.membership.machine_requests import LoadConfig
+from hacore.core.membership.machine_requests import LoadConfig, TakeoverCause
 from hacore.core.membership.takeover_steps import BY_HAND, TakeoverSteps, read_note
 from hacore.core.protocol.requests import RequestGenerator
 from hacore.core.protocol.table import Fact
@@ -34,10 +33,10 @@ class ManualTakeover(Takeover):
 
 
 class _ManualSteps(TakeoverSteps):
-    """Names the operator in the history, in place of a fault of the peer."""
+    """Names the operator, in place of a fault of the peer."""
 
-    def _record_decision(self) -> RequestGenerator[None]:
-        yield from record_decision(may_be_old=False, fault="was fenced by an operator", finding=self._finding)
+    def _describe_fault(self) -> TakeoverCause:
+        return TakeoverCause(fault="was fenced by an operator", is_commanded=True)
 
 
 def _check_peer(peer: str) -> RequestGenerator[None]:

@@ -20,11 +20,12 @@ from hacore.core.daemons.takeover import (
     distrust_replicas,
 )
 from hacore.core.documents.generation import GENERATION_KEY, raise_generation
+from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, dump, node_names_of, settings_of
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, permits_takeover, record_withdrawal
-from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.documents.validation import DocumentFilter, leave_out_invalid
 from hacore.core.errors import HacoreError, RefusedError, StoreError
-from hacore.core.evidence.reset import find_power_off_limit_s
+from hacore.core.evidence.reset import PowerFinding, find_power_off_limit_s
 from hacore.core.membership import etcd_member, generations
 from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
@@ -44,10 +45,12 @@ from hacore.core.membership.machine_requests import (
     RemovePath,
     ReportStep,
     SwitchOff,
+    TakeoverCause,
     WriteFile,
 )
 from hacore.core.protocol.locks import has_departed, heartbeat_key
 from hacore.core.protocol.requests import (
+    JSON,
     WORKED_FILE,
     Clock,
     Committed,
@@ -129,7 +132,7 @@ class TakeoverSteps:
         self._takeover = takeover
         self._snapshot = Snapshot({}, 0)
         self._last_text = ""
-        self._finding = ""
+        self._finding = PowerFinding("", 0)
         self._steps: dict[Action, Callable[[], RequestGenerator[None]]] = {
             protocol.NOTE_CURRENT: self._note_current,
             protocol.WITHDRAW: self._withdraw,
@@ -277,10 +280,14 @@ class TakeoverSteps:
         assert noted, "only a current member takes over"
         self._finding = yield from SwitchOff(noted.devices, find_power_off_limit_s(dump(noted.devices)))
 
-    def _record_decision(self) -> RequestGenerator[None]:
+    def _describe_fault(self) -> TakeoverCause:
         is_silent = self._takeover.watch.seen.peer_failing_s is None
         fault = "fell silent" if is_silent else "still answered, but its disk or its etcd member had failed"
-        yield from etcd_member.record_decision(may_be_old=False, fault=fault, finding=self._finding)
+        return TakeoverCause(fault=fault)
+
+    def _record_decision(self) -> RequestGenerator[None]:
+        cause = replace(self._describe_fault(), finding=self._finding.text, level=self._finding.level)
+        yield from etcd_member.record_decision(may_be_old=False, cause=cause)
 
     def _confirm_others_off(self) -> RequestGenerator[None]:
         forced = self._address, etcd_member.FORCED_PORT
@@ -288,8 +295,9 @@ class TakeoverSteps:
         if not isinstance(snapshot, Snapshot):
             raise StoreError(f"the forced etcd member does not answer: {snapshot.reason}")
         yield from etcd_member.remove_learners(self._address)
-        yield from RecordTakeover(self._node, (yield from etcd_member.read_cause()), snapshot, *forced)
-        writes = confirm_others_off(snapshot, self._node)
+        cause = yield from etcd_member.read_cause()
+        yield from RecordTakeover(self._node, cause, snapshot, *forced)
+        writes = confirm_others_off(snapshot, self._node) | self._record_power_cut(snapshot, cause)
         if (yield from etcd_member.may_be_old()):
             writes |= distrust_replicas(snapshot)
         number = yield from etcd_member.read_new_generation()
@@ -306,6 +314,14 @@ class TakeoverSteps:
             answer = yield from CallStore(Transact({}, {key: value}), *forced)
             if not isinstance(answer, Committed):
                 raise StoreError(f"the forced etcd member has not confirmed the write of {key}")
+
+    def _record_power_cut(self, snapshot: Snapshot, cause: TakeoverCause) -> dict[str, JSON]:
+        """Return the write from which the next master decides whether it switches the peer on again."""
+        if not cause.level:
+            return {}
+        cut = PowerCut(self._node, round(cause.at_s, 1), cause.level, cause.is_commanded)
+        peers = {*node_names_of(DocumentFilter().apply(snapshot))} - {self._node}
+        return {power_cut_key(peer): dump(cut) for peer in peers}
 
     def _rejoin(self) -> RequestGenerator[None]:
         endpoints = [etcd_member.format_url((yield from _find_peer_address()), CLIENT_PORT)]

@@ -97,6 +97,9 @@ TRUE_CONFIRMATION = PropertyDeclaration(
     "TrueConfirmation",
     "A takeover confirms a node to be off only if the node was off after it last reached that store.",
 )
+TRUE_POWER_OFF = PropertyDeclaration(
+    "TruePowerOff", "A machine is verified to be off only if all its outlets were off at the same moment."
+)
 ONE_LOCK_OWNER = PropertyDeclaration(
     "OneLockOwner", "A node's lock is written only by the process that its token belongs to."
 )
@@ -220,7 +223,7 @@ CALM = PropertyDeclaration(
     "Calm",
     "A running service is stopped or moved only for a command, a fault, or a rule that lets it run afterwards. "
     "The history names that reason. Repeated moves and starts slow down. One fault resets at most one node, "
-    "and none that the store's quorum needs.",
+    "and none that the store's quorum needs. A machine is switched on only after a power cut, at most once per day.",
 )
 DEPENDENTS_FOLLOW = PropertyDeclaration(
     "DependentsFollow", "A service does not run on after one that it requires has been stopped or started again."

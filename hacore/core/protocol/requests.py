@@ -863,10 +863,34 @@ class PowerOutcome(Immutable):
     off: bool
     reason: str = ""
     """Why the node is not verified to be off."""
+    level: int = 0
+    """The level of the devices that have cut the power, from 1; 0 if the node was off already, or may be on."""
 
 
 class CollectPowerOutcomes(Request[tuple[PowerOutcome, ...]]):
     """The outcomes of the power-offs that have finished since the last request, each once."""
+
+
+class PowerOn(Request[None]):
+    """Have one level of the fencing devices of the node ``target`` switch it on, in parallel with the rounds."""
+
+    target: str
+    until_s: float
+    levels: JSON
+    """As in :class:`PowerOff`."""
+    level: int
+
+
+class PowerOnOutcome(Immutable):
+    """The result of one power-on."""
+
+    target: str
+    reason: str = ""
+    """Why the node is not verified to be on; "" if it is."""
+
+
+class CollectPowerOnOutcomes(Request[tuple[PowerOnOutcome, ...]]):
+    """The outcomes of the power-ons that have finished since the last request, each once."""
 
 
 # --------------------------------------------------------------------------------- the multiplexer and its hardware

@@ -67,12 +67,17 @@ class EventType(Enum):
     fence_started = "The master began to fence a node that is lost.", "node"
     fence_done = "The node is fenced: its services can be recovered.", "node", NOTICE
     power_off_asked = "The node's fencing devices were asked to switch it off.", "node"
-    powered_off = "The fencing devices verified that the node is off.", "node", NOTICE
+    powered_off = "The fencing devices verified that the node is off.", "node was_off", NOTICE
     power_off_failed = (
         "The fencing devices could not verify that the node is off; its lock must expire.",
         "node reason",
         ERROR,
     )
+    power_cut = "This level of the node's fencing devices switched it off while it had power.", "node level"
+    power_on_withheld = "The master does not switch the node on again, or not yet.", "node reason"
+    power_on_asked = "The node's fencing devices were asked to switch it on again.", "node"
+    powered_on = "The fencing devices verified that the node is on again.", "node"
+    power_on_failed = "The fencing devices could not verify that the node is on again.", "node reason", ERROR
     # decisions of the master about services
     service_added = "A service is managed from now on.", "sid node"
     service_held_back = (

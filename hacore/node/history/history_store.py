@@ -167,6 +167,7 @@ def record_takeover(store: Store, request: RecordTakeover) -> None:
     base = replace(base, at_s=round(cause.at_s, 3) or base.at_s, host=node or base.host)
     if cause.fault:
         base = replace(base, user="", about={"fault": cause.fault, "finding": shorten(cause.finding)})
+        base = replace(base, about=base.about | {"was_off": str(not cause.level)})
     # A takeover is repeated after a crash, when it may have replaced the last heartbeats already.
     with suppress(StoreError):
         if any((it.event, it.at_s) == (base.event, base.at_s) for it in read_history(store).entries):

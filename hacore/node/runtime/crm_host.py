@@ -1,8 +1,8 @@
 """The CRM's process on a real node: power fencing, and the answers to peers.
 
-Each power-off runs in a thread of its own, while the CRM's rounds continue. Every CRM also monitors the devices of the
-other nodes, because it may become master when one of these nodes fails. A BMC or hypervisor that has changed from on to
-off shows that its node has lost power, so the master need not wait for the node's lock.
+Each power-off or power-on runs in a thread of its own, while the CRM's rounds continue. Every CRM also monitors the
+devices of the other nodes, because it may become master when one of these nodes fails. A BMC or hypervisor that has
+changed from on to off shows that its node has lost power, so the master need not wait for the node's lock.
 """
 
 from __future__ import annotations
@@ -22,17 +22,20 @@ from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.evidence.reset import DeviceSettings, PowerHistory
 from hacore.core.protocol.locks import Lock, has_departed, heartbeat_key
 from hacore.core.protocol.requests import (
+    CollectPowerOnOutcomes,
     CollectPowerOutcomes,
     CountVotes,
     DescribeServices,
     PowerOff,
+    PowerOn,
+    PowerOnOutcome,
     PowerOutcome,
     Snapshot,
 )
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
-from hacore.node.fence_agents import PowerError, power_off, query_status
+from hacore.node.fence_agents import PowerError, power_off, power_on, query_status
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.device_problems import name_device, record_answer
 from hacore.node.reports.vote_counter import VoteCounter
@@ -87,6 +90,8 @@ class CrmHost(DaemonHost[Crm]):
             CountVotes: lambda _: self.votes.get_recent(),
             PowerOff: self.fencing.power_off,
             CollectPowerOutcomes: self.fencing.collect_outcomes,
+            PowerOn: self.fencing.power_on,
+            CollectPowerOnOutcomes: self.fencing.collect_power_ons,
         }
 
     def observe_documents(self, snapshot: Snapshot) -> None:
@@ -193,10 +198,11 @@ class SavedDevices:
 
 
 class FencingWorkers:
-    """Starts power-offs and collects their outcomes. ``wake`` is set when one has finished."""
+    """Starts power-offs and power-ons, and collects their outcomes. ``wake`` is set when one has finished."""
 
     def __init__(self, wake: threading.Event, home: Path) -> None:
         self._tasks, self._home = TaskRunner[PowerOutcome](wake), home
+        self._power_ons = TaskRunner[PowerOnOutcome](wake)
         self._monitors: list[DeviceMonitor] = []
         self._saved = SavedDevices(home / DEVICES_FILE)
         self._settings_revision = 0
@@ -238,12 +244,31 @@ class FencingWorkers:
         """See :class:`CollectPowerOutcomes`."""
         return self._tasks.collect()
 
+    def power_on(self, request: PowerOn) -> None:
+        """See :class:`PowerOn`."""
+
+        def switch_on() -> PowerOnOutcome:
+            power_on(request.levels[request.level - 1], request.until_s)
+            return PowerOnOutcome(request.target)
+
+        def fail(problem: BaseException) -> PowerOnOutcome:
+            return PowerOnOutcome(request.target, _explain_failure(problem))
+
+        self._power_ons.prepare(Task, f"power on {request.target}", switch_on, fail).start()
+
+    def collect_power_ons(self, _: CollectPowerOnOutcomes) -> tuple[PowerOnOutcome, ...]:
+        """See :class:`CollectPowerOnOutcomes`."""
+        return self._power_ons.collect()
+
     def _switch_off(self, request: PowerOff) -> PowerOutcome:
         monitors = [monitor for monitor in self._monitors if monitor.target == request.target]
         were_on = [monitor.device for monitor in monitors if monitor.history.has_been_on() or self._saved.has(monitor)]
-        power_off(request.levels, request.until_s, were_on)
-        return PowerOutcome(request.target, request.revision, off=True)
+        finding = power_off(request.levels, request.until_s, were_on)
+        return PowerOutcome(request.target, request.revision, off=True, level=finding.level)
 
     def _fail(self, request: PowerOff, problem: BaseException) -> PowerOutcome:
-        reason = str(problem) if isinstance(problem, PowerError) else repr(problem)
-        return PowerOutcome(request.target, request.revision, off=False, reason=reason)
+        return PowerOutcome(request.target, request.revision, off=False, reason=_explain_failure(problem))
+
+
+def _explain_failure(problem: BaseException) -> str:
+    return str(problem) if isinstance(problem, PowerError) else repr(problem)

@@ -14,7 +14,7 @@ from msgspec import DecodeError, json
 from hacore.core.daemons.takeover import QueryPeerPower, Takeover
 from hacore.core.documents.schema import FenceDevice, dump
 from hacore.core.errors import RefusedError
-from hacore.core.evidence.reset import PowerHistory, is_explicit
+from hacore.core.evidence.reset import PowerFinding, PowerHistory, is_explicit
 from hacore.core.membership.departure import leave_pair
 from hacore.core.membership.etcd_member import CURRENT_FILE
 from hacore.core.membership.machine_requests import MonitorDevices, QueryDevices, SwitchOff
@@ -116,6 +116,6 @@ class PeerDevices:
 
         return frozenset(map_in_parallel(query, self._monitors)) - {""}
 
-    def _switch_off(self, request: SwitchOff) -> str:
+    def _switch_off(self, request: SwitchOff) -> PowerFinding:
         were_on = [monitor.device for monitor in self._monitors if monitor.history.has_been_on()]
         return power_off(dump(request.levels), now_s() + request.timeout_s, were_on)

@@ -45,6 +45,7 @@ from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.faults.workload import draw_defaults
 from hacore_lab.sim.members.machine_handlers import Wait
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
+from hacore_lab.sim.node_links import DEVICE_BEHAVIOURS
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator_core import Args
 from hacore_lab.sim.state_checker import ConvergenceError
@@ -136,6 +137,7 @@ class MemberFaultRun(FaultRun):
         self._last_requests: dict[SimProcess, Request[Any]] = {}
         sim.max_off_time_s = 0.0
         sim.fence_devices.behaviours = ["works"]
+        sim.fence_devices.power_on_behaviours = DEVICE_BEHAVIOURS
         sim.power_lag_s = rng.choice(POWER_LAGS_S)
 
     def _run_phases(self, **_: bool) -> None:

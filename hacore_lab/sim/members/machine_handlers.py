@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from hacore.core.daemons.takeover import QueryPeerPower
 from hacore.core.errors import HacoreError, OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.evidence.reset import PowerHistory, explain_doubtful_switch
+from hacore.core.evidence.reset import PowerFinding, PowerHistory, explain_doubtful_switch
 from hacore.core.membership.etcd_member import FORCED_PORT, find_host, find_member, format_url
 from hacore.core.membership.generation_guards import RunLocked
 from hacore.core.membership.machine_requests import (
@@ -134,6 +134,10 @@ class MachineControl(EtcdUnits):
             if all(it.is_switched_off for it in self.nodes.values()):
                 self.checker.fail(CALM, "the machines have switched each other off")
             self.power_on_later(machine.name)
+
+    def switch_on(self, name: str) -> None:
+        self.nodes[name].is_switched_off = False
+        super().switch_on(name)
 
     @abstractmethod
     def write_through(self, group: Quorum, request: Transact) -> Committed | Conflict:
@@ -477,14 +481,16 @@ class MachineHandlers:
             self._add_report(state)
         return frozenset([state] if state and not self._explain_doubt(was_off=state == "off") else [])
 
-    def _switch_off(self, request: SwitchOff) -> RequestGenerator[str]:
+    def _switch_off(self, request: SwitchOff) -> RequestGenerator[PowerFinding]:
         sim = self._sim
         target = self._target
         if not target or not (behaviour := (yield from self._reach_device(target))):
             raise OperationFailedError("the fence device does not answer")
         if doubt := self._explain_doubt(was_off=not target.is_on):
             raise OperationFailedError(doubt)
-        if target.is_on:
+        was_on = target.is_on
+        sim.checker.on_power_cut(target, was_on=was_on)
+        if was_on:
             sim.log(self.machine.name, f"sends the command to switch {target.name} off")
             lag_s = sim.rng.uniform(0, MAX_LATE_S) if behaviour == "late" else sim.rng.uniform(*sim.power_lag_s)
             sim.schedule(lag_s, sim.switch_off, target)
@@ -494,7 +500,7 @@ class MachineHandlers:
         if not is_off:
             raise OperationFailedError("switched off, but the status is on")
         yield Wait(sim.rng.uniform(0, MAX_STATUS_S))
-        return "its device reported off"
+        return PowerFinding("its device switched it off", 1) if was_on else PowerFinding("its device found it off", 0)
 
 
 def _promote(peer_url: str, group: Quorum) -> bool:

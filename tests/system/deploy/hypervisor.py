@@ -37,7 +37,8 @@ class GuestSite(Site):
 
     def switch_on(self) -> None:
         for name in PEERS:
-            self.cluster.run_ok(HOST, f"virsh domstate {name} | grep running || virsh start {name}")
+            # hacore may start the guest at the same moment.
+            self.cluster.run_ok(HOST, f"virsh start {name} || virsh domstate {name} | grep running")
         super().switch_on()
 
 

@@ -55,7 +55,7 @@ def test_guest_counts_as_off_only_if_it_has_ended(
     device = {"agent": "fence_virsh", "parameters": {**login, **patience, "plug": "web"}}
     host.run_ok(f"virsh start web; {event}")
     if outcome:
-        assert power_off([[device]], now_s() + MAX_WAIT_S, [device]).endswith(outcome)
+        assert power_off([[device]], now_s() + MAX_WAIT_S, [device]).text.endswith(outcome)
     else:
         with pytest.raises(PowerError, match="libvirt does not state"):
             power_off([[device]], now_s() + MAX_WAIT_S, [device])

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import threading
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from hacore.admin.explain.vocabulary import NodeState
 from hacore.core.documents.schema import SETTINGS, settings_of
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
@@ -17,6 +19,7 @@ from hacore.linux.clock import now_s
 from hacore.node.runtime import crm_host
 from hacore_lab.local.demo import TIMING
 from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
+from tests.support.cluster_operator import quote
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.fence_agent import write_fence_agent
 from tests.support.waiting import wait_for_threads
@@ -55,6 +58,19 @@ def test_ipmi_fencing_recovers_services_before_the_lock_expires(tmp_path: Path) 
         traces = b"".join(path.read_bytes() for path in cluster.directory.glob("nodes/*/trace/crm.jsonl"))
         assert b'"PowerOff"' in traces
         assert PASSWORD.encode() not in traces
+
+
+@needs_ipmi
+def test_node_is_switched_on_again_over_ipmi(tmp_path: Path) -> None:
+    with run_cluster(tmp_path, timing=LONG_WATCHDOG_TIMING) as cluster, attach_bmcs(cluster) as switches:
+        node = pause_daemons(cluster)
+        switches[node].turn_on = partial(cluster.set_power, node, "on")
+        master = cluster.master().owner
+        cluster.wait_for("the power-on", lambda: cluster.operator.history(node, event="powered_on"))
+        cluster.wait_for("the return", lambda: cluster.operator.status().node_states[node] is NodeState.ONLINE)
+        assert switches[node].commands == ["off", "on"]
+        assert f"{master} " + quote("cut the power of") in cluster.operator.why(node).text
+        assert node not in {where for where, _ in cluster.running_services().values()}
 
 
 @needs_ipmi

@@ -13,11 +13,12 @@ from pathlib import Path
 from typing import TypeAlias
 
 from hacore import __version__
+from hacore.linux.clock import now_s
 from tests.system.deploy.machines import NAMES
 from tests.system.sites.power import FIRMWARE_S
 from tests.system.sites.results import Failure
 from tests.system.sites.site import ACTIVE, HANG_COMMAND, Change, Site
-from tests.system.sites.watch import TRUTH_S, Watch
+from tests.system.sites.watch import TRUTH_S, Watch, poll
 
 Event: TypeAlias = Callable[[Site, Watch, ExitStack], None]
 
@@ -63,6 +64,7 @@ def cut_cable(site: Site, watch: Watch, _: ExitStack) -> None:
     number = NAMES.index(ACTIVE)
     _expect_failover(site, watch, lambda: site.cluster.net.unplug(number))
     site.cluster.net.plug(number)
+    poll(site.power[ACTIVE].is_switched_on, now_s() + TRUTH_S)  # the clients may be served before a start has ended
 
 
 def lost_disk(site: Site, watch: Watch, repairs: ExitStack) -> None:

@@ -8,7 +8,6 @@ WAITS_FOR_START = KnownFailure("a start may take many minutes, and no other node
 
 KNOWN_FAILURES = {
     "postgresql-hung_start": WAITS_FOR_START,
-    "pair-cut_cable": KnownFailure("hacore does not switch on a machine that it has switched off", {PERSON}),
     "pair-hung_start": WAITS_FOR_START,
     "containers-hung_start": WAITS_FOR_START,
     "nfs-bad_standby": KnownFailure("the way back to alpha can take longer than the watch", sometimes={PERSON}),

@@ -83,7 +83,9 @@ class PairSite(PostgresqlSite):
         self.run_on(
             self.nodes, "echo ConfigureWithoutCarrier=yes >> /etc/systemd/network/eth0.network; networkctl reload"
         )
-        switches = [PowerSwitch(power.switch_off, power.is_switched_on) for power in self.power.values()]
+        switches = [
+            PowerSwitch(power.switch_off, power.is_switched_on, power.switch_on) for power in self.power.values()
+        ]
         self.cleanup.enter_context(serve_bmcs(*switches))
         for title, (block,) in read_steps(HOWTO / "two-machines.md"):
             self.cluster.run_section(title, [point_guide_to_bmcs(block, self.cluster.net.outside, switches)])

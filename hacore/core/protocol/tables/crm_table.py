@@ -46,6 +46,7 @@ One cluster resource manager (CRM) runs on each node; the one that holds the man
    own request.
    Devices are also the only way to learn whether the frozen services of a lost node still run. Such a node is not
    marked, and its lock is free. The master powers it off when it has been away for longer than a reboot may take.
+   The power table decides whether the node is switched on again.
 6. A master that has had nothing to manage for long enough releases the lock and becomes an ordinary CRM again.
 7. Every CRM extends the leases of LRMs that cannot reach the store: it restarts its count for that node's lock, and
    only then agrees. Agreeing is always safe. A CRM refuses only so that a node that is cut off alone loses its services
@@ -76,7 +77,11 @@ POWERED_OFF = read_fact(
 POWER_OFF_DUE = read_fact(
     "POWER_OFF_DUE",
     "A node has fencing devices, and no power-off was requested since its lock was written last. It is marked, and its "
-    "lock cannot be taken yet; or it has frozen services, and was last seen online longer ago than a reboot may take.",
+    "lock cannot be taken yet; or it has frozen services, and was last seen online longer ago than a reboot may take. "
+    "If it is only silent, or has booted since, an operator or a service that should run waits for it.",
+)
+POWER_ON_DUE = local_fact(
+    "POWER_ON_DUE", "This process has decided a power-on, has read the record of that, and has not requested it yet."
 )
 LOCK_EXPIRED = local_fact(
     "LOCK_EXPIRED",
@@ -128,6 +133,7 @@ CHOOSE_NODE_TO_POWER_OFF = local_action(
 POWER_OFF = device_action(
     "POWER_OFF", "Have the node's devices switch it off and verify that it is off; the answer comes later."
 )
+POWER_ON = device_action("POWER_ON", "Have the node's devices switch it on; that may happen at any later time.")
 RESTART_LOCK_COUNT = local_action("RESTART_LOCK_COUNT", "Count the lifetime of that node's lock from now on.")
 AGREE = device_action("AGREE", "Send the agreement to that LRM's request.")
 DROP_LEASE_REQUEST = local_action("DROP_LEASE_REQUEST", "Leave that LRM's request unanswered.")
@@ -263,6 +269,7 @@ CRM = Table(
             "master.powering_off",
             CHOOSE_NODE_TO_POWER_OFF,
         ),
+        phase_row("crm.master.power_on", "master.deciding", POWER_ON_DUE, "master.round_done", POWER_ON),
         phase_row("crm.master.nothing_to_manage", "master.deciding", RETIRE_DUE, "master.retiring"),
         phase_row("crm.master.done", "master.deciding", ALWAYS, "master.round_done"),
         phase_row(

@@ -14,7 +14,7 @@ from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 __all__ = ["cluster"]
 
-BY_DEVICE = TakeoverCause(130.0, "fell silent", "fence_ipmilan (level 1) switched it off")
+BY_DEVICE = TakeoverCause(130.0, "fell silent", "fence_ipmilan (level 1) switched it off", 1)
 HEARTBEAT = "(last answer at 00:01:40)"
 
 

@@ -5,6 +5,7 @@ import pytest
 from hacore.core.documents import node_reports
 from hacore.core.documents.document_catalog import DOCUMENT_TYPES, find_entry, list_report_keys
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT, NodeReport
+from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.manager.node_lifecycle import refused_key, timing_key, upgraded_key
 from hacore.core.membership.departure import CLAIM_KEY
 from hacore.core.protocol.requests import Document, Snapshot
@@ -19,10 +20,10 @@ REBOOTED = Snapshot(
 )
 
 
-def test_all_reports_and_nothing_else_end_with_the_node() -> None:
+def test_only_the_reports_and_the_power_cut_end_with_the_node() -> None:
     reports = [value for value in vars(node_reports).values() if isinstance(value, NodeReport)]
     reports += node_reports.TASK_REPORTS.values()
-    assert set(list_report_keys("n1")) == {report.key("n1") for report in reports}
+    assert set(list_report_keys("n1")) == {power_cut_key("n1"), *(report.key("n1") for report in reports)}
 
 
 def test_no_entry_hides_another() -> None:

@@ -13,6 +13,7 @@ from hacore.core.documents.schema import MEMBERS, PAIR_KEY, FenceDevice, dump
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import EtcdMember
+from hacore.core.evidence.reset import PowerFinding
 from hacore.core.membership import etcd_member
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import find_host, format_url
@@ -139,7 +140,7 @@ class ScriptedMachine:
             requests.HasCarrier: True,
             requests.MonitorDevices: [],
             requests.QueryDevices: lambda query: ["off"] * len(query.devices),
-            requests.SwitchOff: "switched off",
+            requests.SwitchOff: PowerFinding("switched off", 1),
             **dict.fromkeys((RowFired, requests.ReportStep, requests.RecordCommand, requests.RecordTakeover)),
             **dict.fromkeys((requests.MakeDirectory, requests.SyncDirectory, requests.SaveShape)),
             **dict.fromkeys((requests.ResetMachine, requests.PromoteLearner, requests.MoveLeader)),

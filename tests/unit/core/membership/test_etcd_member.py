@@ -226,7 +226,9 @@ def test_member_starts_only_when_the_change_of_the_decision_is_on_disk(machine: 
 @pytest.mark.parametrize("generation", [0, 7])
 def test_decision_is_read_as_it_was_recorded(machine: ScriptedMachine, may_be_old: bool, generation: int) -> None:
     assert machine.run(etcd_member.read_cause()) == TakeoverCause()
-    machine.run(etcd_member.record_decision(may_be_old=may_be_old, generation=generation, fault="hung", finding="off"))
+    machine.run(
+        etcd_member.record_decision(may_be_old=may_be_old, generation=generation, cause=TakeoverCause(0, "hung", "off"))
+    )
     assert machine.effects == ["WriteFile takeover", "sync /etc/etcd"]
     assert machine.run(etcd_member.may_be_old()) == may_be_old
     assert machine.run(etcd_member.read_new_generation()) == generation

@@ -42,7 +42,9 @@ def test_peer_that_answers_is_switched_off_in_the_name_of_the_operator(machine: 
     machine.run(take_over_from("b", ManualTakeover()))
     assert machine.has_done("stop etcd", "SwitchOff", "WriteFile takeover", "start etcd")
     [record] = machine.list_asked(RecordTakeover)
-    assert record.cause == TakeoverCause(TIME_OF_DAY_S, "was fenced by an operator", "switched off")
+    assert record.cause == TakeoverCause(
+        TIME_OF_DAY_S, "was fenced by an operator", "switched off", 1, is_commanded=True
+    )
 
 
 def test_replicas_stay_current(machine: ScriptedMachine) -> None:
