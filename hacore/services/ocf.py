@@ -91,6 +91,9 @@ BROKEN_CODES = {1, 9}
 INVALID_CODES = {4, NOT_INSTALLED, 6}
 """The answers to ``validate-all`` that prevent a start. Agents without that action answer 1, 2 or 3, and nginx answers
 2 for valid configurations."""
+HOST_CHECK_LEVEL = "10"
+"""With this level, ``validate-all`` also checks the node (OCF 1.1). Without it, pgsql accepted a data directory of
+another user, and then refused both its start and its stop."""
 ERROR_MEANINGS = {
     2: "bad parameters",
     3: "not implemented",
@@ -236,21 +239,20 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
         resource = _Resource(self, sid, config)
         if resource.is_being_started():
             return
-        for report in resource.observe_link():
-            raise ServiceError(report.text, sid, advice=report.advice)
         timeout_s = OcfSettings.get_timeout_s(config, "start_timeout_s")
-        if OcfSettings.get(sid, config, "validate"):
-            result = resource.run_action("validate-all", timeout_s)
-            if result.code in INVALID_CODES:
-                raise resource.make_error(f"validate-all of {resource.name} failed", result, StartRefusedError)
-        resource.processes.create_mark()
-        resource.start_marker.touch()
+        try:
+            with as_service_error(sid):
+                resource.require_startable(timeout_s)
+                resource.processes.create_mark()
+                resource.start_marker.touch()
+        except ServiceError as problem:
+            raise StartRefusedError(problem.reason) from problem
         try:
             failure = resource.try_action("start", timeout_s)
         finally:
             resource.start_marker.unlink(missing_ok=True)
-        if failure:
-            raise failure
+        if failure:  # no refusal, whatever its exit code: the action may have done half of its work
+            raise ServiceError(failure.reason)
         for report in resource.observe_fault():
             raise ServiceError(report.text, sid, advice=report.advice)
         if resource.row.starts != "its hold":
@@ -428,6 +430,18 @@ class _Resource:
 
     # -------------------------------------------------------------------------------------------------------- actions
 
+    def require_startable(self, timeout_s: float) -> None:
+        """Raise :class:`ServiceError` if the link or the agent is missing, or if ``validate-all`` objects."""
+        for report in self.observe_link():
+            raise ServiceError(report.text, self.sid, advice=report.advice)
+        if lack := self.explain_missing_agent():
+            raise NotInstalledError(lack, self.sid)
+        self.read_parameters()  # a file with a secret may be missing on this node
+        if OcfSettings.get(self.sid, self.config, "validate"):
+            result = self.run_action("validate-all", timeout_s)
+            if result.code in INVALID_CODES:
+                raise self.make_error(f"validate-all of {self.name} failed", result)
+
     def try_action(self, action: str, timeout_s: float) -> ServiceError | None:
         """Run ``start`` or ``stop``; return why it has failed, or None."""
         try:
@@ -437,7 +451,7 @@ class _Resource:
                 result = self.run_action(action, timeout_s)
         except ServiceError as problem:
             return problem
-        return self.make_error(f"{self.name} failed to {action} it", result, ServiceError) if result.code else None
+        return self.make_error(f"{self.name} failed to {action} it", result) if result.code else None
 
     def unmount_lost_disk(self) -> bool:
         """Unmount the disk of the agent Filesystem if that has failed, and is still mounted. Returns whether it was."""
@@ -452,9 +466,9 @@ class _Resource:
             layer.release(TERMINATE_S)
         return True
 
-    def make_error(self, text: str, result: ProcessResult, kind: type[ServiceError]) -> ServiceError:
-        """Return an error of this kind, unless the agent has reported that it lacks something."""
-        error = NotInstalledError if result.code == NOT_INSTALLED else kind
+    def make_error(self, text: str, result: ProcessResult) -> ServiceError:
+        """Return the error of an action; a :class:`NotInstalledError` if the agent lacks something."""
+        error = NotInstalledError if result.code == NOT_INSTALLED else ServiceError
         return error(f"{text}: {_failure_reason(result)}", self.sid, output=result.last_lines)
 
     def run_action(self, action: str, timeout_s: float, *, is_probe: bool = False) -> ProcessResult:
@@ -469,6 +483,8 @@ class _Resource:
             # A deep check may write to the disk of a second copy, and would hide that copy if it failed.
             if "check_level" in self.config and not is_probe:
                 variables["OCF_CHECK_LEVEL"] = str(self.config["check_level"])
+        elif action == "validate-all":
+            variables["OCF_CHECK_LEVEL"] = HOST_CHECK_LEVEL
         cgroup = processes.create_cgroup() if is_start else processes.cgroup.entrance
         log = partial(log_action, processes.log, str(self.name), action)
         # An engine would complete the call of a killed agent, perhaps after the stop has found nothing.

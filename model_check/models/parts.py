@@ -4,9 +4,9 @@ The cluster model takes a service as one thing, and relies on its worker for one
 ended has ended. This model shows that the part table keeps the claim.
 
 Starts and stops take time, fail, and may outlast the request. A monitor may err or report a failure at any time, and
-may miss a part that has a record. The LRM may forget all states at any time, as a new process does. Assumed are
-only that a monitor finds a part that was started by hand, that a stop which succeeds has ended its part, and that a
-part has one task at a time.
+may miss a part that was started or seen. The LRM may forget all states at any time, as a new process does. Assumed are
+only that a monitor finds a part that was started by hand until it was seen once, that a refused start has started
+nothing, that a stop which succeeds has ended its part, and that a part has one task at a time.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ FIELDS = (
     choice("request", ("none", "run", "end"), "The request on which the worker waits."),
     flag("runs", "Something of the part runs.", PART),
     flag("record", "The part has a start record.", PART),
+    flag("may_hide", "The part was started or seen, so a monitor may miss it. No fact depends on this.", PART),
     choice("task", ("none", "start", "stop"), "The action that is in progress.", PART),
     choice(
         "event",
@@ -105,7 +106,11 @@ def _build_semantics(c: Context) -> TableSemantics:
         c.task[p] = "stop"
         c.wrong_order = (c.request == "none") | _must_wait_for_later(c, p)
 
+    def record(c: Context, p: Expr) -> None:
+        c.record[p] = True
+
     def take_event(c: Context, target: str, p: Expr) -> str:
+        c.may_hide[p] = c.may_hide[p] | c.event[p].isin("running", "starting")
         c.event[p] = "none"
         return target
 
@@ -133,23 +138,24 @@ def _build_semantics(c: Context) -> TableSemantics:
             protocol.STOPS_ONLY: UNKNOWN,
             protocol.TRIED: UNKNOWN,
         },
-        effects={protocol.START_PART: start, protocol.STOP_PART: stop},
+        effects={protocol.START_PART: start, protocol.STOP_PART: stop, protocol.RECORD_PART: record},
         on_enter=take_event,
     )
 
 
 def _add_environment(model: Model) -> None:
     def monitor_answers(answer: str, c: Context, p: Expr) -> None:
-        is_possible = {"running": c.runs[p], "starting": c.runs[p], "absent": ~c.runs[p] | c.record[p]}
+        is_possible = {"running": c.runs[p], "starting": c.runs[p], "absent": ~c.runs[p] | c.may_hide[p]}
         c.when(c.task[p] == "none", _is_idle(c), is_possible.get(answer, TRUE))
         c.event[p] = answer
 
     def task_ends(task: str, result: str, runs: bool | None, c: Context, p: Expr) -> None:
         c.when(c.task[p] == task, _is_idle(c))
         c.task[p] = "none"
-        c.event[p] = ite(c.part[p].isin("launching", "stopping"), result, c.event[p])
+        event = "failed" if (task, result) == ("stop", "refused") else result
+        c.event[p] = ite(c.part[p].isin("launching", "stopping"), event, c.event[p])
         if result != "refused":
-            c.record[p] = (task, result) != ("stop", "done")
+            c.record[p] = c.may_hide[p] = (task, result) != ("stop", "done")
         if runs is not None:
             c.runs[p] = runs
 
@@ -167,13 +173,13 @@ def _add_environment(model: Model) -> None:
         c.when(_is_idle(c))
         c.request = request
 
-    def part_is_adopted(answer: str, c: Context, p: Expr) -> None:
+    def part_is_found(answer: str, c: Context, p: Expr) -> None:
         c.when(c.request == "none", c.task[p] == "none", _is_idle(c))
-        c.runs[p], c.record[p], c.event[p] = True, True, answer
+        c.runs[p], c.event[p] = True, answer
 
     def operator_deletes_record(c: Context, p: Expr) -> None:
         c.when(c.request == "none", ~c.runs[p], c.task[p] == "none", _is_idle(c))
-        c.record[p], c.event[p] = False, "absent"
+        c.record[p], c.may_hide[p], c.event[p] = False, False, "absent"
 
     for answer in ("running", "starting", "absent", "broken", "unclear"):
         model.add_action(f"world.monitor_{answer}", partial(monitor_answers, answer))
@@ -183,12 +189,13 @@ def _add_environment(model: Model) -> None:
         ("start", "refused", None),
         ("stop", "done", False),
         ("stop", "failed", None),
+        ("stop", "refused", None),  # it fails without any sign of the part, so it writes no record
     ):
         model.add_action(f"world.{task}_{result}", partial(task_ends, task, result, runs))
     for request in ("none", "run", "end"):
         model.add_action(f"world.request_{request}", partial(worker_requests, request))
     for answer in ("running", "starting"):
-        model.add_action(f"world.found_{answer}", partial(part_is_adopted, answer))
+        model.add_action(f"world.found_{answer}", partial(part_is_found, answer))
     model.event(operator_deletes_record)
     model.event(part_crashes)
     model.event(middle_becomes_address)

@@ -24,6 +24,9 @@ def test_properties_hold_and_every_row_fires() -> None:
     [
         ("part.running.absent", {"guard": protocol.SEEN_ABSENT}, ENDED),
         ("part.unknown.absent", {"guard": ~protocol.RECORDED}, ENDED),
+        ("part.unknown.up", {"do": ()}, ENDED),
+        ("part.stopped.pending", {"do": ()}, ENDED),
+        ("part.stuck.pending", {"do": ()}, ENDED),
         ("part.launching.refused", {"guard": protocol.ACTION_FAILED}, ENDED),
         ("part.stopping.failed", {"target": "stopped"}, ENDED),
         ("part.stuck.absent", {"guard": protocol.SEEN_ABSENT}, ENDED),

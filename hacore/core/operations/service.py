@@ -8,7 +8,7 @@ This module has the operations on single parts, the searches and the kill. The p
 
 The agent of a part often cannot work without the parts before it, for example because its configuration is on their
 disk. Its errors must not make a stopped group count as failed, and must not be ignored while the part may run. So
-each part has a record from before its start, or its adoption, until a stop of that part succeeds.
+each part has a record from before its start, or from when it is found, until a stop of that part succeeds.
 """
 
 from __future__ import annotations
@@ -168,6 +168,16 @@ class Service:
     def is_recorded(self, part: Part) -> bool:
         """Whether the part has a start record. That of a plain service is the service's own."""
         return self.host.started.is_part_started(part) if self.is_group else self.host.started.has(self.sid)
+
+    def record_found(self, part: Part) -> None:
+        """Write the start record of a part that was found here, unless it has one. Raises nothing."""
+        if self.is_recorded(part):
+            return
+        with suppress(ServiceError):  # a full disk must not prevent a stop, and each probe tries again
+            if self.is_group:
+                self.host.started.write_part(part)
+            else:
+                self.host.started.write(self.sid, split_config(self.config)[0])
 
     def update_side_effects(self, found: Sequence[Judgement]) -> tuple[str, ...] | None:
         """Return what has appeared during the starts of the parts; None if that is unknown.
@@ -341,9 +351,6 @@ class Service:
                 until_s = self.host.read_clock_s() + sum(self.share_stop_timeout_s(None).values())
             self.await_release(until_s)
         self._emit("member_stopping", part)
-        with suppress(ServiceError):  # so that a failed stop is retried; a full disk must not prevent the stop
-            if self.is_group and not self.is_recorded(part):
-                self.host.started.write_part(part)
         self.stop_alone(part, timeout_s)
         self.require_absence(part)
         if self.is_group:
@@ -351,20 +358,17 @@ class Service:
         self._emit("member_stopped", part)
 
     def require_absence(self, part: Part) -> None:
-        """Raise :class:`ServiceError` if the monitor finds anything of a part that was stopped."""
+        """Record a part that was stopped, and raise :class:`ServiceError`, if the monitor finds anything of it."""
         # An agent may report a stop that it has not done. But a monitor that merely fails or hangs must not keep a
         # service on its node, so only a sign of the part itself, or the kernel's evidence, outweighs the stop's result.
         found = judge(part.sid, collect(part, self._drivers[part.sid].observe_unstarted))
+        kernel = [observation for observation in found.observations if not isinstance(observation, Report)]
+        if not (found.is_present or judge_end(kernel).answer is NO):
+            return
+        self.record_found(part)
         if found.state == "running":
             raise ServiceError("it still runs after its stop", part.sid)
-        if (
-            found.is_present
-            or judge_end(
-                [observation for observation in found.observations if not isinstance(observation, Report)]
-            ).answer
-            is NO
-        ):
-            raise ServiceError(found.explain())
+        raise ServiceError(found.explain())
 
     def _list_unstopped(self) -> list[Part]:
         """Return the parts that may run, in stop order."""

@@ -5,7 +5,7 @@ The state of the service is a function of the states of its parts: see :meth:`Jo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Literal
@@ -16,6 +16,7 @@ from hacore.core.documents.disk_names import apply_corrections, list_corrections
 from hacore.core.evidence.health import find_detection_s
 from hacore.core.evidence.observations import Leftover, Report
 from hacore.core.evidence.side_effects import list_unexplained
+from hacore.core.evidence.verdicts import NO
 from hacore.core.operations.driver import (
     Claiming,
     Config,
@@ -33,7 +34,7 @@ from hacore.core.operations.driver import (
 from hacore.core.operations.hold_watch import HoldFindings, HoldWatch
 from hacore.core.operations.host import ServerPorts, ServiceHost
 from hacore.core.operations.service import Service, is_upgrading, require_end
-from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier
+from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier, postpone_barrier
 from hacore.core.protocol.requests import (
     NO_HOLDS,
     PACKAGE_UPGRADE,
@@ -179,12 +180,14 @@ class JobOperations:
         config = self._select_config(job.config)
         with self._explain_outdated(config):
             supervisor = self._supervise(config)
+            was_started = self._host.started.has(self._sid)
+            known_parts = {part.part.sid for part in supervisor.parts if part.is_recorded}
             yield from supervisor.observe(is_hurried=self._has_changed or job.state in _LEAVING_JOBS)
             holds = self._watch_holds(supervisor)
             found = self._conclude(supervisor)
         if found.state != "stopped":
-            self._note_unstarted(supervisor)
-            self._adopt(supervisor, config)
+            self._note_unstarted(supervisor, was_started=was_started)
+            self._adopt(supervisor, config, known_parts)
         if job.config and not self._is_current(config) and self._has_taken_change(supervisor, found):
             self._host.started.write(self._sid, split_config(job.config)[0])
             return (yield from self._probe_unlocked())
@@ -283,29 +286,37 @@ class JobOperations:
                 raise ServiceError(part.last_seen.explain())
         return bool(unknown)
 
-    def _note_unstarted(self, supervisor: Supervisor) -> None:
+    def _note_unstarted(self, supervisor: Supervisor, *, was_started: bool) -> None:
         """Note the parts that something else has started. An agent that merely fails shows no such start."""
         # The record of a service that is kept stopped stems from an adoption for a stop that has not succeeded.
-        if self._has_changed or (self._job.state != "stopped" and self._host.started.has(self._sid)):
+        if self._has_changed or (self._job.state != "stopped" and was_started):
             return
         seen = [part.last_seen for part in supervisor.parts]
         self._unstarted.update(part.sid for part in seen if part.is_present or part.has_held_resource)
         if not self._unstarted and any(isinstance(held, Leftover) for held in supervisor.service.observe_declared()):
             self._unstarted.add(self._sid)
 
-    def _adopt(self, supervisor: Supervisor, config: Config) -> None:
-        """Record a service and its parts as started if they were found here, unless the disk has these records."""
+    def _adopt(self, supervisor: Supervisor, config: Config, known_parts: Collection[str]) -> None:
+        """Take over a service and those of its parts that were found here, unless the disk has had their records.
+
+        ``known_parts`` have had a record before the probe.
+        """
         started = self._host.started
         settings = split_config(config)[0]
         is_saved = False
         with suppress(ServiceError):
             is_saved = started.read(self._sid) == settings and started.is_saved(self._sid)
         for part in supervisor.parts:
-            is_found = part.state in {"running", "starting"} or part.name == WHOLE
-            if is_found and not (is_saved and part.is_recorded):
+            is_found = part.state in {"running", "starting"}
+            if part.name == WHOLE:
+                is_found = part.is_recorded or part.last_seen.ended.answer is NO
+            if is_found and not (is_saved and part.part.sid in known_parts):
                 self._try(supervisor.service.adopt, part.part)
                 part.is_recorded = True
-        if not is_saved:
+        # The record of a plain service is that of its part, which an unclear answer must not give.
+        if not (supervisor.service.is_group or supervisor.parts[0].is_recorded):
+            postpone_barrier(self._host, self._job, config)
+        elif not is_saved:
             self._try(started.write, self._sid, settings)
 
     # ----------------------------------------------------------------------------------------------------- changes
@@ -324,6 +335,8 @@ class JobOperations:
             PartsRequest.RUN, stop=partial(self._stop_part, service), start=partial(self._start_part, service, ports)
         )
         self._is_aborted = supervisor.is_aborting and not all(part.has_completed_start for part in supervisor.parts)
+        if not self._host.started.has(self._sid):  # it was refused, so no stop follows
+            postpone_barrier(self._host, self._job, service.config)
 
     def stop_members(self, request: StopMembers) -> Waiting[None]:
         """See :class:`StopMembers`."""

@@ -28,7 +28,7 @@ from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents import checks
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Observations, PendingStart, Unknown, Unmonitored
-from hacore.core.evidence.verdicts import Context, Judgement, judge
+from hacore.core.evidence.verdicts import NO, Context, Judgement, judge
 from hacore.core.operations.driver import Config, Part, ServiceError, ServiceLoss, StartRefusedError, split_config
 from hacore.core.operations.service import Service, require_end
 from hacore.core.protocol.reasons import Cause, Reason
@@ -241,8 +241,17 @@ class PartMachine(StateMachine):
         kind = "start" if action == protocol.START_PART else "stop"
         if kind == "stop" and self._has_lost_disk():
             self.supervisor.service.record_loss(self.part, ServiceLoss.DISK)
+        if kind == "stop" and self.last_seen.ended.answer is NO:  # a stop that fails halfway may hide that sign
+            self.record()
         self._note_action(kind)
         self._begin(kind, self.supervisor.actions[kind])
+
+    @performs(protocol.RECORD_PART)
+    def record(self) -> None:
+        """Let the part count as started."""
+        if not self.is_recorded:
+            self.supervisor.service.record_found(self.part)
+            self.is_recorded = True
 
     def _has_lost_disk(self) -> bool:
         footprints = self.supervisor.service.footprints

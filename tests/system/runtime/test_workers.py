@@ -107,7 +107,7 @@ def hang_monitors(node: WorkerNode) -> Iterator[None]:
         ("started", (7,), "success", "monitor validate-all start monitor"),
         ("started", (1,), "success", "monitor stop monitor validate-all start monitor"),
         ("started", (7, 7), "success", "monitor validate-all start monitor"),
-        ("started", (5,), "failed", "monitor monitor monitor validate-all start"),  # not installed here
+        ("started", (5,), "failed", "monitor monitor monitor validate-all start stop monitor"),
         ("started", (6,), "success", "monitor monitor monitor stop monitor validate-all start monitor"),
         ("request_stop", (127,), "success", "monitor monitor monitor stop monitor"),
         ("stopped", (127,), "unknown", "monitor monitor monitor"),
@@ -247,10 +247,27 @@ def test_failed_start_is_followed_by_a_stop(node: WorkerNode) -> None:
     assert run_job(node, "relocate", 7) == "stuck"
 
 
-def test_refused_start_needs_no_stop(node: WorkerNode) -> None:
-    for action in ("validate-all", "stop"):
-        node.write(f"fail-{action}", "6")
-    assert (run_job(node, "started", 7), run_job(node, "relocate", 7)) == ("failed", "success")
+@pytest.mark.parametrize("code", ["4", "5", "6"])
+@pytest.mark.parametrize(("refused", "outcomes"), [("validate-all", "failed success"), ("start", "unknown stuck")])
+def test_only_a_refusal_before_the_start_action_needs_no_stop(
+    node: WorkerNode, code: str, refused: str, outcomes: str
+) -> None:
+    for action in (refused, "stop"):
+        node.write(f"fail-{action}", code)
+    assert [run_job(node, "started", 7), run_job(node, "relocate", 7)] == outcomes.split()
+
+
+def test_validation_that_hangs_is_a_refusal(node: WorkerNode) -> None:
+    install_agent(node.home, "it", AGENT.replace("monitor) ", "validate-all) exec sleep 1000;;\nmonitor) "))
+    node.write("monitor", "7\n")
+    assert node.run("started", {**CONFIG, "start_timeout_s": 0.2}).code == "failed"
+    assert node.calls() == "monitor, validate-all"
+
+
+def test_agent_that_refuses_everything_for_a_while_does_not_trap_its_service(node: WorkerNode) -> None:
+    install_agent(node.home, "it", AGENT.replace("stop) ", "stop) exit 4; "))
+    assert (run_job(node, "relocate", 4), node.calls().endswith("stop")) == ("stuck", True)
+    assert (run_job(node, "relocate", 7), node.calls()) == ("success", "monitor")
 
 
 def test_record_that_the_disk_rejects_still_counts(node: WorkerNode) -> None:

@@ -286,7 +286,7 @@ esac""",
     assert (group.probe(), group("probe_copy")) == (False, False)
     assert take_calls() == ["monitor 0", "monitor 0"]
     group.start()
-    assert take_calls() == ["monitor 0", "validate-all", "start", "monitor 10000 20"]
+    assert take_calls() == ["monitor 0", "validate-all 10", "start", "monitor 10000 20"]
     state.unlink()
     assert "the service has failed" in broken_reason(group)
     group.stop()

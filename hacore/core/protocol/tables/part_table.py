@@ -20,9 +20,13 @@ The events are the answer of a monitor, the end of a start or stop, a deadline, 
 3. A part that fails during a start, or whose stop fails, is left as it is. The worker's table decides what follows.
 4. A monitor that hangs or has no clear answer makes its own part *unknown*, and no other part. Such a part is left
    running, but a stop runs the stop action all the same.
-5. A part has a record on the node's disk from before its start until a stop has succeeded. With that record, a monitor
-   that finds nothing shows a failure, and no end. So a new LRM can begin with all parts in the state *unknown*.
-6. The worker's table sees the service as stopped only if all its parts are.
+5. A part *counts as started* from before its start, or from when a monitor finds it, until a stop has succeeded. It has
+   a record on the node's disk for that time. With that record, a monitor that finds nothing shows a failure, and no
+   end. So a new LRM can begin with all parts in the state *unknown*.
+6. Any other part needs no stop action: it has ended when a monitor finds nothing of it. That also holds after a start
+   that was refused before its action ran, and after a stop that has failed without any sign of the part. An agent that
+   cannot start a part on a node often cannot stop it there either.
+7. The worker's table sees the service as stopped only if all its parts are.
 """
 
 SEEN_RUNNING = device_fact("SEEN_RUNNING", "The monitor has just found the part running.")
@@ -54,7 +58,11 @@ LATER_ENDED = local_fact("LATER_ENDED", "Each part after this one has ended.")
 TRIED = local_fact("TRIED", "It has failed during the current start or repair, or its current stop has failed.")
 
 START_PART = service_action("START_PART", "Record the part's start, and start it, in the background.")
-STOP_PART = service_action("STOP_PART", "Stop the part, verify its end, remove its record; in the background.")
+STOP_PART = service_action(
+    "STOP_PART",
+    "Record the part if there is a sign of it. Stop it, verify its end, and remove its record, in the background.",
+)
+RECORD_PART = service_action("RECORD_PART", "Record the part as started, unless it has a record.")
 REPORT_FAILURE = local_action("REPORT_FAILURE", "Report why the part, its start or its stop has failed.")
 
 DOWN_STATES = frozenset({"stopped", "failed", "stopping", "stuck"})
@@ -69,8 +77,8 @@ def _observation_rows(state: str) -> tuple[Row, ...]:
     rows = (
         state_row(f"part.{state}.absent", NEVER_STARTED, "stopped"),
         state_row(f"part.{state}.failed", HAS_FAILED, "failed", REPORT_FAILURE),
-        state_row(f"part.{state}.pending", SEEN_STARTING, "starting"),
-        state_row(f"part.{state}.up", SEEN_RUNNING, "running"),
+        state_row(f"part.{state}.pending", SEEN_STARTING, "starting", RECORD_PART),
+        state_row(f"part.{state}.up", SEEN_RUNNING, "running", RECORD_PART),
     )
     return tuple(row for row in rows if row.target != state)
 
@@ -78,7 +86,8 @@ def _observation_rows(state: str) -> tuple[Row, ...]:
 def _broken_rows(state: str) -> tuple[Row, ...]:
     return (
         state_row(f"part.{state}.absent", NEVER_STARTED, "stopped"),
-        state_row(f"part.{state}.up", SEEN_RUNNING & ~UNHEALTHY, "running", why="it has recovered"),
+        state_row(f"part.{state}.pending", SEEN_STARTING & ~RECORDED, "starting", RECORD_PART),
+        state_row(f"part.{state}.up", SEEN_RUNNING & ~UNHEALTHY, "running", RECORD_PART, why="it has recovered"),
         state_row(
             f"part.{state}.stop",
             (RUN_REQUESTED | END_REQUESTED) & LATER_ENDED & ~TRIED,

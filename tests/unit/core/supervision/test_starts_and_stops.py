@@ -124,6 +124,60 @@ def test_refused_part_gets_no_stop(members: tuple[str, ...], call: str, kind: ty
     assert (node.started.parts, node.started.configs) == (set(), {})
 
 
+@pytest.mark.parametrize("members", [(), ("db",), ("disk", "db")])
+def test_refused_service_leaves_only_after_the_barrier(members: tuple[str, ...]) -> None:
+    node = ScriptedNode(*members)
+    node.make_fail("start db", StartRefusedError)
+    assert node.answer("started") == "failed"
+    node.pending_writes = "it may have pending writes"
+    assert node.work("relocate") == ("stuck", "")
+    node.pending_writes = ""
+    assert (node.work("relocate"), node.calls[-1]) == (("success", ""), "flush")
+
+
+@pytest.mark.parametrize("members", [(), ("db",)])
+@pytest.mark.parametrize("is_new_lrm", [False, True])
+def test_failed_stop_does_not_trap_a_part_that_was_never_started(members: tuple[str, ...], is_new_lrm: bool) -> None:
+    node = ScriptedNode(*members, db=[*ERROR, Processes("")])
+    node.make_fail("stop db")
+    assert node.work("relocate") == ("stuck", "stop db")
+    assert node.work("relocate") == ("stuck", "stop db")
+    if is_new_lrm:
+        node.restart_lrm()
+    node.shown["db"] = ABSENT
+    assert (node.work("relocate"), node.calls[-1]) == (("success", ""), "flush")
+
+
+@pytest.mark.parametrize("members", [(), ("db",)])
+@pytest.mark.parametrize("shown", [RUNS, BROKEN, [PendingStart()], [*ERROR, Processes("7")], [*ABSENT, Leftover("x")]])
+def test_part_that_was_seen_needs_its_stop_action(members: tuple[str, ...], shown: Observations) -> None:
+    node = ScriptedNode(*members, db=shown)
+    node.make_fail("stop db")
+    assert node.answer("request_stop") == "stuck"
+    node.restart_lrm()
+    node.shown["db"] = ABSENT
+    assert node.work("relocate") == ("stuck", "stop db")
+
+
+@pytest.mark.parametrize("members", [(), ("db",)])
+def test_part_that_shows_only_after_its_stop_needs_another_one(members: tuple[str, ...]) -> None:
+    node = ScriptedNode(*members, db=ERROR)
+    node.show_after("stop db", db=RUNS)
+    assert node.answer("relocate") == "stuck"
+    node.shown["db"] = ABSENT
+    node.make_fail("stop db")
+    assert node.work("relocate") == ("stuck", "stop db")
+
+
+@pytest.mark.parametrize("shown", [RUNS, [PendingStart()]])
+def test_member_that_was_seen_counts_as_started_although_another_one_is_unknown(shown: Observations) -> None:
+    node = ScriptedNode("disk", "db", disk=shown, db=ERROR)
+    assert node.work("stopped") == ("unknown", "")
+    node.restart_lrm()
+    node.shown.clear()
+    assert node.work("relocate") == ("success", "stop disk")
+
+
 class PermittingNode(ScriptedNode):
     """Its members may start the later ones."""
 
