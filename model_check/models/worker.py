@@ -49,6 +49,7 @@ def _list_facts(c: Cluster, job: Expr, runs: Expr) -> dict[Fact, Truth]:
         protocol.TARGET_OVERDUE: unknown_if(c.has("stop_fails")),
         protocol.MOVE_DONE: ~runs,
         protocol.RETRIES_LEFT: unknown_if(c.has("start_fails")),
+        protocol.START_TIMED_OUT: unknown_if(may_break),
         protocol.RESTART_DUE: unknown_if(c.has("service_dies")),
         protocol.CRASH_LOOPING: unknown_if(c.has("service_dies")),
         # For a live move, BROKEN alone stands for that answer, because its row precedes all that test RUNNING.

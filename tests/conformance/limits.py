@@ -53,7 +53,7 @@ OPEN_FACTS = {
     "A timeout or a count decides, and safety must not depend on it.": """
         lrm.ROUND_LATE lrm.KILL_DUE lrm.RESUME_DUE crm.LOCK_EXPIRED crm.RETIRE_DUE crm.DEPARTURE_PENDING
         worker.CRASH_LOOPING worker.RETRIES_LEFT worker.TARGET_OVERDUE service.NODE_LOST service.NODE_ONLINE
-        service.NODE_OVERDUE service.MOVE_PAUSED node.ONLINE node.ABSENCE_TIMEOUT""",
+        service.NODE_OVERDUE service.MOVE_PAUSED node.ONLINE node.ABSENCE_TIMEOUT worker.START_TIMED_OUT""",
     "A CRM may always stand for election, or agree to a lease, or not.": """
         crm.ELIGIBLE crm.REQUESTER_MARKED crm.REQUESTER_ISOLATED""",
     "Operators may change settings and give commands at any time.": """

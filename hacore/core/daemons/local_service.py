@@ -299,6 +299,8 @@ def _has_found_exit(job: Job, outcome: Outcome) -> bool:
         return True
     if outcome.code == "success":
         return outcome.failed_member != ""
+    if outcome.has_start_timed_out:
+        return False
     is_intended = job.restart or outcome.holder or (outcome.is_aborted and not outcome.failed_member)
     return job.state == "watch" and outcome.code in {"down", "failed"} and not is_intended
 

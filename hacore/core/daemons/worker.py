@@ -93,14 +93,16 @@ class Worker(StateMachine):
             is_absent=is_absent,
             side_effects=self.observation.side_effects,
             is_aborted=self.observation.is_aborted,
+            has_start_timed_out=self.observation.has_start_timed_out,
             holds=self.observation.holds,
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
         is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.follows_upgrade}
+        follows_start = last_state in {"starting", "undoing"} or self.observation.has_start_timed_out
         if self.observation.is_aborted:
             yield from self._emit("start_aborted")
-        elif last_state in {"starting", "undoing"} and self.state in {"retry", "failed"}:
+        elif follows_start and self.state in {"retry", "failed"}:
             yield from self._emit("start_failed")
             if self.state == "retry":
                 yield from self._emit("start_retried", tries=self.job.tries + 1)
@@ -152,6 +154,7 @@ class Worker(StateMachine):
         protocol.AT_TARGET: lambda worker: worker.job.target == worker.node,
         protocol.TARGET_OVERDUE: lambda worker: worker.job.is_target_overdue,
         protocol.RETRIES_LEFT: lambda worker: worker.job.retries_left > 0,
+        protocol.START_TIMED_OUT: lambda worker: worker.observation.has_start_timed_out,
         protocol.RESTART_DUE: lambda worker: worker.job.restart,
         protocol.CRASH_LOOPING: _is_crash_looping,
         protocol.START_WITHHELD: lambda worker: worker.job.is_start_withheld,

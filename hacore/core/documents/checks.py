@@ -32,6 +32,8 @@ UNOBSERVED = "unobserved"
 KINDS = ("command", "http", "tcp")
 START_INTERVAL_S = 1.0
 """The longest interval in the start period, so that what waits for the first success is not delayed."""
+LONG_START_S = 60.0
+"""A start that takes this long causes a warning. If it then fails, it is not repeated before another node is tried."""
 
 _HOST = r"(?:[\w.-]+|\[[0-9A-Fa-f:.]+\])"
 _TCP_PATTERN = re.compile(rf"{_HOST}:(\d+)", re.ASCII)

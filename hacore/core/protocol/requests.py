@@ -507,6 +507,8 @@ class Outcome(Immutable, omit_defaults=True):
     """The :attr:`Observation.side_effects` of the last probe."""
     is_aborted: bool = False
     """Whether an operator's stop or move has ended the job's start or repair. That is no failure of the service."""
+    has_start_timed_out: bool = False
+    """See the worker's fact START_TIMED_OUT. That is a failed start and no crash, even if a check has found it."""
     has_only_restored: bool = False
     """Added by the host: whether the job has put an address back, and has started no other part."""
     holds: HoldsReport = NO_HOLDS
@@ -665,6 +667,8 @@ class Observation(Immutable):
     """What has appeared on the node during its starts, and is not known to have ended; None if that is unknown."""
     is_aborted: bool = False
     """See :attr:`Outcome.is_aborted`."""
+    has_start_timed_out: bool = False
+    """See the worker's fact START_TIMED_OUT."""
     is_starting: bool = False
     """Whether it counts as running, although a part is still being started, or waits for an earlier one."""
     completes_start: bool = False

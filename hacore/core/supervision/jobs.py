@@ -194,7 +194,9 @@ class JobOperations:
         side_effects = supervisor.service.update_side_effects([part.last_seen for part in supervisor.parts])
         starter = supervisor.service.footprints.find_undeclared_starter(side_effects or ())
         report = HoldsReport(holds.states, holds.is_adopted, starter) if holds.states or starter else NO_HOLDS
-        return replace(found, side_effects=side_effects, holds=report)
+        return replace(
+            found, side_effects=side_effects, holds=report, has_start_timed_out=supervisor.has_start_timed_out
+        )
 
     def _watch_holds(self, supervisor: Supervisor) -> HoldFindings:
         """Examine the holds if all parts run, and let a part fail if one of them has ended."""

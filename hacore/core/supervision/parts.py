@@ -214,6 +214,13 @@ class PartMachine(StateMachine):
     def _is_overdue(self) -> bool:
         return self.task is not None and self.supervisor.now_s - self.task.began_s > EXPIRY_S
 
+    def _is_start_overdue(self) -> bool:
+        """Whether its start has reached its timeout. systemd may have an earlier one, so any long start counts."""
+        if self._action is None or self._action.kind != "start":
+            return False
+        limit_s = min(self._action.limit_s or inf, checks.LONG_START_S)
+        return self.supervisor.now_s - self._action_began_s >= limit_s
+
     evaluators: ClassVar[Evaluators[PartMachine]] = {
         protocol.SEEN_RUNNING: lambda part: part.event == "running",
         protocol.SEEN_STARTING: lambda part: part.event == "starting",
@@ -276,6 +283,8 @@ class PartMachine(StateMachine):
         supervisor = self.supervisor
         if self.event not in {"failed", "refused"}:
             self.problem = self._explain_unhealthy() or ServiceError(self.last_seen.explain_failure())
+        if self._is_start_overdue():
+            supervisor.has_start_timed_out = True
         self.is_answered = True
         self.was_tried = self.state == "stuck" or not supervisor.is_ending  # a stop includes parts that fail meanwhile
         # A stop of the whole service raises the problem, and the end of a part after an upgrade is none.
@@ -396,6 +405,8 @@ class Supervisor:
         """The request id in the service's record, under which reports are published. It may be newer than the job's."""
         self.is_start_unfinished = False
         """Whether a worker has started the service, and no probe has found all its parts running since."""
+        self.has_start_timed_out = False
+        """See the worker's fact START_TIMED_OUT."""
         self._published: Mapping[str, Health] = {}
         self._action_published_for = ""
         """The :attr:`record_id` at the last report, if that had a slow action."""
@@ -409,6 +420,8 @@ class Supervisor:
         is_new_job = job is not self.job
         self.service = service
         self.job = job
+        if is_new_job:
+            self.has_start_timed_out = False
         parts = []
         for part in service.parts:
             machine = known.get(part.sid)

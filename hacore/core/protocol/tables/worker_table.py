@@ -52,6 +52,9 @@ MOVE_DONE = local_fact(
     "The move was reported to have succeeded: the service runs on the target and not here, or its data is there.",
 )
 RETRIES_LEFT = local_fact("RETRIES_LEFT", "Starts may be retried here: fewer have failed than max_restart allows.")
+START_TIMED_OUT = local_fact(
+    "START_TIMED_OUT", "In this job, the start of a part has failed at its timeout, or after more than a minute."
+)
 RESTART_DUE = local_fact("RESTART_DUE", "An operator has requested a restart of the service since it was started here.")
 CRASH_LOOPING = local_fact(
     "CRASH_LOOPING", "With one more unexpected exit, the service has exited another crash_limit times in a row."
@@ -98,7 +101,8 @@ ABORT_OPERATION = service_action("ABORT_OPERATION", "End the operation that has 
 REMOVE_LOCK = service_action("REMOVE_LOCK", "Remove the lock that an interrupted operation has left.")
 
 MUST_WAIT = BUSY & ~URGENT
-NEEDS_REPAIR = (WANT_RUNNING | WANT_MONITORED) & BROKEN & REPAIRABLE & ~CRASH_LOOPING & ~RESTART_DUE
+NEEDS_REPAIR = (WANT_RUNNING | WANT_MONITORED) & BROKEN & REPAIRABLE & ~CRASH_LOOPING & ~RESTART_DUE & ~START_TIMED_OUT
+MAY_RETRY = RETRIES_LEFT & ~START_TIMED_OUT
 RUNS_AS_WANTED = (WANT_RUNNING | WANT_MONITORED) & RUNNING & ~BROKEN & ~RESTART_DUE
 
 WORKER = Table(
@@ -123,7 +127,7 @@ WORKER = Table(
                 "retry": "The start failed; it is retried here before the failure is reported to the master.",
                 "busy": "The service is locked outside hacore; the request is executed again later.",
                 "held": "The service or a member has crashed, and a later job restarts it.",
-                "failed": "The start failed, and no retries are left; or the service keeps exiting; "
+                "failed": "The start failed, and is not retried here; or the service keeps exiting; "
                 "or its data could not be moved.",
                 "stuck": "The service could not be stopped or moved.",
                 "unknown": "The service is broken and could not be stopped; the LRM checks it again.",
@@ -244,7 +248,7 @@ WORKER = Table(
         state_row("worker.starting.busy", BUSY & (BROKEN | ~RUNNING), "busy", why="it was locked just now"),
         state_row("worker.starting.undo", BROKEN, "undoing", STOP_FOR_RESTART, why="a part may run"),
         state_row("worker.starting.up", RUNNING, "success"),
-        state_row("worker.starting.retry", RETRIES_LEFT, "retry"),
+        state_row("worker.starting.retry", MAY_RETRY, "retry"),
         state_row("worker.starting.failed", ALWAYS, "failed"),
         state_row("worker.stopping.busy", MUST_WAIT, "busy", why="it was locked just now"),
         state_row("worker.stopping.stuck", ~STOP_DONE | RUNNING, "stuck"),
@@ -270,6 +274,12 @@ WORKER = Table(
             "unknown",
             why="the service may run well, as while its container engine is unreachable",
         ),
+        state_row(
+            "worker.cleaning.timed_out",
+            (WANT_RUNNING | WANT_MONITORED) & START_TIMED_OUT,
+            "failed",
+            why="another attempt here may take just as long, so another node is tried first",
+        ),
         state_row("worker.cleaning.start", WANT_RUNNING & ~START_WITHHELD, "starting", START_SERVICE),
         state_row("worker.cleaning.hold_start", WANT_RUNNING, "held"),
         state_row("worker.cleaning.send", DATA_TO_SEND, "sending", SEND_DATA),
@@ -277,7 +287,7 @@ WORKER = Table(
         state_row("worker.cleaning.crash_looping", CRASH_LOOPING, "failed"),
         state_row("worker.cleaning.down", ALWAYS, "down"),
         state_row("worker.undoing.stuck", ~STOP_DONE, "unknown"),
-        state_row("worker.undoing.retry", RETRIES_LEFT, "retry"),
+        state_row("worker.undoing.retry", MAY_RETRY, "retry"),
         state_row("worker.undoing.failed", ALWAYS, "failed"),
     ),
     assumptions=(~(BROKEN & ~RUNNING), ~(REPAIRABLE & ~BROKEN), ~(OPERATION_RUNS & ~BUSY)),

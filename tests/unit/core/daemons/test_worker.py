@@ -62,6 +62,7 @@ class FakeService:
     has_local_data: bool = False
     is_pinned: bool = False
     is_unflushed: bool = False
+    times_out: bool = False
 
     def observe(self) -> Observation:
         busy = Busy(PACKAGE_UPGRADE if self.upgrading else "backup", not self.abandoned) if self.locked else None
@@ -69,6 +70,7 @@ class FakeService:
         is_repairable = self.broken and self.repairable
         member = "proc:db" if is_repairable and not self.is_member_stopped else ""
         found = Observation(state, member, is_repairable, busy=busy, is_unflushed=self.is_unflushed)
+        found = replace(found, has_start_timed_out=self.times_out)
         return replace(found, has_local_data=self.has_local_data, is_pinned=self.is_pinned)
 
     def answer(self, request: Request[Any]) -> Any:
@@ -191,6 +193,8 @@ CASES = [
     WorkerCase("cleaning.crash_looping", "watch", "failed", MEMBER_FAILED, {"crash_looping": True}, STOP,
                ("member_failed", "service_crash_looping")),
     WorkerCase("cleaning.down", "watch", "down", BROKEN, {}, STOP, EXITED),
+    *(WorkerCase("cleaning.timed_out", state, "failed", MEMBER_FAILED | {"times_out": True}, {"retries_left": 1}, STOP,
+                 ("member_failed", "start_failed", "start_given_up")) for state in ("watch", "started")),
     WorkerCase("starting.undo", "started", "failed", PARTLY | {"starts": False}, {}, UNDO,
                (*FAILED_START, "start_given_up")),
     WorkerCase("undoing.stuck", "started", "unknown", PARTLY | STUCK, {}, UNDO, FAILED_START),
@@ -242,6 +246,7 @@ def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
     )
     member = "proc:db" if "member_failed" in case.events else ""
     expected = Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
+    expected = replace(expected, has_start_timed_out="times_out" in case.service)
     assert replace(outcome, busy=None) == replace(expected, is_absent=case.state == "new" and not case.service)
     assert tuple(each.event for each in select(asked, EmitEvent)) == case.events
     for stop in select(asked, Stop):

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from hacore.core.documents.checks import LONG_START_S
 from hacore.core.evidence.observations import Leftover, Observations, PendingStart, Processes, Unknown
 from hacore.core.operations.driver import MoveFailedError, NotInstalledError, ServiceError, StartRefusedError
 from hacore.core.protocol.requests import Busy, Job, Migrate, Probe, Start
@@ -79,6 +80,34 @@ def test_later_check_continues_a_start_that_stays_pending() -> None:
     assert node.work("watch") == ("success", "")
     node.shown["db"] = RUNS
     assert (node.run("watch").failed_member, node.changes, node.states) == ("", "start app", {})
+
+
+@pytest.mark.parametrize("members", [(), ("disk", "db")])
+@pytest.mark.parametrize(("duration_s", "code"), [(LONG_START_S - 1, "retry"), (LONG_START_S, "failed")])
+def test_start_that_fails_late_is_not_retried(members: tuple[str, ...], duration_s: float, code: str) -> None:
+    node = ScriptedNode(*members)
+    node.make_fail("start db")
+    node.durations_s["start db"] = duration_s
+    assert node.answer("started", retries_left=1) == code
+    node.durations_s.clear()
+    assert node.answer("started", retries_left=1) == "retry"
+
+
+@pytest.mark.parametrize("members", [(), ("disk", "db")])
+def test_check_gives_up_a_pending_start_that_fails_late(members: tuple[str, ...]) -> None:
+    node = ScriptedNode(*members)
+    node.show_after("start db", db=[PendingStart()])
+    node.launch().pause(LONG_START_S)
+    assert node.work("watch") == ("success", "")
+    node.shown["db"] = BROKEN
+    assert (node.answer("watch"), "start" in node.changes) == ("failed", False)
+
+
+def test_slow_start_that_has_succeeded_does_not_count_at_the_next_crash() -> None:
+    node = ScriptedNode("disk", "db")
+    node.durations_s["start db"] = 2 * LONG_START_S
+    node.launch().shown["db"] = ABSENT
+    assert node.work("watch") == ("success", "stop db, start db")
 
 
 def test_check_that_passes_right_after_a_start_does_not_make_it_fail(monkeypatch: pytest.MonkeyPatch) -> None:
