@@ -29,6 +29,8 @@ class PartFaults(Struct):
     """By node, service, part and operation. A start or a stop with a fault changes nothing."""
     crash_loops: dict[tuple[str, str, str], float] = {}
     """By node, service and part: for how many seconds it runs after each start."""
+    refusals: set[tuple[str, str, str]] = set()
+    """Nodes, each with a service and a part whose agent refuses to start it there, and fails to stop it."""
 
     def find_symptom(self, node: str, sid: str, part: str, operation: Operation) -> Symptom | None:
         return _look_up(self.operations, node, sid, part, operation)

@@ -334,6 +334,9 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
     def _try(self, service: str, part: str, operation: Operation) -> None:
         """Count a start or a stop, and raise ServiceError if it has a fault."""
         self._services.driver_calls[operation, self.node, service, part] += 1
+        if (self.node, service, part) in self._services.faults.refusals:
+            error = StartRefusedError if operation == "start" else ServiceError
+            raise error("its agent rejects this node", part)
         if self._services.faults.find_symptom(self.node, service, part, operation):
             raise ServiceError(f"its {operation} has failed", part)
 

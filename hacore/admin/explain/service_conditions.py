@@ -54,6 +54,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
     elif service.state == "freeze" and (stop := view.describe_failing_stop(sid, view.manager.services[sid])):
         yield stop
     yield from _check_sparing(view, sid)
+    yield from _check_evacuation(view, sid, service.node)
     if view.is_crashing(sid):
         loop = view.manager.crash_loops[sid]
         outlook = f"it counts as stable after a run of {find_stable_run_s(loop, view.timing):g} s"
@@ -105,6 +106,19 @@ def _check_sparing(view: ClusterView, sid: str) -> Conditions:
     if is_stuck and (reason := explain_sparing_for_stop(view.snapshot, view.manager, view.votes, node)):
         text = f"{sid} has --fence-if-stuck, but {node} is not fenced"
         yield WarningCode.SERVICE_PROBLEM(sid, text, view.advise_fencing(node, "to recover it now"), reason)
+
+
+def _check_evacuation(view: ClusterView, sid: str, node: str) -> Conditions:
+    """Yield that the node of a failed service is about to be fenced, because its stop fails, or why it is not."""
+    stuck = view.manager.stuck.get(node)
+    if stuck is None or sid not in stuck.services:
+        return
+    if stuck.obstacle:
+        text = f"{sid} cannot be stopped, but {node} is not fenced"
+        yield WarningCode.SERVICE_PROBLEM(sid, text, view.advise_fencing(node, "to recover it now"), stuck.obstacle)
+    else:
+        outlook = f"{node} is fenced when its healthy services have left"
+        yield WarningCode.SERVICE_PROBLEM(sid, f"{sid} has failed, and cannot be stopped on {node}", outlook=outlook)
 
 
 def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:

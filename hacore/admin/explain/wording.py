@@ -46,6 +46,8 @@ SENTENCES = {
     "node_check unknown": "the check {check} cannot be run on {node}: {problem}",
     "node_check passing": "the check {check} passes on {node}",
     "fencing_requested": "an operator requested that {node} be fenced",
+    "evacuation_started": "{subject} cannot be stopped on {node}, so the healthy services leave before its fencing",
+    "node_spared": "{subject} cannot be stopped on {node}, which is not fenced, because {reason}",
     "fence_done": "{node} was fenced: nothing runs there any more",
     "powered_off": "the fence devices verified that {node} is off",
     "power_off_failed": "the fence devices could not verify that {node} is off: {reason}",

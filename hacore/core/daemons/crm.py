@@ -20,6 +20,7 @@ from hacore.core.documents.progress import LastRound, progress_key
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import (
     SCHEMA_LEVEL,
+    SETTINGS,
     STATUS,
     NodeFailure,
     PowerRecord,
@@ -38,6 +39,7 @@ from hacore.core.manager.remedies import (
     FAULT_MEMORY_S,
     RECURRING_FAULTS,
     find_lasting_failures,
+    find_stuck,
     may_fence_for_stop,
     select_faults,
 )
@@ -500,7 +502,11 @@ class Crm(Daemon):
         """Whether a decision may need the votes, which cost requests to all members of the store."""
         keys = (report.key(node) for node in node_names_of(snapshot) for report in (DEFECTS_REPORT, HANGS_REPORT))
         resources = self.cache.resources(snapshot)
-        records = self.cache.status(snapshot).services
+        status = self.cache.status(snapshot)
+        records = status.services
+        lrms = {node: self.cache.lrm(snapshot, node) for node in status.nodes}
+        if find_stuck(status, resources, lrms, self.cache.read(snapshot, SETTINGS, settings_of)):
+            return True
         return any(snapshot[key].value for key in keys) or any(
             may_fence_for_stop(resource, self.cache.lrm(snapshot, record.node).results.get(record.request_id, ""))
             for sid, resource in resources.items()

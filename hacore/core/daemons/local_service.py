@@ -37,13 +37,15 @@ class FailedAttempts(Struct, frozen=True):
     request_id: str = ""
     count: int = 0
     last_s: float = -inf
+    first_s: float = -inf
 
     def count_for(self, request_id: str) -> int:
         return self.count if request_id == self.request_id else 0
 
     def add(self, request_id: str, now_s: float) -> FailedAttempts:
         """Return the failures after one more."""
-        return FailedAttempts(request_id, self.count_for(request_id) + 1, now_s)
+        count = self.count_for(request_id)
+        return FailedAttempts(request_id, count + 1, now_s, self.first_s if count else now_s)
 
 
 NO_FAILURES = FailedAttempts()
@@ -194,8 +196,11 @@ class LocalService(Struct):
         if not self.is_start_due:
             self.due_request = None
         self._record_evidence(job, outcome, now_s)
-        self.report.record_outcome(job, outcome, duties, now_s)
         self._record_obstacle(outcome, now_s)
+        stops = self.failed_stops
+        if outcome.problem and stops.count and now_s - stops.first_s >= remedies.STUCK_AFTER_S:
+            outcome = replace(outcome, problem=replace(outcome.problem, is_lasting=True))
+        self.report.record_outcome(job, outcome, duties, now_s)
         self._record_run(job, outcome, duties, now_s)
         self._settle_request(job, outcome, duties, now_s)
 
@@ -374,7 +379,10 @@ class LocalServices(dict[str, LocalService]):
             self[sid].report.is_problem_obsolete = True
 
     def record_boot(self, outcomes: Collection[Outcome], duties: NodeDuties) -> None:
-        """Withdraw the side effects and holds of an earlier boot, and have these outcomes published in any case."""
+        """Withdraw what has ended with the earlier boot, and have these outcomes published in any case."""
+        for sid, problem in duties.lrm_status.problems.items():
+            if problem.is_lasting:  # otherwise the node could be fenced for it
+                self[sid].report.is_problem_obsolete = True
         for sid in duties.lrm_status.side_effects:
             if self[sid].report.side_effects is UNSET:
                 self[sid].report.side_effects = []

@@ -358,6 +358,8 @@ class ServiceRecord(Struct, omit_defaults=True):
     """Whether the service may have been stopped or paused for that move, so that each further attempt is an outage."""
     is_move_held: bool = False
     """Whether the stop for that move has failed, so that only an operator's command tries another one."""
+    has_failed_command: bool = False
+    """Whether an operator has requested the move whose stop has failed, and the service has not run since."""
     cancellation: str = ""
     """In migrate: why the LRM must abort the move. Afterwards: why the failed move was aborted."""
     is_commanded: bool = False
@@ -466,6 +468,16 @@ class PowerRecord(Struct, frozen=True, omit_defaults=True):
     switched_on_by: str = ""
 
 
+class StuckNode(Struct, frozen=True, omit_defaults=True):
+    """A node on which failed services cannot be stopped: see hacore.core.manager.evacuation."""
+
+    services: list[str]
+    obstacle: str = ""
+    """Why the node is not fenced; "" during its evacuation."""
+    leaving: list[str] = []
+    """The services that may be healthy, and must run elsewhere before the fencing."""
+
+
 class Status(Struct, omit_defaults=True):
     """The manager status: everything that a new master needs to continue."""
 
@@ -503,6 +515,8 @@ class Status(Struct, omit_defaults=True):
     """By service that has crashed since its last stable run."""
     spared: dict[str, str] = {}
     """By node with a defect or an overdue hang: why it is not fenced."""
+    stuck: dict[str, StuckNode] = {}
+    """By node, if the setting ``recover_stuck`` is true."""
     obsolete_entries: dict[str, ObsoleteEntries] = {}
     """By the key of the report."""
     failed_starts: dict[str, dict[str, Reason | None]] = {}
@@ -525,6 +539,10 @@ class Status(Struct, omit_defaults=True):
     def online_nodes(self) -> list[str]:
         """The nodes on which services may be placed."""
         return [node for node, state in self.nodes.items() if state == "online"]
+
+    def list_evacuated(self) -> list[str]:
+        """The nodes whose healthy services are moved away for a fencing."""
+        return [node for node, stuck in self.stuck.items() if not stuck.obstacle]
 
     def find_nodes_with(self, state: str) -> set[str]:
         """Return the nodes that have a service in this state."""
@@ -741,6 +759,14 @@ class Settings(Struct, omit_defaults=True):
             new_default=True,
         ),
     ] = False
+    recover_stuck: Annotated[
+        bool,
+        Setting(
+            "If a failed service cannot be stopped, move the healthy services off its node, and then fence the node.",
+            level=2,
+            new_default=True,
+        ),
+    ] = False
     max_workers: Annotated[
         int, Setting("How many services a node starts, stops or moves at a time, besides small programs.", minimum=1)
     ] = 4
@@ -903,6 +929,7 @@ class StatusSummary(Struct):
     replicas: dict[str, list[str]] = {}
     crash_loops: dict[str, CrashLoop] = {}
     spared: dict[str, str] = {}
+    stuck: dict[str, StuckNode] = {}
 
 
 T = TypeVar("T")

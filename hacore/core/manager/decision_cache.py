@@ -71,6 +71,8 @@ class NodeCondition(Struct, frozen=True):
     powered_off: bool
     """Verified to be off, and its lock has not been written since."""
     lrm: LrmStatus
+    is_evacuated: bool = False
+    """Its healthy services are moved away for its fencing."""
 
 
 VersionFunction: TypeAlias = Callable[[Placement, str], object]

@@ -88,9 +88,11 @@ def _has_ended(round_state: RoundState, record: ServiceRecord) -> bool:
 
 
 def _is_stop_planned(round_state: RoundState, sid: str) -> bool:
-    """Whether the service's LRM is about to stop or restart it."""
+    """Whether the service's LRM is about to stop or restart it, or its node is evacuated to end it."""
     record = round_state.records[sid]
     lrm = round_state.lrm(record.node)
+    if record.node in round_state.status.list_evacuated() and sid in round_state.status.stuck[record.node].services:
+        return True
     if sid in lrm.busy:  # a lock delays the stop, perhaps for hours
         return False
     if record.state in STOPPING_STATES:

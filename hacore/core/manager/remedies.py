@@ -31,6 +31,8 @@ from hacore.core.documents.schema import (
     LrmStatus,
     NodeFailure,
     Resource,
+    ServiceRecord,
+    Settings,
     Status,
     lrm_of,
     node_names_of,
@@ -53,6 +55,10 @@ FAILED_STOP = FAULT_PREFIX + HANG
 """A stop for which a node is fenced counts as a hang, because a stalled file server causes both."""
 RECURRING_FAULTS = frozenset({FAULT_PREFIX + HANG, FAULT_PREFIX + name_stall("lrm")})
 """The faults that may show only when the node has work again, so that a failback would have it fenced once more."""
+FAILED_STOP_ANSWERS = frozenset({"stuck", "unknown"})
+STUCK_AFTER_S = 20.0
+"""For how long the stop of a failed service must keep failing until its node is evacuated. A mount may just be busy."""
+UNKNOWN_VOTES = "it is unknown whether the store would keep its quorum"
 
 
 def _list_overdue(snapshot: Snapshot, node: str) -> list[HangSubject]:
@@ -107,19 +113,53 @@ def explain_sparing(
     if faults.keys() == {HANG} and not any(_is_worth_reset(resource, status, resources, node) for resource in overdue):
         return "a reset is not expected to bring a service back"
     if votes is None:
-        return "it is unknown whether the store would keep its quorum"
+        return UNKNOWN_VOTES
     return explain_quorum_cost(snapshot, status, votes, node)
 
 
 def may_fence_for_stop(resource: Resource, answer: str) -> bool:
     """Whether this answer of its LRM may have the service's node fenced, if the rule permits that."""
-    return resource.fence_if_stuck and answer in {"stuck", "unknown"}
+    return resource.fence_if_stuck and answer in FAILED_STOP_ANSWERS
+
+
+def has_failed_cleanup(sid: str, record: ServiceRecord, lrm: LrmStatus) -> bool:
+    """Whether the service should run, has failed, and its LRM's last attempt to stop it has failed, too."""
+    is_unknown = record.state == "started" and lrm.results.get(record.request_id) == "unknown"
+    return is_unknown and sid in lrm.problems and lrm.problems[sid].is_cleanup
+
+
+def find_stuck(
+    status: Status, resources: Mapping[str, Resource], lrms: Mapping[str, LrmStatus], settings: Settings
+) -> dict[str, list[str]]:
+    """Return, by node, the failed services that cannot be stopped, and that ``recover_stuck`` applies to."""
+    stuck: dict[str, list[str]] = {}
+    if not settings.recover_stuck or status.disarm or status.shutdown:
+        return stuck
+    for node, lrm in sorted(lrms.items()):
+        for sid in sorted(lrm.problems):
+            record = status.services.get(sid)
+            resource = resources.get(sid)
+            if record is None or resource is None or record.node != node:
+                continue
+            was_stuck = node in status.stuck and sid in status.stuck[node].services
+            if resource.state == "started" and _is_stuck(sid, record, lrm, was_stuck=was_stuck):
+                stuck.setdefault(node, []).append(sid)
+    return stuck
+
+
+def _is_stuck(sid: str, record: ServiceRecord, lrm: LrmStatus, *, was_stuck: bool) -> bool:
+    answer = lrm.results.get(record.request_id, "")
+    if record.state == "relocate":  # only a stop for a move includes the flush, which a lost file server blocks
+        return record.node in record.failed_nodes and not record.is_commanded and answer in FAILED_STOP_ANSWERS
+    if record.state == "request_stop":  # a service that it requires has ended, perhaps for the evacuation
+        return was_stuck and answer != "success"
+    return has_failed_cleanup(sid, record, lrm) and (was_stuck or lrm.problems[sid].is_lasting)
 
 
 def explain_sparing_for_stop(
     snapshot: Snapshot, status: Status, votes: Votes | None, node: str, overcome: Collection[NodeFailure] = ()
 ) -> str:
-    """Return why ``fence_if_stuck`` has no effect on the node now; "" if it has.
+    """Return why the node must not be fenced now for a stop that has failed; "" if it may.
 
     ``overcome``: the failures whose wait, which doubles with their number, has ended.
     """
@@ -218,9 +258,11 @@ def find_lasting_failures(snapshot: Snapshot) -> set[NodeFailure]:
     """Return the failures that time does not overcome yet, because the crash loop or the fault goes on elsewhere."""
     status = status_summary_of(snapshot)
     crashing = {sid for sid, loop in status.crash_loops.items() if loop.is_looping}
-    return {
-        NodeFailure(node, sid)
-        for node, counts in status.failures.items()
-        for sid in counts
-        if sid in crashing or (status.spared and sid.startswith(FAULT_PREFIX))
-    }
+    lasting = set()
+    for node, counts in status.failures.items():
+        is_stuck_elsewhere = any(other != node for other in status.stuck)
+        for sid in counts:
+            is_lasting_fault = status.spared and sid.startswith(FAULT_PREFIX)
+            if sid in crashing or is_lasting_fault or (is_stuck_elsewhere and sid == FAILED_STOP):
+                lasting.add(NodeFailure(node, sid))
+    return lasting

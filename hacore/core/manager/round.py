@@ -35,6 +35,7 @@ from hacore.core.manager.admission import admit
 from hacore.core.manager.commands import find_due_stops
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dependencies import note_dependent_stops
+from hacore.core.manager.evacuation import judge_stuck_nodes
 from hacore.core.manager.placement.selection import rebalance
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.manager.round_state import OWN_COMMAND_ID, Event, NodeObservations, RoundState
@@ -154,6 +155,7 @@ def run_round(round_state: RoundState) -> Decision:
     disarm_steps.step(round_state)
     round_state.note_moves()
     round_state.note_failed_starts()
+    judge_stuck_nodes(round_state)
     if round_state.status.disarm is None and not observations.repeated:
         _rebalance(round_state)
     _step_services(round_state)

@@ -158,7 +158,9 @@ class RoundState(Struct, dict=True):
     power_ons: dict[str, PowerRecord] = {}
     """The machines that this decision switches on, with their new records."""
     faulty: set[str] = set()
-    """The nodes that count as lost because of a defect or a hang: see :meth:`judge_faults`."""
+    """The nodes that count as lost because of a defect or a hang (see :meth:`judge_faults`), or after an evacuation."""
+    unstoppable: set[str] = set()
+    """The services that wait for the fencing of their node: see :mod:`hacore.core.manager.evacuation`."""
     disarm_command: DisarmCluster | ArmCluster | None = None
     """This round's command to disarm or to arm, until a row takes it."""
     powered_off: set[str] = set()
@@ -232,9 +234,10 @@ class RoundState(Struct, dict=True):
         return self._placement
 
     def status_for_placement(self) -> Status:
-        """Return the status as if the nodes that are about to be fenced were already marked."""
-        doomed = (*self.fence_commands, *sorted(self.faulty))
-        return replace(self.status, nodes=self.status.nodes | dict.fromkeys(doomed, "fence"))
+        """Return the status as if the nodes that are about to be fenced were already marked, or drained first."""
+        drained = dict.fromkeys(self.status.list_evacuated(), "maintenance")
+        doomed = dict.fromkeys((*self.fence_commands, *sorted(self.faulty)), "fence")
+        return replace(self.status, nodes=self.status.nodes | drained | doomed)
 
     def judge_faults(self) -> None:
         """Decide which nodes count as lost because of their faults, and publish why the others do not."""
@@ -277,6 +280,7 @@ class RoundState(Struct, dict=True):
                 fenced=node in self.fenced,
                 powered_off=node in self.powered_off,
                 lrm=self.lrm(node),
+                is_evacuated=node in self.status.list_evacuated(),
             )
             self._conditions[node] = self.cache.intern(f"condition of {node}", condition)
         return self._conditions[node]

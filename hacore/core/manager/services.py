@@ -13,7 +13,7 @@ from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, ServiceReco
 from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
 from hacore.core.manager.placement.selection import choose_node
-from hacore.core.manager.remedies import FAILED_STOP, may_fence_for_stop
+from hacore.core.manager.remedies import FAILED_STOP, FAILED_STOP_ANSWERS, may_fence_for_stop
 from hacore.core.manager.round_state import OWN_COMMAND_ID, RoundState
 from hacore.core.protocol.requests import Problem
 from hacore.core.protocol.table import Action, Fact, Row
@@ -47,6 +47,8 @@ class ServiceStep:
         self.may_fence = may_fence_for_stop(self.resource, self.answer)
         if self.may_fence and round_state.observations.is_counting_votes:
             self.answer = ""  # a stop that has ended in the state error gets no second chance to fence
+        if sid in round_state.unstoppable and self.old.state == "relocate":
+            self.answer = ""  # otherwise it would be started here again, and its failed stop be forgotten
         self.instruction = round_state.pending[sid].instruction if sid in round_state.pending else None
         self.chosen_node: str | None = None
         """The node that placement has chosen, if that was needed."""
@@ -103,7 +105,7 @@ class ServiceStep:
             strategy = "next"
             record = replace(record, failed_nodes=[*record.failed_nodes, record.node])
         is_unbound = not record.maintenance_node and self.sid not in self.round_state.rules.affected_services
-        if strategy == "stay" and self.condition.online and is_unbound:
+        if strategy == "stay" and self.condition.online and is_unbound and not self.condition.is_evacuated:
             return record.node  # a shortcut for most services in most rounds
         placement = self.round_state.placement
         can_start = placement.can_start_again(self.sid)
@@ -155,7 +157,7 @@ class ServiceStep:
         return self.old.request_id in self.lrm.not_running
 
     def is_move_paused(self) -> bool:
-        if self.round_state.is_move_held(self.sid):
+        if self.sid in self.round_state.unstoppable or self.round_state.is_move_held(self.sid):
             return True
         if not self.old.failed_target:
             return False
@@ -286,6 +288,7 @@ def _record_running(case: ServiceStep) -> None:
     case.round_state.forget_failed_start(case.sid, case.old.node)
     case.new.running = True
     case.new.has_moved = False
+    case.new.has_failed_command = False
     case.new.released_by = []
     _clear_failures(case)
 
@@ -302,7 +305,7 @@ def _record_failed_cycle(case: ServiceStep) -> None:
 def _has_move_interrupted(case: ServiceStep) -> bool:
     """Whether the failed move may have ended or paused a dependent or a part of the service, as each stop may."""
     if case.old.state == "relocate":
-        return case.answer in {"stuck", "unknown"} or case.sid in case.round_state.rules.required_by
+        return case.answer in FAILED_STOP_ANSWERS or case.sid in case.round_state.rules.required_by
     return case.is_found_stopped or bool(case.problem and case.problem.has_interrupted)
 
 
@@ -325,10 +328,11 @@ def _record_failed_move(case: ServiceStep) -> None:
         failed_targets |= {*case.round_state.status.online_nodes()} - {case.old.node}
     for node in sorted(failed_targets):
         case.round_state.add_failure(node, case.sid)
+    case.new.has_failed_command = case.old.is_commanded and case.answer in FAILED_STOP_ANSWERS
     if case.old.node in case.old.failed_nodes:  # otherwise its cycle of failed starts would never end in a pause
         case.new.failed_nodes.append(case.old.target)
     elif case.old.state == "relocate":  # a busy mount used to stop the healthy members of its group again and again
-        case.new.is_move_held = case.answer in {"stuck", "unknown"}
+        case.new.is_move_held = case.answer in FAILED_STOP_ANSWERS
 
 
 def _record_failure(case: ServiceStep) -> None:
@@ -436,6 +440,7 @@ def _begin_request(kept: ServiceRecord, old_state: str, request_id: str) -> Serv
         move_problem=kept.move_problem if is_move_held else "",
         move_advice=kept.move_advice if is_move_held else "",
         is_move_held=is_move_held,
+        has_failed_command=kept.has_failed_command and is_move_held,
         is_cold_move=(old_state, kept.state) == ("stopped", "migrate"),
         maintenance_node=kept.maintenance_node,
         has_moved=kept.has_moved,

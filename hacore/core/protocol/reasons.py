@@ -40,6 +40,8 @@ class Cause(StrEnum):
     """The subject is a node whose packages are updated."""
     NODE_DRAINED = "node_drained"
     """The subject is a node that is being drained."""
+    NODE_EVACUATED = "node_evacuated"
+    """The subject is a node that is about to be fenced, because a failed service cannot be stopped there."""
     NODE_RESUMED = "node_resumed"
     """The subject is a node whose drain has ended."""
     NODE_CHECK_FAILED = "node_check_failed"

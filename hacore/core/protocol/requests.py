@@ -374,6 +374,8 @@ class Problem(Immutable):
     """How many starts of the same request had failed on that node by then, if more are to follow there."""
     is_cleanup: bool = False
     """Whether the operation was the stop of a service that a probe had found broken."""
+    is_lasting: bool = False
+    """Whether such stops have been failing for ``STUCK_AFTER_S``. Release 0.3.0 does not report that."""
     is_for_shutdown: bool = False
     """Whether the operation was a stop for the shutdown of the node."""
     has_interrupted: bool = False

@@ -33,14 +33,15 @@ DOCUMENT_BY_EVENT = {
     event: key
     for key, events in {
         FAILOVERS: "fencing_requested powered_off power_off_failed recovery_blocked services_killed reset_needed "
-        "kill_failed node_reset takeover power_cut power_on_withheld power_on_asked powered_on power_on_failed",
+        "evacuation_started kill_failed node_reset takeover "
+        "power_cut power_on_withheld power_on_asked powered_on power_on_failed",
         CHANGES: "added changed removed command",
         MOVES: "rebalance move_failed move_cancelled",
         NODES: "node_state node_started master_changed lease_extended lrm_resumed lock_renewed store_unavailable "
         "node_check disarmed disarm_withdrawn rearmed cluster_shutdown cluster_resumed",
         SERVICES: "service_state service_started service_exited service_crash_looping service_removed start_failed "
         "service_held_back already_running stop_failed operation_failed member_failed second_copy command_refused "
-        "service_unlocked operation_aborted start_aborted replica_state",
+        "service_unlocked operation_aborted start_aborted replica_state node_spared",
     }.items()
     for event in events.split()
 }

@@ -64,6 +64,12 @@ class EventType(Enum):
     )
     node_removed = "The master forgot a node that is no longer a member.", "node"
     fencing_requested = "An operator requested that a node be fenced.", "node", NOTICE
+    evacuation_started = (
+        "A failed service cannot be stopped, so its node is fenced when its healthy services have moved.",
+        "sid node",
+        WARNING,
+    )
+    node_spared = "A failed service cannot be stopped, but its node is not fenced.", "sid node reason", ERROR
     fence_started = "The master began to fence a node that is lost.", "node"
     fence_done = "The node is fenced: its services can be recovered.", "node", NOTICE
     power_off_asked = "The node's fencing devices were asked to switch it off.", "node"

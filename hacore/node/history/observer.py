@@ -14,7 +14,16 @@ from msgspec.structs import replace
 from hacore.core.documents.instructions import FenceNode, MoveInstruction, list_instructions
 from hacore.core.documents.node_reports import find_last_reason
 from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_effect, rules_of
-from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, node_names_of, status_of, update_of
+from hacore.core.documents.schema import (
+    RESOURCES,
+    STATUS,
+    commands_of,
+    join_names,
+    lrm_of,
+    node_names_of,
+    status_of,
+    update_of,
+)
 from hacore.core.documents.validation import DocumentFilter, valid_value
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import read_checks
@@ -92,7 +101,7 @@ class MasterTransaction(Struct, frozen=True):
             if not new:
                 continue
             node = (old or new)["node"]
-            if cause := _explain_fencing(change, node, snapshot):
+            if cause := _explain_fencing(change, node, snapshot, after):
                 fencing_causes[node] = cause
             moved_to = new["node"] if new["node"] != node else ""
             if moved_to or change.states[1:]:
@@ -133,23 +142,31 @@ def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fenci
     return change.make_entry(replace(base, since_s=since_s), "node_state", node, about)
 
 
-def _explain_fencing(change: SubjectChange, node: str, snapshot: Snapshot) -> str:
+def _explain_fencing(change: SubjectChange, node: str, snapshot: Snapshot, status: JSON) -> str:
     """Return why a service has begun to wait for a fencing; "" if it has not, or if its node has stopped responding."""
     if "fence" not in change.states[1:]:
         return ""
     if any(row.target == "fence" and "FENCE_IF_STUCK" in facts for row, facts in change.rows):
         return f"because {change.subject} could not be stopped there (--fence-if-stuck)"
+    if stuck := _name_stuck(node, status):
+        return f"because {stuck} had failed, and could not be stopped there"
     if faults := find_faults(snapshot, node):
         return "because " + " and ".join(faults.values())
     is_requested = FenceNode(node) in list_instructions(commands_of(snapshot).queue)
     return "because an operator requested it" if is_requested else ""
 
 
+def _name_stuck(node: str, status: JSON) -> str:
+    """Return the services for which the node is evacuated; "" if it is not."""
+    stuck = status.get("stuck", {}).get(node, {})
+    return "" if "obstacle" in stuck else join_names(stuck.get("services", ()))
+
+
 def _explain_change(change: SubjectChange, snapshot: Snapshot, status: JSON) -> list[Reason]:
     """Return why the master, which has written ``status``, stops or moves a service. Each text is a whole clause."""
     if change.states[:2] == ["started", "request_stop"]:
         return [_explain_stop(change, snapshot, status)]
-    return _explain_move(change, status["services"][change.subject], snapshot)
+    return _explain_move(change, snapshot, status)
 
 
 def _explain_stop(change: SubjectChange, snapshot: Snapshot, status: JSON) -> Reason:
@@ -162,8 +179,9 @@ def _explain_stop(change: SubjectChange, snapshot: Snapshot, status: JSON) -> Re
     return Reason(Cause.REQUIRED_ENDS, required, f"it stops and restarts with {required}") if required else _REQUESTED
 
 
-def _explain_move(change: SubjectChange, record: JSON, snapshot: Snapshot) -> list[Reason]:
+def _explain_move(change: SubjectChange, snapshot: Snapshot, status: JSON) -> list[Reason]:
     """Return why the master begins to move a service; nothing if it does not, or if only the rows show why."""
+    record = status["services"][change.subject]
     sid, source, (row, facts) = change.subject, record["node"], change.rows[-1]
     if not (target := record.get("target")) or row.target not in MOVING_STATES - {"fence"}:
         return []
@@ -175,6 +193,8 @@ def _explain_move(change: SubjectChange, record: JSON, snapshot: Snapshot) -> li
         return [Reason(Cause.START_FAILED, source, text)]
     if "IN_MAINTENANCE" in facts:
         return [Reason(Cause.NODE_DRAINED, source, f"{source} was drained")]
+    if stuck := _name_stuck(source, status):
+        return [Reason(Cause.NODE_EVACUATED, source, f"{source} was to be fenced, where {stuck} could not be stopped")]
     return list(_list_placement_reasons(sid, source, target, snapshot))
 
 

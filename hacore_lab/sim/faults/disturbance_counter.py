@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from math import inf, log2
 
+from hacore.core.documents.schema import settings_of
 from hacore.core.protocol.properties import CALM
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.node_state import Node
@@ -47,7 +48,14 @@ class DisturbanceCounter(RealState):
         causes = {sid for sid, resource in self.resources.items() if resource.fence_if_stuck}
         for node in self.sim.nodes.values():
             causes |= node.hanging | {kind for kind, _ in node.failing_requests}
-        return causes | ({"hangs"} & {*self.sim.services.faults.operations.values()})
+        services = self.sim.services
+        has_failing_stop = any(operation == "stop" for *_, operation in services.faults.operations)
+        has_hanging_mount = any(node.has_hanging_mount for node in self.sim.nodes.values())
+        is_stuck = has_failing_stop or has_hanging_mount or services.stuck
+        # A failed stop counts as a hang, because a stalled file server causes both.
+        if "hangs" in services.faults.operations.values() or (is_stuck and settings_of(self.snapshot).recover_stuck):
+            causes.add("hangs")
+        return causes
 
     def record_move(self, sid: str, *, is_failing_drain: bool) -> None:
         """Count that a master moves a running service."""

@@ -40,6 +40,8 @@ BLOCKED_WORKER_S = 60.0
 """The longest silence of a worker that does not count as a hang."""
 CROWD = 5
 """So many sick services on one node are more than it has workers, by default."""
+NEIGHBOR = "ct:neighbor"
+PINNED = "ct:pinned"
 ENDING_SYMPTOMS: Sequence[Symptom] = ("fails", "times_out")
 FAILING_REQUESTS = (("lrm", Spawn), ("lrm", CollectOutcomes), ("lrm", Read), ("crm", Read))
 
@@ -51,6 +53,8 @@ class LocalFaults(FaultInjector):
     watch_s = SHORT_WATCH_S
     is_looping = False
     """Whether the part fails on each node, again and again."""
+    must_return = False
+    """Whether the service must run again without an operator, unless rules or sizes restrict its placement."""
     sick: set[str]
     """The services that hacore may disturb."""
 
@@ -62,6 +66,8 @@ class LocalFaults(FaultInjector):
             "failback": partial(self._relate, lambda sids: NodeAffinity(sids[:1], {self.home: 1})),
             "companion": self._add_companion,
             "crowd": self._add_crowd,
+            "stuck_beside_others": self._add_neighbor,
+            "stuck_beside_pinned": self._add_pinned_neighbor,
             "unhealthy": lambda: self._change_service(self.sid, health=QUICK_CHECK),
         }
         self.local_kinds: Mapping[str, Action] = {
@@ -69,9 +75,14 @@ class LocalFaults(FaultInjector):
             "crash_loop_apart": partial(self._loop, ANY),
             "start_here": lambda: self._fail_start(self.home),
             "start_everywhere": partial(self._fail_start, ANY),
+            "refusing_standby": self._refuse_on_standby,
             "failback": self._fail_preferred_node,
             "monitor": self._fail_monitor,
             "stop": self._fail_stop,
+            "stuck_beside_others": self._get_stuck,
+            "stuck_beside_pinned": self._get_stuck,
+            "stuck_everywhere": self._get_stuck_everywhere,
+            "stuck_without_spare": self._get_stuck_without_spare,
             "drain": self._fail_drain,
             "dependent_stop": self._fail_dependent_stop,
             "unhealthy": self._stop_answering_for_good,
@@ -122,6 +133,15 @@ class LocalFaults(FaultInjector):
         self.configure(self.sid, Resource(self.home))
         self._write(RULES, dump({"local": ResourceAffinity([self.sid, GROUP_SID], "positive")}))
 
+    def _add_neighbor(self) -> None:
+        self.configure(NEIGHBOR, Resource(self.home))
+
+    def _add_pinned_neighbor(self) -> None:
+        """Add a service that cannot leave, and one whose move would therefore be in vain."""
+        self._add_neighbor()
+        self.configure(PINNED, Resource(self.home))
+        self._write(RULES, dump({"local": NodeAffinity([PINNED], {self.home: 1}, strict=True)}))
+
     def _add_crowd(self) -> None:
         for number in range(CROWD):
             self.configure(f"ct:sick{number}", Resource(self.home))
@@ -143,6 +163,15 @@ class LocalFaults(FaultInjector):
             self.watch_s = LONG_WATCH_S
         return f"{self._break(where, 'start')}; {self.crash(self.sid, self.part)}"
 
+    def _refuse_on_standby(self) -> str:
+        """Move the service to a node whose agent refuses both its start and its stop."""
+        if not (others := sorted(self.nodes.keys() - {self.home})):
+            return ""
+        standby = self.rng.choice(others)
+        self.must_return = True
+        self.services.faults.refusals.add((standby, self.sid, self.part))
+        return f"{standby} refuses {self.part}; {self._give_command(f'relocate {self.sid} {standby}')}"
+
     def _fail_preferred_node(self) -> str:
         self.watch_s = LONG_WATCH_S
         return self._fail_start(self.home)
@@ -160,6 +189,33 @@ class LocalFaults(FaultInjector):
 
     def _fail_stop(self) -> str:
         return f"{self._break(self.home, 'stop')}; {self.crash(self.sid, self.rng.choice(list_parts(self.sid)))}"
+
+    def _get_stuck(self) -> str:
+        """Let the part crash on a node where it cannot be stopped."""
+        self.watch_s = LONG_WATCH_S / 2
+        self.must_return = settings_of(self.snapshot).recover_stuck and self.sim.needs_majority
+        return f"{self._break(self.home, 'stop')}; {self.crash(self.sid, list_parts(self.sid)[0])}"
+
+    def _get_stuck_everywhere(self) -> str:
+        """Let no node stop two services, which crash at once or in turn. At most one node may be fenced for that."""
+        other = self.rng.choice(sorted(self.resources))
+        self.sick.add(other)
+        self.watch_s = LONG_WATCH_S
+        for sid in sorted(self.sick):
+            self.break_operation((ANY, sid, ANY, "stop"), "fails")
+        crash = partial(self.inject, "later crash", self.rng, self.begin_crash_loop, ANY, other, list_parts(other)[0])
+        self.sim.schedule(self.rng.choice([0, LONG_WATCH_S / 3]), crash)
+        return f"stops of {self.sid} and {other} fail on all nodes; {self.crash(self.sid, self.part)}, later {other}"
+
+    def _get_stuck_without_spare(self) -> str:
+        """Let the store's quorum need the node of such a part, because another one is off."""
+        if not (others := sorted(self.nodes.keys() - {self.home})):
+            return ""
+        lost = self.rng.choice(others)
+        self.sick |= self.nodes[lost].running
+        text = f"{self._destroy_node(lost)}; {self._get_stuck()}"
+        self.must_return = False
+        return text
 
     def _fail_drain(self) -> str:
         self.sick = {self.sid, *self.nodes[self.home].running}
@@ -299,6 +355,12 @@ class LocalFaults(FaultInjector):
             self.fail(AVAILABILITY, f"{sid} has crashed, and is still down after {limit_s:g} s")
         return sid
 
+    def check_return(self) -> None:
+        """Check that the service runs again, if nothing excuses hacore from bringing it back by itself."""
+        is_restricted = rules_of(self.snapshot) or any(resource.memory for resource in self.resources.values())
+        if self.must_return and not is_restricted and not self.is_up(self.sid):
+            self.fail(AVAILABILITY, f"{self.sid} is still down, although another node could run it")
+
     def check_loop(self) -> None:
         """Check that a service that has failed for minutes has a warning all the time, and is started only seldom."""
         earlier_starts = self.count_calls("start", self.sid, self.part)
@@ -350,6 +412,7 @@ class LocalFaultRun(FaultRun):
         for (sid, part), count in faults.count_needless_stops().items():
             if sid not in {crashed, *reset} and count > stops.get((sid, part), count):
                 checker.fail(CALM, f"{part} of {sid} is healthy, but was stopped for another's fault")
+        faults.check_return()
         checker.check_availability()
         checker.disturbances.end()
         faults.end_lasting_faults()

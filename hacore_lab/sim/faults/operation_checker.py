@@ -60,6 +60,7 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.protocol.properties import AVAILABILITY, CALM, DEPENDENTS_FOLLOW, TRUTH, PropertyDeclaration
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import (
+    JSON,
     CollectOutcomes,
     Committed,
     Facility,
@@ -575,9 +576,23 @@ class OperationChecker(TruthChecker):
         for sid in new.keys() & old:
             if old[sid]["state"] != new[sid]["state"]:
                 self._follow_stop(decision, sid, old[sid]["state"], new[sid]["state"])
+                if new[sid]["state"] == "fence":
+                    self._check_fencing(decision, sid, old[sid])
         for sid, record in old.items():
             if record.get("running") and sid in new and new[sid]["state"] in DISTURBED_STATES:
                 self._check_disturbance(decision, sid, record["node"], new[sid]["state"])
+
+    def _check_fencing(self, decision: MasterTransaction, sid: str, record: JSON) -> None:
+        """Check that the fencing which ends an evacuation ends no healthy service."""
+        node = record["node"]
+        stuck = decision.status.get("stuck", {}).get(node)
+        if stuck is None or "obstacle" in stuck or any("FENCE_IF_STUCK" in row.facts for row in decision.rows):
+            return
+        answer = lrm_of(decision.seen, node).results.get(record["request_id"])
+        is_reported = (record["state"], answer) == ("started", "success")
+        is_stable = sid not in decision.status.get("crash_loops", ())
+        if is_reported and is_stable and self.is_up(sid) and not self.cannot_end(node, sid):
+            self.fail(CALM, f"{node} is fenced for a failed stop, although {sid} is healthy there")
 
     def _check_disturbance(self, decision: MasterTransaction, sid: str, node: str, state: str) -> None:
         change = f"{sid} ran on {node}, and is in state {state}"
@@ -673,6 +688,8 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[tuple[
         yield Cause.REQUESTED, ""
     if source in {*previous.maintenance, *status.maintenance} or lrm.mode in {"maintenance", "shutdown"}:
         yield Cause.NODE_DRAINED, source
+    if settings_of(before).recover_stuck and _has_sick_service(before, source):
+        yield Cause.NODE_EVACUATED, source
     if lrm.results.get(old.request_id) in {"failed", "wrong_node"}:
         yield Cause.START_FAILED, source
     yield from ((Cause.NODE_CHECK_FAILED, name) for name in read_checks(before).find_failed(sid, source))
@@ -687,6 +704,14 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[tuple[
             rule_ids += rules.find_preferring(sid, source, target)
             rule_ids += rules.find_separating(sid, source, previous, status)
     yield from ((Cause.RULE, id_) for id_ in rule_ids)
+
+
+def _has_sick_service(snapshot: Snapshot, node: str) -> bool:
+    """Whether the node reports a problem of one of its services that should run."""
+    problems = lrm_of(snapshot, node).problems
+    wanted = {sid for sid, resource in resources_of(snapshot).items() if resource.state == "started"}
+    local = {sid for sid, record in status_of(snapshot).services.items() if record.node == node}
+    return bool(wanted & local & problems.keys())
 
 
 def _find_commanded(snapshot: Snapshot, *kinds: type[ServiceInstruction]) -> set[str]:

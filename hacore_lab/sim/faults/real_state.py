@@ -87,7 +87,8 @@ class RealState(Operator):
         services = self.services
         parts = list_parts(sid)
         crashes = any(services.faults.find_uptime_s(node, sid, part) is not None for part in parts)
-        is_missing = (node, sid) in services.missing_images
+        is_refused = any((node, sid, part) in services.faults.refusals for part in parts)
+        is_missing = is_refused or (node, sid) in services.missing_images
         is_unhealthy = any((node, name_part(sid, part)) in services.never_healthy for part in parts)
         return not (crashes or is_missing or is_unhealthy or self.find_symptoms(node, sid, "monitor", "start"))
 

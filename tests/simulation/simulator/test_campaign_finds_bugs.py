@@ -10,8 +10,9 @@ from hacore.core.daemons.defects import DefectReporter
 from hacore.core.daemons.local_service import LocalService, LocalServices
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents import progress
-from hacore.core.manager import remedies, services
+from hacore.core.manager import evacuation, remedies, services
 from hacore.core.manager.placement.filters import Placement
+from hacore.core.operations.service import Service
 from hacore.core.protocol import durations
 from hacore.core.protocol.tables.service_table import STOP_CHOSEN
 from hacore_lab.sim.faults.campaign import Campaign
@@ -99,6 +100,41 @@ BUGS = {
         "held = False and case",
         "Calm",
         "drain",
+    ),
+    "a refused start needs a stop": (
+        Service.start_part,
+        "if has_begun and",
+        "if has_begun or",
+        "Calm",
+        "refusing_standby",
+    ),
+    "a stuck service is never recovered": (
+        remedies.find_stuck,
+        "if not settings.",
+        "if settings.",
+        "Availability",
+        "stuck_beside_others",
+    ),
+    "a fencing ends the healthy services of a stuck node": (
+        evacuation._is_awaited,
+        "return _may_serve(state, sid)",
+        "return False",
+        "Calm",
+        "stuck_beside_others",
+    ),
+    "an evacuation begins in vain": (
+        evacuation._try_placement,
+        "if obstacle and sid",
+        "if False and sid",
+        "Calm",
+        "stuck_beside_pinned",
+    ),
+    "a service that is stuck everywhere resets each node": (
+        evacuation._explain_policy,
+        "return remedies.explain_",
+        'return "" and remedies.explain_',
+        "Calm",
+        "stuck_everywhere",
     ),
 }
 """By name: the function, its old and new text, the violated property, and the local fault whose seeds run first.

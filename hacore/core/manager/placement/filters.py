@@ -30,6 +30,7 @@ from hacore.core.documents.schema import (
 from hacore.core.documents.unowned import FENCED_STATES, Unowned
 from hacore.core.manager.node_checks import NO_CHECKS, CheckReports, failure_of_check
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget, Load, Room
+from hacore.core.manager.remedies import FAILED_STOP
 from hacore.core.manager.standbys import NO_STANDBYS, READY, Prospect, Standby, Standbys
 from hacore.core.protocol.requests import Busy
 
@@ -456,7 +457,7 @@ class Placement(Struct, dict=True):
 
     def avoided_nodes(self, sid: str) -> frozenset[str]:
         """The nodes that have failed recently, or on which the service or a companion could not be started."""
-        sids = ("", *self.rules.companions(sid), *map(failure_of_check, self.rules.checks_of(sid)))
+        sids = ("", FAILED_STOP, *self.rules.companions(sid), *map(failure_of_check, self.rules.checks_of(sid)))
         return frozenset(failure.node for failure in self.recent_failures if failure.sid in sids)
 
     def find_unproven_nodes(self, sid: str) -> set[str]:
