@@ -25,6 +25,7 @@ NOT_NEEDED_FOR_SAFETY = {
         "node.history.*",
         "node.trace.*",
         "node.reports.*",
+        "node.runtime.network_watch",
         "services.agent_log",
         "linux.error_log",
         "linux.systemd_status",

@@ -19,8 +19,8 @@ SCOPE = {
     "commands": 60,
     "options": 327,
     "settings of a service": 13,
-    "settings of the cluster, with its timing": 19,
-    "codes": 118,
+    "settings of the cluster, with its timing": 20,
+    "codes": 123,
     "methods that a driver must have": 6,
     "methods of all drivers": 25,
 }

@@ -21,6 +21,7 @@ from hacore.core.protocol.requests import WHOLE, Document, Snapshot
 from tests.unit.admin.cli.fake_cluster import NODES, make_check_report, make_report, resource
 
 WEB, NOW_S, GIB = "proc:web", 1_000_000.0, 2**30
+SECOND_NETWORK = "10.0.1.0/24"
 RUNNING = {"state": "started", "node": "node1", "request_id": "1", "running": True}
 UNANSWERED = {"running": False, "request_id": "2"}
 _DISK_REASON = Reason(Cause.OTHER, WEB, "the disk UUID=0b1c is missing", advice="connect it there")
@@ -104,6 +105,11 @@ def with_replica(**changes: object) -> Example:
 
 def make_rule(kind: str, **fields: object) -> dict[str, Any]:
     return {RULES: {"rule": {"type": kind, "resources": [WEB], **fields}}}
+
+
+def lose_network(*paths: tuple[str, str]) -> dict[str, Any]:
+    """Return the reports of nodes that no longer reach a peer in SECOND_NETWORK."""
+    return {f"networks/{node}": [{"network": SECOND_NETWORK, "peer": peer, "lost_at_s": NOW_S}] for node, peer in paths}
 
 
 def make_etcd(problem: str = "", expiry_s: float = 2e9, **observed: Any) -> EtcdHealth:
@@ -224,6 +230,12 @@ EXAMPLES = {
     WarningCode.TIMER_FAILING: Example(
         {f"timer/{WEB}": {"job": "web.service", "holder": "node1", "stamp_s": 1, "next_run_at_s": None}}
     ),
+    WarningCode.DISK_NEARLY_FULL: Example(
+        {"space/node1": {WEB: [{"point": "/srv/web", "resource": "space", "percent": 93}]}}
+    ),
+    WarningCode.NEED_UNMET: Example(FAILING_CHECK),
+    WarningCode.NETWORK_LOST: Example(lose_network(("node1", "node2"), ("node3", "node1"))),
+    WarningCode.STORE_IMPAIRED: Example(view={"extenders": dict.fromkeys(NODES, NODES)}),
     WarningCode.RESTART_NEEDED: Example(config={"version": 1}),
     WarningCode.BLOCKS_MAINTENANCE: Example(nodes={"node1": "maintenance"}),
     WarningCode.IN_TRANSITION: in_state("request_start"),

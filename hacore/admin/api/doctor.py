@@ -89,7 +89,7 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
     except StoreError as problem:
         fix = "check that a majority of its members runs, and the network; see docs/etcd.md or docs/howto/proxmox.md"
         yield WarningCode.STORE_UNAVAILABLE("", str(problem), fix)
-        yield from diagnose_outage(directory)
+        yield from diagnose_outage(directory).warnings
         yield from _check_peers(directory, None)
         return
     yield from select_warnings(_refresh_own_reports(directory, node, view) if node else view)

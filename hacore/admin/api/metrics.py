@@ -11,9 +11,10 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from hacore.admin.api.node_queries import ask_peers, find_failing_devices
-from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, build_status
+from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, build_status, diagnose_outage
 from hacore.admin.api.store_access import Report
 from hacore.admin.explain.codes import Condition
+from hacore.admin.explain.problems import ClusterProblem
 from hacore.admin.explain.state_metrics import Samples, list_state_samples
 from hacore.admin.machine.etcd_health import SpaceReport
 from hacore.admin.machine.relay import read_etcd_space
@@ -35,7 +36,10 @@ METRICS = {
     "hacore_watchdog_armed": Metric("Whether this machine's watchdog is armed."),
     "hacore_peer_paths": Metric("At how many addresses a node's CRM answers this machine.", "node"),
     "hacore_lease_extenders": Metric("How many nodes extend a node's lease instead of the store.", "node"),
-    "hacore_warning": Metric("A current warning of `hacore status`.", "code subject"),
+    "hacore_problem": Metric(
+        "A problem of `hacore status`, `critical` or `warning`: one per cause.", "problem level code subject"
+    ),
+    "hacore_warning": Metric("A single finding. One problem may consist of many.", "code subject"),
     "hacore_master": Metric("Whether this node is master, and renews the manager lock.", "node"),
     "hacore_node_state": Metric("The state of a node, as in `hacore status`.", "node state"),
     "hacore_node_memory_limit_bytes": Metric("How much memory a node's services may declare.", "node"),
@@ -105,6 +109,7 @@ class ClusterCollector(Collector):
             self._report(str(problem))
             yield "hacore_store_up", [], False
             yield from _warning_samples(find_failing_devices(self._monitor.directory))
+            yield from _problem_samples([diagnose_outage(self._monitor.directory).problem])
             return
         yield "hacore_store_up", [], True
         status = build_status(view)
@@ -149,6 +154,11 @@ def _warning_samples(warnings: list[Condition]) -> Samples:
         yield "hacore_warning", [code, subject], 1
 
 
+def _problem_samples(problems: list[ClusterProblem]) -> Samples:
+    for labels in sorted({(problem.id, problem.level, problem.code, problem.subject) for problem in problems}):
+        yield "hacore_problem", [*labels], 1
+
+
 def _cluster_samples(status: ClusterStatus) -> Samples:
     for name, node in status.nodes.items():
         yield "hacore_master", [name], status.master.active and name == status.master.node
@@ -167,6 +177,7 @@ def _cluster_samples(status: ClusterStatus) -> Samples:
         for member in service.members:
             yield "hacore_member_exits_total", [sid, member.id], member.exits
     yield from _warning_samples(status.warnings)
+    yield from _problem_samples(status.problems)
     yield "hacore_lock_token", ["manager"], status.master.token
     yield "hacore_manager_lock_renewals", [], status.master.renewals
     yield "hacore_commands_queued", [], len(status.commands)

@@ -13,7 +13,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.admin.api.store_access import read
-from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.codes import Condition
 from hacore.admin.explain.node_conditions import describe_failing_device
 from hacore.core.documents.schema import FenceDevice, Settings, dump, settings_of
 from hacore.core.errors import HacoreError, NotFoundError
@@ -38,18 +38,6 @@ class PeerStatus(Struct, frozen=True):
     extended_by: list[str]
 
 
-def describe_outage(directory: Path) -> Condition:
-    """Return what an outage of the store means for the services of this cluster."""
-    outlook = "a node without the store keeps its services only while all nodes that were online can reach it"
-    remedy = (
-        "do not stop any node, and start no service by hand; run `hacore status` on another node, and `hacore doctor`"
-    )
-    if load_config(directory).is_pair:
-        outlook = "a node of a pair keeps its services running without the store"
-        remedy = "start no service by hand; run `systemctl status hacore-takeover` and `hacore doctor`"
-    return WarningCode.STORE_UNAVAILABLE("", "the store does not answer this machine", remedy, outlook=outlook)
-
-
 def find_failing_devices(directory: Path) -> list[Condition]:
     """Return the fence devices that have failed the last query of this machine's daemons. This needs no store."""
     config = load_config(directory)
@@ -63,7 +51,7 @@ def find_failing_devices(directory: Path) -> list[Condition]:
 def ask_peers(directory: Path, snapshot: Snapshot | None = None) -> dict[str, PeerStatus]:
     """Ping all nodes, for up to half a second. Without a snapshot that has the key, this machine's copy is used."""
     config = load_config(directory)
-    peers = _find_peers(directory, config, snapshot)
+    peers = find_peers(directory, config, snapshot)
     if config.is_local and not peers.is_local:  # an operator's machine, which is no node
         return {}
     reports = ping_peers(peers, config.node)
@@ -78,10 +66,11 @@ def wake_crm(directory: Path, snapshot: Snapshot, node: str) -> None:
     """Ask the node's CRM for a round. This needs only the key for pings, and has no effect without that key."""
     with suppress(ConfigError, OSError):  # the next round comes anyway
         config = load_config(directory)
-        request_round(_find_peers(directory, config, snapshot), config, node)
+        request_round(find_peers(directory, config, snapshot), config, node)
 
 
-def _find_peers(directory: Path, config: Config, snapshot: Snapshot | None) -> PeerDirectory:
+def find_peers(directory: Path, config: Config, snapshot: Snapshot | None = None) -> PeerDirectory:
+    """Return where the nodes listen. Without a snapshot that has the key, this machine's copy is used."""
     peers = PeerDirectory() if snapshot is None else PeerDirectory.of(snapshot)
     if not peers.keys.ping and os.geteuid() != 0:
         from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay

@@ -28,7 +28,7 @@ from hacore.admin.api.service_options import (
     count_change,
     update_version,
 )
-from hacore.admin.api.store_access import StoreConnection, read
+from hacore.admin.api.store_access import StoreConnection, read, update
 from hacore.admin.api.write_path import (
     RESTARTABLE_STATES,
     Applied,
@@ -40,17 +40,19 @@ from hacore.admin.api.write_path import (
     write_configuration,
 )
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
-from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.conditions import find_conditions, list_dismissible
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS
 from hacore.core.documents.node_reports import reports_on_new_service
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.schema import (
+    DISMISSED,
     Resource,
     ServiceConfig,
     check_node,
     check_sid,
+    dismissed_of,
     resources_of,
     status_of,
 )
@@ -61,6 +63,7 @@ from hacore.core.manager.dry_run import (
     check_stable,
 )
 from hacore.core.protocol.requests import Snapshot
+from hacore.linux.clock import time_of_day_s
 
 CHECK_TIMEOUT_S = 10.0
 """How long ``add`` waits by default for the reports of the other nodes."""
@@ -255,19 +258,37 @@ class ServiceEditor(StoreConnection):
         return conclude(self, write_configuration(self, drop, dry_run=dry_run))
 
     def dismiss(self, names: Sequence[str], *, dry_run: bool = False) -> list[str]:
-        """Declare that side effects, such as ``mount:/backup``, belong to none of the services that have their warning.
+        """End warnings: the past events of a service, a lost network, or side effects such as ``mount:/backup``.
 
-        For a container or guest that starts at boot, these are all services with a command or a unit.
-        Returns these services. Raises NotFoundError for a name that is in no warning.
+        A side effect then belongs to none of the services that have its warning. For a container or guest that starts
+        at boot, these are all services with a command or a unit.
+        Returns these services, and the other names. Raises NotFoundError for a name that is in no such warning.
         """
 
+        def list_events(snapshot: Snapshot) -> list[Condition]:
+            return list_dismissible(ClusterView(snapshot, time_of_day_s()))
+
+        def add_events(snapshot: Snapshot) -> list[str]:
+            earlier = dismissed_of(snapshot)  # those that no warning has any more are dropped
+            events = list_events(snapshot)
+            return [event.occurrence for event in events if event.subject in names or event.occurrence in earlier]
+
+        seen = read(self.store)
+        subjects = {event.subject for event in list_events(seen) if event.occurrence not in dismissed_of(seen)}
+        held = [name for name in names if name not in subjects]
+        released = self._dismiss_holds(held, dry_run=dry_run) if held else []
+        if subjects.intersection(names) and not dry_run:
+            update(self.store, DISMISSED, add_events)
+        return sorted({*released, *subjects.intersection(names)})
+
+    def _dismiss_holds(self, names: Sequence[str], *, dry_run: bool) -> list[str]:
         def note(new: Draft) -> None:
             unowned = unowned_of(new.snapshot)
             autostarts = set[str]()
             for node in new.nodes:
                 autostarts.update(*(found.names for found in list_unowned_autostarts(new.snapshot, new.services, node)))
             if unknown := {*names}.difference(autostarts, *(found.names for found in unowned.values())):
-                raise NotFoundError(f"no warning names {min(unknown)}; see `hacore status`")
+                raise NotFoundError(f"{min(unknown)} has no warning that can be dismissed; see `hacore status`")
             new.services = add_dismissals(new.services, unowned, names)
             new.services = dismiss_autostarts(new.services, autostarts.intersection(names))
 

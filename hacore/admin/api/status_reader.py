@@ -10,6 +10,7 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
+from urllib.parse import urlsplit
 
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
@@ -17,8 +18,10 @@ from msgspec.structs import replace
 from hacore.admin.api.node_queries import (
     ClusterNotRunningError,
     LocalClusterError,
+    PeerStatus,
     ask_peers,
     find_failing_devices,
+    find_peers,
     read_power,
     wake_crm,
 )
@@ -36,6 +39,8 @@ from hacore.admin.explain.cluster_view import (
 from hacore.admin.explain.codes import Condition, Severity, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.etcd_conditions import find_etcd_conditions
+from hacore.admin.explain.outage import explain_outage
+from hacore.admin.explain.problems import ClusterProblem, check_redundancy, find_problems
 from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.explain.summary import Summary, summarize
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
@@ -49,9 +54,10 @@ from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.core.protocol.requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.peer_socket import find_addresses
 from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
-from hacore.node.config.machine import ConfigError, load_config, state_path
+from hacore.node.config.machine import Config, ConfigError, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.lease_messages import MONITOR_DIRECTORY, PeerDirectory
 from hacore.node.stores import Store, StoreError
@@ -84,6 +90,9 @@ class ClusterStatus(Struct, frozen=True):
     replicas: list[ReplicaStatus] = []
     timers: list[TimerStatus] = []
     warnings: list[Condition] = []
+    """Each single finding. One fault may cause many."""
+    problems: list[ClusterProblem] = []
+    """One entry per cause, the worst first."""
 
     @property
     def outdated(self) -> list[Condition]:
@@ -102,10 +111,13 @@ class ClusterStatus(Struct, frozen=True):
 
 
 def build_status(view: ClusterView) -> ClusterStatus:
-    """Return the status, with those conditions that are warnings."""
+    """Return the status, with its problems, and with those conditions that are warnings."""
     states = {sid: find_service_state(view, sid) for sid in view.services}
+    summary = summarize(view, states)
+    conditions = list(find_conditions(view))
+    conditions += check_redundancy(conditions, summary)
     return ClusterStatus(
-        summary=summarize(view, states),
+        summary=summary,
         service_states=states,
         node_states={name: find_node_state(view, name) for name in view.nodes},
         revision=view.snapshot.revision,
@@ -121,21 +133,52 @@ def build_status(view: ClusterView) -> ClusterStatus:
         invalid=view.invalid,
         replicas=view.replicas,
         timers=list(list_timers(view)),
-        warnings=[condition for condition in find_conditions(view) if condition.code.is_warning],
+        warnings=[condition for condition in conditions if condition.code.is_warning],
+        problems=find_problems(view, conditions, states),
     )
 
 
-def diagnose_outage(directory: Path) -> list[Condition]:
-    """Return what is wrong with etcd's members and with the fence devices, for a store that does not answer."""
+class StoreOutage(Struct, frozen=True):
+    """What this machine finds out while the store does not answer."""
+
+    peers: dict[str, PeerStatus]
+    warnings: list[Condition]
+    """What is wrong with etcd's members and with the fence devices."""
+    problem: ClusterProblem
+
+
+def diagnose_outage(directory: Path) -> StoreOutage:
+    """Ask the nodes and etcd's members directly. Raises ConfigError."""
     from hacore.node.runtime.generation_watch import explain_outdated  # a drain imports this module, too
 
+    config = load_config(directory)
+    peers = ask_peers(directory)
+    answering = [node for node, peer in peers.items() if peer.addresses and node != config.node]
+    health = EtcdHealth([], {})
     if reason := explain_outdated(directory):  # the usual advice would be to recover this machine
-        return [WarningCode.MACHINE_OUTDATED("", *reason)]
-    found: list[Condition] = []
-    with suppress(StoreError), closing(open_as_operator(directory)) as store:
-        if isinstance(store, EtcdStore):
-            found += find_etcd_conditions(probe_endpoints(store.gateway), is_pair=load_config(directory).is_pair)
-    return found + find_failing_devices(directory)
+        found = [WarningCode.MACHINE_OUTDATED("", *reason)]
+    else:
+        with suppress(StoreError), closing(open_as_operator(directory)) as store:
+            if isinstance(store, EtcdStore):
+                health = probe_endpoints(store.gateway, partial(_name_machine, config, find_peers(directory, config)))
+        running = [config.node or THIS_MACHINE, *answering]
+        found = [*find_etcd_conditions(health, (), running, is_pair=config.is_pair), *find_failing_devices(directory)]
+    return StoreOutage(peers, found, explain_outage(found, health.members, answering, is_pair=config.is_pair))
+
+
+THIS_MACHINE = "on this machine"
+"""Stands for the name of an etcd member on a machine that is no node."""
+
+
+def _name_machine(config: Config, peers: PeerDirectory, url: str) -> str:
+    """Return the machine of an endpoint. Only the store has the name of a witness, so its address stands for it."""
+    place = urlsplit(url)
+    host = place.hostname or ""
+    if host in find_addresses():
+        return config.node or THIS_MACHINE
+    if host.partition(".")[0] in peers.listeners:
+        return host.partition(".")[0]
+    return peers.index_addresses().get(host, place.netloc)
 
 
 def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[Condition, ...]:
@@ -177,7 +220,8 @@ class StatusReader:
 
         local = self._read_power() if with_power else LocalPower({})
         unchecked, has_master = self._watch_master() if local else (read_unchecked(self.store), False)
-        view = ClusterView(unchecked, time_of_day_s(), has_master, local, describe_service)
+        own_node = load_config(self._directory).node
+        view = ClusterView(unchecked, time_of_day_s(), has_master, local, describe_service, own_node=own_node)
         # Pings may take time, so they are sent only if a node may hold its lock without renewing it.
         needs_pings = view.local_cluster is not None and view.silent_lock_holders
         peers = ask_peers(self._directory, view.unchecked) if needs_pings else {}

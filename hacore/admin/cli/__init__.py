@@ -79,7 +79,7 @@ NODE_SECTIONS: Sections = {
         "watchdog": ("setup_commands:watchdog", "Show or test this machine's watchdogs."),
     },
     "Data": {
-        "dismiss": ("service_commands:dismiss", "Declare that a mount or container belongs to no service."),
+        "dismiss": ("service_commands:dismiss", "End a warning about a past event or a foreign mount."),
         "accept-loss": ("node_commands:accept_loss", "Continue with an outdated replica, and lose data."),
         "claim": ("node_commands:claim", "Record this node's replica as the only current one."),
     },

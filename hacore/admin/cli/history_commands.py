@@ -42,7 +42,7 @@ def why(
     try:
         answer = read_cluster().why(subject)
     except StoreError:
-        print_warnings(diagnose_outage(click.get_current_context().obj))
+        print_warnings(diagnose_outage(click.get_current_context().obj).warnings)
         raise
     lines = [wrap(" ".join([answer.text, *(f"Missing evidence: {text}." for text in answer.missing)]))]
     if verbose and answer.timeline:

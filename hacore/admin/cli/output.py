@@ -9,7 +9,6 @@ import json
 import re
 import sys
 import textwrap
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -23,6 +22,7 @@ from hacore.admin.cli.json_output import is_json, set_answer
 
 if TYPE_CHECKING:
     from hacore.admin.explain.codes import Condition
+    from hacore.admin.explain.problems import ClusterProblem
 
 ERASE_LINE = "\r\033[K"
 
@@ -98,43 +98,23 @@ def format_fields(fields: Iterable[tuple[str, str]], indent: str = "  ", min_wid
     return [wrap(text, f"{indent}{label:{width}}  ") for label, text in shown]
 
 
-_ORDINARY_WORDS = frozenset(
-    {"a", "an", "another", "it", "no", "on", "only", "reads", "rule", "services", "starts", "stops", "the", "this"}
-)
-"""A headline may also begin with a name, which keeps its case."""
+def format_condition(condition: Condition, label: str) -> list[str]:
+    """Format a headline after its label, with its cause, what hacore does next, and what to do."""
+    fields = [("Cause", condition.cause), ("Next", condition.outlook), ("Do", condition.remedy)]
+    return _format_block(label, condition.problem, fields)
 
 
-def format_problem(condition: Condition, *related: Condition, label: str = "") -> list[str]:
-    """Format a headline with its cause, what hacore does next, and what to do. ``related`` have the same subject."""
-    headline = condition.problem
-    if not label and headline.partition(" ")[0] in _ORDINARY_WORDS - {condition.subject}:
-        headline = headline[0].upper() + headline[1:]
-    everything = condition, *related
-    fields = [
-        ("Cause", condition.cause),
-        *(("Also", other.problem if other.repeats_cause_of(condition) else other.reason) for other in related),
-        *(("Next", it.outlook) for it in everything),
-        *(("Do", it.remedy) for it in everything),
-    ]
-    headline = format_paragraph(f"{headline.removesuffix('.')}.", label)
-    return [click.style(headline, bold=True), *format_fields(dict.fromkeys(fields), min_width=len("Cause:"))]
-
-
-def format_problems(conditions: Iterable[Condition]) -> list[str]:
-    """Format conditions as paragraphs: one per service, and only one for services that have the same problems."""
-    by_subject, alike = defaultdict(list), defaultdict(list)
-    for it in conditions:
-        by_subject[it.subject if it.code.subject == "service" else it].append(it)
-    for key, group in by_subject.items():
-        is_shared = all(condition.about for condition in group)
-        causes = tuple((condition.code, condition.about) for condition in group)
-        alike[causes if is_shared else key].append(group)
+def format_problems(problems: Iterable[ClusterProblem]) -> list[str]:
+    """Format each problem as a paragraph that begins with its level."""
     lines: list[str] = []
-    for first, *others in alike.values():
-        lines += "", *format_problem(*first)
-        if same := ", ".join(group[0].subject for group in others):
-            lines.append(wrap(f"The same holds for {same}.", "  "))
+    for problem in problems:
+        lines += "", *_format_block(f"{problem.level.upper()}: ", problem.headline, problem.fields)
     return lines[1:]
+
+
+def _format_block(label: str, headline: str, fields: Iterable[tuple[str, str]]) -> list[str]:
+    first = format_paragraph(f"{headline.removesuffix('.')}.", label)
+    return [click.style(first, bold=True), *format_fields(fields, min_width=len("Cause:"))]
 
 
 def format_value(value: Any) -> str:

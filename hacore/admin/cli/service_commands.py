@@ -395,21 +395,26 @@ class Dismissal(Change, frozen=True, kw_only=True):
 
 
 @command
-def dismiss(names: tuple[str, ...] = argument(metavar="KIND:NAME...", required=True), *, dry_run: DryRun) -> None:
-    """End the warning about a container, guest, unit, mount or address that appeared while services were starting.
+def dismiss(names: tuple[str, ...] = argument(metavar="NAME...", required=True), *, dry_run: DryRun) -> None:
+    """End the warning about a past event, or about something that belongs to no service.
 
     \b
-    Example:
+    Examples:
+      hacore node dismiss unit:shop
       hacore node dismiss mount:/mnt/backup
 
-    These services can then move again. If it does belong to one of them, that service may run twice after a move, so
-    declare it instead, with the command that `hacore status` shows.
+    With a service, this ends the warnings about its past: a second copy, a failed run of its timer, or a failed move.
+    With a network such as 10.0.1.0/24, it ends the warning that this network is lost. The next such event warns again.
 
-    The command also ends the warning about a container or guest that starts at boot.
+    With a container, guest, unit, mount or address that appeared while services were starting, these services can move
+    again. If it does belong to one of them, that service may run twice after a move, so declare it instead, with the
+    command that `hacore status` shows. This also ends the warning about a container or guest that starts at boot.
     """
     released = open_cluster().dismiss(names, dry_run=dry_run)
     verb = "would be" if dry_run else "is"
-    text = f"The warning about {' and '.join(names)} {verb} dismissed for {', '.join(released)}."
+    text = f"The warning about {' and '.join(names)} {verb} dismissed"
+    others = [name for name in released if name not in names]
+    text += f" for {', '.join(others)}." if others else "."
     print_answer(Dismissal(changed=bool(released), services=released), [format_paragraph(text)])
 
 

@@ -13,14 +13,20 @@ from typing import Literal
 import click
 from msgspec.structs import asdict
 
-from hacore.admin.api.node_queries import ask_peers, describe_outage
 from hacore.admin.api.status_reader import StatusReader, build_status, connect_reader, diagnose_outage
 from hacore.admin.cli.completion import OptionalService
 from hacore.admin.cli.json_output import is_json, set_answer, without_json
 from hacore.admin.cli.options import EXISTING_FILE, Directory, as_type, needs_extra, open_listener
-from hacore.admin.cli.output import format_problem, get_width, print_answer, wrap
+from hacore.admin.cli.output import format_condition, get_width, print_answer, wrap
 from hacore.admin.cli.parameters import command, option
-from hacore.admin.cli.status_text import PLUGIN_LEVELS, format_outage, format_service, format_status, judge_for_plugin
+from hacore.admin.cli.status_text import (
+    PLUGIN_LEVELS,
+    format_outage,
+    format_service,
+    format_status,
+    judge_for_plugin,
+    select_problems,
+)
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Severity, Subject
 from hacore.core.errors import HacoreError, NotFoundError
@@ -61,6 +67,8 @@ def status(
       unknown    without recent evidence, so it may or may not run
       unmanaged  left alone, on request or while the cluster is paused
 
+    Each problem has one cause, and the worst is first. It is CRITICAL if a service cannot work, and else a WARNING.
+
     SINCE comes from the history, and is "-" if the history does not show it. A node that has just failed is online
     until its timeout has passed; see `hacore cluster timing`. If the store does not answer, the nodes are asked
     directly, and the exit code is 1.
@@ -68,8 +76,8 @@ def status(
     \b
     Exit codes of --check, as for monitoring plug-ins:
       0  all is well
-      1  there is a problem, or a failover is not assured
-      2  a service is down or may be, runs twice, or no node manages the cluster
+      1  there is a warning, or a failover is not assured
+      2  a service is down or may be, runs twice, or nothing would be recovered
       3  the status cannot be read
     """
     if [watch, check, is_json()].count(True) > 1:
@@ -106,7 +114,8 @@ def _build_report(reader: StatusReader, sid: str | None) -> dict[str, object]:
     report = current.to_json()
     if sid:
         warnings = [it for it in current.warnings if it.code.subject is not Subject.SERVICE or it.subject == sid]
-        report |= {"services": {sid: report["services"][sid]}, "warnings": warnings}
+        problems = select_problems(current, sid)
+        report |= {"services": {sid: report["services"][sid]}, "warnings": warnings, "problems": problems}
     return report
 
 
@@ -129,13 +138,14 @@ def _check(directory: Path, sid: str | None) -> int:
 
 
 def _print_outage(directory: Path) -> None:
-    peers, conditions = ask_peers(directory), diagnose_outage(directory)
-    if not (peers or conditions):
+    outage = diagnose_outage(directory)
+    if not (outage.peers or outage.warnings):
         return
     if is_json():
-        set_answer({"directory": str(directory), "revision": None, "peers": peers, "warnings": conditions})
+        findings = {"peers": outage.peers, "warnings": outage.warnings, "problems": [outage.problem]}
+        set_answer({"directory": str(directory), "revision": None, **findings})
     else:
-        click.echo(format_outage(peers, [describe_outage(directory), *conditions] if peers else conditions) + "\n")
+        click.echo(format_outage(outage) + "\n")
 
 
 def _watch(directory: Path, reader: StatusReader, sid: str | None, verbose: bool) -> None:
@@ -144,8 +154,7 @@ def _watch(directory: Path, reader: StatusReader, sid: str | None, verbose: bool
             try:
                 text = _build_text(reader, sid, verbose)
             except StoreError as problem:  # the next attempt may succeed
-                outage = format_outage(ask_peers(directory), [describe_outage(directory), *diagnose_outage(directory)])
-                text = f"{outage}\n\n{wrap(str(problem))}"
+                text = f"{format_outage(diagnose_outage(directory))}\n\n{wrap(str(problem))}"
             click.clear()
             click.echo(text)
             time.sleep(REFRESH_INTERVAL_S)
@@ -187,7 +196,7 @@ def doctor(directory: Directory) -> None:
     failures = [level for level, _ in levels].count("fail")
     lines = [f"Failures: {failures}. Warnings: {len(levels) - failures}." if levels else "No problems found."]
     for level, condition in sorted(levels, key=lambda it: it[0]):
-        lines += "", *format_problem(condition, label=f"{level.upper()} [{condition.code}] ")
+        lines += "", *format_condition(condition, f"{level.upper()} [{condition.code}] ")
     print_answer(answer, lines)
     sys.exit(1 if failures else 0)
 

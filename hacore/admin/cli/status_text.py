@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator
 from datetime import UTC, datetime
 
 import click
 
-from hacore.admin.api.node_queries import PeerStatus
-from hacore.admin.api.status_reader import ClusterStatus, build_status
+from hacore.admin.api.status_reader import ClusterStatus, StoreOutage, build_status
 from hacore.admin.cli.output import format_fields, format_paragraph, format_problems, format_table, wrap
 from hacore.admin.explain.cluster_view import (
     ClusterView,
@@ -17,8 +16,9 @@ from hacore.admin.explain.cluster_view import (
     ReplicaStatus,
     ServiceStatus,
 )
-from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, format_age, join_texts
-from hacore.admin.explain.conditions import drop_explained_transitions, find_conditions, find_obstacles
+from hacore.admin.explain.codes import Subject, format_age, join_texts
+from hacore.admin.explain.node_conditions import describe_extension
+from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
 from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
@@ -39,7 +39,6 @@ _COLORS = {
     **dict.fromkeys(("FAILED", "offline", "being fenced", "faulty"), "red"),
     **dict.fromkeys(("stopped", "unmanaged", "removed"), None),
 }
-_DOWN_STATES = {ServiceState.WAITING, ServiceState.UNKNOWN, ServiceState.STOPPED}
 _UNMONITORED = {
     "ignored": "it is unmanaged",
     "disarmed": "the cluster is paused",
@@ -63,7 +62,7 @@ def format_status(view: ClusterView, history: ClusterHistory, verbose: bool) -> 
         format_table(("SERVICE", "STATE", "NODE", "SINCE", "NOTE"), services),
         format_table(("NODE", "STATE", "NOTE"), nodes),
         *(_list_protocol_tables(status) if verbose else ()),
-        format_problems(_list_problems(view, status)),
+        format_problems(status.problems),
         list(_list_requests(view, status)),
     )
 
@@ -111,17 +110,6 @@ def _remark_on_node(status: ClusterStatus, name: str) -> str:
     checks = [f"check {check} {it.state}" for check, it in status.nodes[name].checks.items() if it.state != "passing"]
     is_off = status.local_cluster and status.local_cluster.power.get(name) == "off"
     return "powered off" if is_off else ", ".join(checks)
-
-
-def _list_problems(view: ClusterView, status: ClusterStatus) -> list[Condition]:
-    """Return the warnings, and the reasons for the services that have failed, wait or are unknown without one."""
-    states = {ServiceState.FAILED, ServiceState.WAITING, ServiceState.UNKNOWN}
-    silent = {sid for sid, state in status.service_states.items() if state in states}
-    silent -= {warning.subject for warning in status.warnings}
-    if status.outdated or not silent:
-        return status.warnings
-    found = [it for it in find_conditions(view) if it.subject in silent and it.code.severity is Severity.DELAY]
-    return status.warnings + drop_explained_transitions(found)
 
 
 def _list_requests(view: ClusterView, status: ClusterStatus) -> Iterator[str]:
@@ -191,12 +179,10 @@ def format_service(view: ClusterView, history: ClusterHistory, sid: str, verbose
     members = [
         (it.id, _paint("unknown"), str(it.exits), "") if status.outdated else _list_member(it) for it in service.members
     ]
-    own = [it for it in _list_problems(view, status) if it.is_about(Subject.SERVICE, sid)]
-    obstacles = [it for it in find_obstacles(view, sid) if it.code.is_warning]
     return _join(
         [wrap("".join(answer)).replace(f" {state.label}", f" {_paint(state.label)}", 1), *format_fields(fields)],
         format_table(("MEMBER", "STATE", "CRASHES", "HEALTH"), members),
-        format_problems(dict.fromkeys([*own, *obstacles])),
+        format_problems(select_problems(status, sid)),
     )
 
 
@@ -209,6 +195,19 @@ def _describe_rule(sid: str, id_: str, rule: Rule) -> str:
 
 def _describe_check(check: Mapping[str, JSON]) -> list[str]:
     return [f"{kind} {test}" for kind, test in check.items() if kind in KINDS]
+
+
+def select_problems(status: ClusterStatus, sid: str | None) -> list[ClusterProblem]:
+    """Return the problems of a service, and those of the whole cluster that hold it up; without a service, all."""
+    if not sid:
+        return status.problems
+    is_running = status.service_states[sid] is ServiceState.RUNNING
+    return [
+        problem
+        for problem in status.problems
+        if problem.concerns(sid)
+        or (problem.code.subject is Subject.CLUSTER and problem.code.is_waited_for and not is_running)
+    ]
 
 
 _LABELS = {"ip": "Address", "disk": "Disk"}
@@ -282,41 +281,38 @@ def judge_for_plugin(status: ClusterStatus, sid: str | None) -> tuple[str, str]:
     """Return one of PLUGIN_LEVELS and its reason, for one service or else the cluster."""
     if status.outdated:
         return "CRITICAL", status.outdated[0].problem
-    summary, states, warnings = status.summary, status.service_states, status.warnings
+    summary = status.summary
     head = f"{summary.running} of {summary.wanted} services running"
     if sid:
-        head, states = f"{sid} is {states[sid].label}", {sid: states[sid]}
-        warnings = [it for it in warnings if it.is_about(Subject.SERVICE, sid)]
-    grave = [it.problem for it in warnings if it.code is WarningCode.SECOND_COPY_RUNNING]
-    grave += [it.problem for it in warnings if it.code is WarningCode.INVALID_DOCUMENT and it.outlook]
-    minor = [it.problem for it in warnings]
-    for name, state in states.items():
-        reason, is_wanted = "" if sid else f"{name} {state.label}", status.services[name].requested == "started"
-        if state is ServiceState.FAILED or (is_wanted and state in _DOWN_STATES):
-            grave.append(reason)
-        elif is_wanted and state is not ServiceState.RUNNING:
-            minor.append(reason)
+        head = f"{sid} is {status.service_states[sid].label}"
+    if problems := select_problems(status, sid):
+        level = problems[0].level
+        if sid and sid not in problems[0].services and problems[0].subject != sid:  # it is critical for others
+            level = ProblemLevel.WARNING
+        return level.upper(), join_texts("; ", head, *(problem.headline for problem in problems))
+    # These are no problems, but no evidence for an OK either.
+    doubts = [
+        "" if sid else f"{name} {state.label}"
+        for name, state in status.service_states.items()
+        if sid in {None, name} and status.services[name].requested == "started" and state is not ServiceState.RUNNING
+    ]
     if summary.wanted and not (sid or summary.can_lose_node):
-        minor.append("a failover is not assured")
-    if grave:
-        return "CRITICAL", join_texts("; ", head, *grave)
-    return "WARNING" if minor else "OK", join_texts("; ", head, *minor)
+        doubts.append("a failover is not assured")
+    return "WARNING" if doubts else "OK", join_texts("; ", head, *doubts)
 
 
 # -------------------------------------------------------------------------------------------------- without the store
 
 
-def format_outage(peers: Mapping[str, PeerStatus], conditions: Iterable[Condition]) -> str:
+def format_outage(outage: StoreOutage) -> str:
     """Return what is known while the store does not answer."""
     rows = []
-    for node, peer in peers.items():
+    for node, peer in outage.peers.items():
         # A node that reaches the store needs no extension of its lease.
-        services = (
-            f"kept running with the consent of {', '.join(peer.extended_by)}" if peer.extended_by else "may be running"
-        )
+        services = describe_extension(node, peer.extended_by) if peer.extended_by else "may be running"
         rows.append((node, "yes" if peer.addresses else "no", services))
     return _join(
-        [click.style(wrap("It is unknown which services run."), bold=True)],
+        [click.style(wrap("It is unknown which services run, so start none by hand."), bold=True)],
         format_table(("NODE", "ANSWERS", "SERVICES"), rows),
-        format_problems(conditions),
+        format_problems([outage.problem]),
     )

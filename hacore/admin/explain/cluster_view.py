@@ -336,6 +336,8 @@ class ClusterView(Struct, frozen=True, dict=True):
     """Why the machine that has read this runs no services, and the remedy."""
     addresses: Mapping[str, str] = {}
     """The nodes by their addresses."""
+    own_node: str = ""
+    """The node of the machine that has read this; "" if it is none."""
     document_filter: DocumentFilter = field(default_factory=DocumentFilter)
     """Checks each revision of a document once, also for the copies of this view."""
 
@@ -504,6 +506,10 @@ class ClusterView(Struct, frozen=True, dict=True):
             for etcd_member in etcd_members
             if node in {etcd_member.name, self.addresses.get(urlsplit(etcd_member.url).hostname or "")}
         ]
+
+    def find_machine_of(self, etcd_member: str) -> str:
+        """Return the node on which an etcd member runs. For any other machine, return the member's name."""
+        return next((node for node in self.nodes if etcd_member in self.list_voters_on(node)), etcd_member)
 
     def is_online(self, node: str) -> bool:
         """Whether the node is in operation, in maintenance or not."""

@@ -23,6 +23,7 @@ class Subject(StrEnum):
     DOCUMENT = "document"
     ETCD_MEMBER = "etcd member"
     CERTIFICATE = "etcd member or file"
+    NETWORK = "network"
     RULE = "rule"
     NODE = "node"
     SERVICE = "service"
@@ -72,10 +73,13 @@ class WarningCode(StrEnum):
         outlook: str = "",
         *,
         about: str = "",
+        event: str = "",
     ) -> Condition:
         """Return the condition with this code."""
         advice = join_remedies(remedy)
-        return Condition(self, subject, problem, advice.text, cause, outlook, about=about, commands=advice.commands)
+        return Condition(
+            self, subject, problem, advice.text, cause, outlook, about=about, commands=advice.commands, event=event
+        )
 
     @property
     def is_warning(self) -> bool:
@@ -99,6 +103,12 @@ class WarningCode(StrEnum):
     """All services are stopped, until the next boot or `hacore cluster shutdown --cancel`."""
     TIMING_CHANGE = "timing_change", "cluster", "obstacle"
     """A change of the timing has not reached all nodes yet."""
+    REDUNDANCY_LOST = "redundancy_lost", "cluster"
+    """The cluster cannot lose every one of its nodes, for a reason that has no other code, such as a rule."""
+    STORE_IMPAIRED = "store_impaired", "cluster"
+    """The store fails for several machines that run, as when their disks stall."""
+    NETWORK_LOST = "network_lost", "network"
+    """Nodes no longer reach each other in this network, although they do in another one."""
     INVALID_DOCUMENT = "invalid_document", "document", "failure"
     """A part of the document cannot be used."""
     ETCD_MEMBER_DOWN = "etcd_member_down", "etcd member"
@@ -237,6 +247,10 @@ class WarningCode(StrEnum):
     """The service runs without one with which it must stay, or next to one from which it should stay apart."""
     TIMER_FAILING = "timer_failing", "service"
     """A [timer](reference/service-types.md#timers) has no next run, or its last one has failed or has no result."""
+    DISK_NEARLY_FULL = "disk_nearly_full", "service"
+    """A file system that the service manages or holds has used 90 % of its space, or of its inodes."""
+    NEED_UNMET = "need_unmet", "service"
+    """The service runs, but cannot work, because a check that it needs fails on its node."""
     RESTART_NEEDED = "restart_needed", "service"
     """The service runs with an old configuration."""
     BLOCKS_MAINTENANCE = "blocks_maintenance", "service", "obstacle"
@@ -363,13 +377,15 @@ class Condition(Struct, frozen=True):
     text: str = ""
     """All of these in one line; always derived."""
     about: str = ""
-    """The nodes or other services in which all of the cause lies; "" if it may be particular to the subject.
-    Services with the same code and the same value here have the same problem."""
+    """The nodes, other services or check in which all of the cause lies; "" if it may be particular to the subject.
+    Subjects with the same code and the same value here have the same problem."""
     commands: tuple[str, ...] = ()
     """The commands in the remedy that release a blocked service, such as a fencing, as the words after ``hacore``.
     The remedy states when they are safe."""
     failure: Reason | None = None
     """The report of the service's node from which the cause is taken, if there is one."""
+    event: str = ""
+    """Set if `hacore node dismiss` can end the condition. It tells this occurrence from a later one."""
 
     def __post_init__(self) -> None:
         force_setattr(self, "text", join_texts("; ", self.reason, self.outlook, self.remedy))
@@ -378,6 +394,11 @@ class Condition(Struct, frozen=True):
     def reason(self) -> str:
         """The problem and its cause, for a command that waits and prints each change."""
         return join_texts(": ", self.problem, self.cause)
+
+    @property
+    def occurrence(self) -> str:
+        """The entry that dismisses a condition with an ``event``."""
+        return f"{self.code} {self.subject} {self.event}"
 
     def repeats_cause_of(self, other: Condition) -> bool:
         """Whether the cause of the other condition has the same source, so that it need not be shown again."""

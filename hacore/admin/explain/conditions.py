@@ -1,8 +1,9 @@
 """What is wrong with the cluster now, or in progress: the one list of conditions.
 
-:func:`find_conditions` computes the list from a :class:`ClusterView`, with one function per subject. ``status``,
-``why``, waiting commands, ``doctor``, the warnings after a change, the metrics and the status page only filter that
-list, by the code and by what :class:`WarningCode` declares for it. No code may depend on the wording.
+:func:`find_conditions` computes the list from a :class:`ClusterView`, with one function per subject. ``why``,
+waiting commands, ``doctor`` and the warnings after a change only filter that list, by the code and by what
+:class:`WarningCode` declares for it. :mod:`hacore.admin.explain.problems` groups it by cause, for all other outputs.
+No code may depend on the wording.
 
 Each subject has a module in this package, such as ``service_conditions``, and ``request_conditions`` has the advice for
 a particular request. Some conditions show only on a machine, such as a missing watchdog; :mod:`hacore.admin.api.doctor`
@@ -25,8 +26,14 @@ from hacore.admin.explain.codes import (
     WarningCode,
     advise_command,
 )
-from hacore.admin.explain.etcd_conditions import IF_OWN_ETCD, check_expiry, check_votes, find_etcd_conditions
-from hacore.admin.explain.node_conditions import check_leases, check_node
+from hacore.admin.explain.etcd_conditions import (
+    IF_OWN_ETCD,
+    check_expiry,
+    check_store,
+    check_votes,
+    find_etcd_conditions,
+)
+from hacore.admin.explain.node_conditions import check_leases, check_networks, check_node
 from hacore.admin.explain.service_conditions import (
     check_replica,
     check_second_copy,
@@ -36,14 +43,26 @@ from hacore.admin.explain.service_conditions import (
 from hacore.admin.explain.standby_conditions import check_standbys
 from hacore.admin.explain.timer_status import check_timers
 from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
-from hacore.core.documents.schema import node_names_of
+from hacore.core.documents.schema import dismissed_of, node_names_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_lifecycle import TimingChange, list_old_nodes
 
 
 def find_conditions(view: ClusterView) -> Conditions:
-    """Yield all conditions, beginning with the reason why the states are outdated."""
+    """Yield all conditions that are not dismissed, beginning with the reason why the states are outdated."""
+    dismissed = dismissed_of(view.snapshot)
+    for condition in _check_all(view):
+        if not (condition.event and condition.occurrence in dismissed):
+            yield condition
+
+
+def list_dismissible(view: ClusterView) -> list[Condition]:
+    """Return the conditions that an operator can dismiss, including those that are dismissed already."""
+    return [condition for condition in _check_all(view) if condition.event]
+
+
+def _check_all(view: ClusterView) -> Conditions:
     yield from _check_cluster(view)
     for copy in view.second_copies:
         yield from check_second_copy(view, copy)
@@ -62,11 +81,15 @@ def find_conditions(view: ClusterView) -> Conditions:
     yield from check_side_effects(view)
     yield from check_standbys(view)
     yield from check_leases(view)
+    yield from check_networks(view)
+    yield from check_store(view)
     yield from _check_authority(view)
     yield from _check_lost_machines(view)
     if view.etcd:
         witnesses = etcd_urls_of(view.snapshot).keys() - node_names_of(view.snapshot)
-        yield from find_etcd_conditions(view.etcd, witnesses, is_pair=view.is_pair)
+        running = [node for node in view.nodes if node == view.own_node or view.is_online(node)]
+        on_running = [name for node in running for name in view.list_voters_on(node)]
+        yield from find_etcd_conditions(view.etcd, witnesses, on_running, is_pair=view.is_pair)
         yield from check_votes(view, view.etcd)
         yield from check_expiry(view.etcd, view.time_of_day_s)
 

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Conditions, WarningCode, format_age
-from hacore.core.documents.schema import PAIR_SIZE, node_names_of
+from hacore.core.documents.schema import PAIR_SIZE, join_names, node_names_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.evidence.etcd_verdicts import (
     EtcdMemberVerdict,
@@ -15,7 +15,7 @@ from hacore.core.evidence.etcd_verdicts import (
     is_majority_absent,
     judge_etcd_member,
 )
-from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
+from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
@@ -27,6 +27,8 @@ CLOCK_OR_RENEWAL_ADVICE = (
     f"check this machine's clock with `timedatectl`; if the certificate is at fault, {RENEWAL_ADVICE}"
 )
 MAKE_ROOM_ADVICE = "make room: run `hacore cluster repair`"
+SLOW_STORE_ADVICE = "check whether the disks of etcd are overloaded, and then the network: see `journalctl -u etcd`"
+SLOW_CONTACTS = frozenset({EtcdContact.STALLED, EtcdContact.NO_LEADER})
 IF_OWN_ETCD = "if hacore has set etcd up"
 _CLOCK_ADVICE = "run `timedatectl` on both machines, and correct the wrong clock"
 _MEMBER_TEXTS = {
@@ -93,8 +95,13 @@ _REPLACEMENTS = {
 _WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE_WITNESS} --replace` on a node"
 
 
-def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *, is_pair: bool) -> Conditions:
-    """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
+def find_etcd_conditions(
+    health: EtcdHealth, witnesses: Collection[str] = (), on_running: Collection[str] = (), *, is_pair: bool
+) -> Conditions:
+    """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store.
+
+    ``on_running`` are the members whose machines have shown a sign of life, or that are on this machine.
+    """
     if health.has_space_alarm:
         yield WarningCode.QUOTA_EXCEEDED(
             "",
@@ -104,13 +111,32 @@ def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *,
         )
     for member in health.members:
         if member.problem:
-            yield _describe_failing_member(health, member, is_witness=member.name in witnesses)
+            is_witness = member.name in witnesses
+            yield _describe_failing_member(health, member, is_witness=is_witness, is_on=member.name in on_running)
         if has_other_time(member) and judge_etcd_member(health, member) is not EtcdMemberVerdict.CLOCKS_DIFFER:
             yield WarningCode.ETCD_CLOCK_DIFFERS(
                 member.name, f"etcd's member {member.name} answers, but {_compare_clocks(member)}", _CLOCK_ADVICE
             )
     if is_majority_absent(health):
         yield _describe_absent_majority(is_pair=is_pair)
+
+
+def check_store(view: ClusterView) -> Conditions:
+    """Yield a warning if the store fails for several machines that run. The cause is then none of these machines."""
+    affected = {node for node, extenders in view.extenders.items() if extenders}
+    members = view.etcd.members if view.etcd else ()
+    for member in members:
+        machine = view.find_machine_of(member.name)
+        if member.contact in SLOW_CONTACTS and view.is_online(machine):
+            affected.add(machine)
+    if len(affected) > 1:
+        yield WarningCode.STORE_IMPAIRED(
+            "",
+            "the store answers only at times",
+            SLOW_STORE_ADVICE,
+            cause=f"it fails or is too slow on {join_names(sorted(affected))}",
+            outlook="services keep running while the nodes reach each other, so do not stop any node",
+        )
 
 
 def check_votes(view: ClusterView, health: EtcdHealth) -> Conditions:
@@ -149,15 +175,21 @@ def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition
     return WarningCode.NODE_WITHOUT_VOTE(name, f"{name} has no vote in etcd, so {effect}", remedy)
 
 
-def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is_witness: bool) -> Condition:
+def _describe_failing_member(
+    health: EtcdHealth, member: EtcdMemberHealth, *, is_witness: bool, is_on: bool
+) -> Condition:
     verdict = judge_etcd_member(health, member)
     code, meaning, remedy = _MEMBER_TEXTS[verdict]
+    is_path_broken = is_on and verdict is EtcdMemberVerdict.UNREACHABLE
+    if is_path_broken:
+        meaning = "no TCP connection opens to its address"
+        remedy = "check the network of that address, and the firewall"
     meaning = meaning.format(clocks=_compare_clocks(member))
     working = [other.name for other in health.members if not other.problem]
     needs_all = health.has_quorum_without(()) and not health.has_quorum_without(working[:1])
     if needs_all and health.is_listed_by_etcd and code is WarningCode.ETCD_MEMBER_DOWN:
         remedy = f"if it is down, the quorum needs all of {', '.join(working)}, so stop none of them; {remedy}"
-    if verdict in _REPLACEMENTS and has_leader(health):
+    if verdict in _REPLACEMENTS and has_leader(health) and not is_path_broken:
         replacement = _WITNESS_REPLACEMENT if is_witness else _REPLACEMENTS[verdict]
         remedy += f"; {IF_OWN_ETCD} and {replacement}"
     return code(
@@ -165,6 +197,7 @@ def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is
         f"etcd's member {member.name} fails its check from this machine",
         remedy,
         cause=f"{meaning} ({member.problem})",
+        about=meaning,
     )
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Sequence
 from shlex import quote
 
 from hacore.admin.explain.cluster_view import ClusterView, NodeLock, NodeStatus
@@ -19,6 +21,7 @@ from hacore.core.documents.node_reports import (
     DEVICES_REPORT,
     DISK_REPORT,
     MOUNTS_REPORT,
+    NETWORKS_REPORT,
     SOFTDOG_REPORT,
     TASK_REPORTS,
     Autostart,
@@ -65,6 +68,9 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
         if has_departed(view.snapshot, name) and not is_switched_off(view.snapshot, name):
             cause = "it has shut down in order"
             remedy = "wait for its reboot, switch it on, or run `systemctl start hacore` there"
+        if name == view.own_node:
+            cause = "hacore does not run on this machine, or does not write to the store"
+            remedy = "run `systemctl status hacore` and `hacore doctor`"
         yield _describe_power_cut(view, name) or WarningCode.NODE_OFFLINE(name, f"{name} is offline", remedy, cause)
     elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
         advice = join_remedies("fix any stop that fails", view.advise_fencing(name, "if the shutdown does not end"))
@@ -85,10 +91,10 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
             f"the services on {name} have declared {declared} of memory, above its limit of {limit}",
             "move one with `hacore move`",
         )
-    for check in node.checks.values():
+    for check_name, check in node.checks.items():
         if check.problem and check.state in {"failing", "unknown"}:
             yield WarningCode.NODE_CHECK_FAILING(
-                name, check.problem, "fix what the check tests; `hacore export` shows it"
+                name, check.problem, "fix what the check tests; `hacore export` shows it", about=check_name
             )
 
 
@@ -278,6 +284,33 @@ def describe_failing_device(node: str, observers: str, error: str, *, is_pair: b
     )
 
 
+def check_networks(view: ClusterView) -> Conditions:
+    """Yield each network in which online nodes have reached each other, and no longer do."""
+    online = [*filter(view.is_online, view.nodes)]
+    losses = defaultdict[str, dict[frozenset[str], float]](dict)
+    for node in online:
+        for path in NETWORKS_REPORT.read(view.snapshot, node) or ():
+            if path.peer in online:
+                losses[path.network][frozenset({node, path.peer})] = path.lost_at_s
+    for network, lost_at_s in sorted(losses.items()):
+        ends = sorted(frozenset[str]().union(*lost_at_s))
+        common = sorted(frozenset.intersection(*lost_at_s))
+        cause = f"{join_names(ends)} reach each other only in another network"
+        remedy = "check its switch and its cables"
+        if len(common) == 1:
+            cause = f"{common[0]} and the other nodes reach each other only in another network"
+            remedy = f"check the cable and the interface of {common[0]}"
+        advice = join_remedies(remedy, advise_command("if that network is retired, run", f"node dismiss {network}"))
+        event = f"{min(lost_at_s.values()):.0f}"
+        yield WarningCode.NETWORK_LOST(network, f"the network {network} is lost", advice, cause, event=event)
+
+
+def describe_extension(node: str, extenders: Sequence[str]) -> str:
+    """Return how the services of a node without the store go on. Its own consent goes without saying."""
+    others = [extender for extender in extenders if extender != node]
+    return f"kept running with the consent of {', '.join(others)}" if others else "kept running"
+
+
 def check_leases(view: ClusterView) -> Conditions:
     if not any(view.extenders.values()):
         return
@@ -285,11 +318,9 @@ def check_leases(view: ClusterView) -> Conditions:
         if extenders:
             # In a pair, each node extends its own lease.
             remedy = "run `hacore doctor`" if view.is_pair else "do not stop any node; run `hacore doctor`"
+            outlook = f"its services are {describe_extension(node, extenders)}"
             yield WarningCode.LEASE_EXTENDED(
-                node,
-                f"{node} cannot reach the store",
-                remedy,
-                outlook=f"it keeps its services running, with the consent of {', '.join(extenders)}",
+                node, f"{node} cannot reach the store", remedy, outlook=outlook, about="the store"
             )
         elif node in view.silent_lock_holders:
             yield WarningCode.LEASE_NOT_EXTENDED(

@@ -20,12 +20,19 @@ from hacore.admin.explain.codes import (
     join_remedies,
     join_texts,
 )
-from hacore.admin.explain.vocabulary import REQUEST_WORDS, STORED_SERVICE_WORDS, find_node_state, is_stopped_for_reboot
+from hacore.admin.explain.vocabulary import (
+    REQUEST_WORDS,
+    STORED_SERVICE_WORDS,
+    find_node_state,
+    is_stopped_for_reboot,
+    may_run_after_failure,
+)
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNMONITORED, UNOBSERVED, is_ready
 from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.documents.node_reports import (
     COPY_WARNING_S,
     HANGS_REPORT,
+    SPACE_REPORT,
     describe_defects,
     read_stable_names,
     sizes_of,
@@ -68,6 +75,34 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
     yield from _check_request(view, sid, service)
     yield from _check_disk_names(view, sid)
     yield from _check_boot_starters(view, sid)
+    yield from _check_space(view, sid, service)
+    yield from _check_needs(view, sid, service)
+
+
+def _check_space(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+    """Yield the file systems of the service that are nearly full, as its node has measured them."""
+    if service.state != "started" or not view.is_online(service.node):
+        return
+    for full in SPACE_REPORT.read(view.snapshot, service.node).get(sid, ()):
+        yield WarningCode.DISK_NEARLY_FULL(
+            sid,
+            f"a disk of {sid} is nearly full",
+            f"on {service.node}, delete files in {full.point}, or enlarge that file system",
+            cause=f"{full.point} has used {full.percent} % of its {full.resource}",
+        )
+
+
+def _check_needs(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+    """Yield a failing check that a running service needs on its node."""
+    if not service.running:
+        return
+    for name, report in view.state.placement.checks.of_service(sid, service.node).items():
+        if report.state == "failing":
+            outlook = "services that need this check move as soon as another node passes it"
+            yield WarningCode.NEED_UNMET(
+                sid, f"{sid} runs, but cannot work without {name}", "", "", outlook, about=name
+            )
+            return
 
 
 def _check_boot_starters(view: ClusterView, sid: str) -> Conditions:
@@ -146,7 +181,8 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Co
             about=node,
         )
     elif service.observed and (failure := view.evidence[sid].failure):
-        yield describe_failure(sid, f"{sid} is down on {node}", failure, view.describe_restart(sid))
+        outlook = "" if may_run_after_failure(view, sid) else view.describe_restart(sid)  # its stop comes first
+        yield describe_failure(sid, f"{sid} is down on {node}", failure, outlook)
     elif crash := _find_early_crash(view, sid):
         yield describe_failure(sid, f"{sid} is not ready on {node}, and has crashed during its start", crash)
     elif cause := reason or view.explain_unobserved_start(sid):
@@ -224,7 +260,7 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Con
             cause = ""
             about = required
         yield WarningCode.WAITS_FOR_SERVICE(
-            sid, problem, cause=cause, outlook=f"it starts when {required} runs again", about=about
+            sid, problem, cause=cause, outlook=f"{sid} starts when {required} runs again", about=about
         )
     is_stopping = (service.state in STOPPING_STATES or service.restart == "requested") and not service.busy
     if is_stopping and (waits_s := find_awaited_stops(view.manager, sid, view.rules.required_by)):
@@ -260,14 +296,14 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
             f"{sid} cannot be recovered",
             "bring a node back, or change the rules with `hacore edit`",
             cause=_explain_rejections(view, sid) or "no allowed node is online",
-            outlook="it starts as soon as a node can take it",
+            outlook=f"{sid} starts as soon as a node can take it",
             about="" if view.rejections.get(sid) else node,
         )
     elif is_stopped_for_reboot(view, sid) or (is_start_due and node in manager.awaited_nodes):
         yield WarningCode.STOPPED_FOR_REBOOT(
             sid,
             f"{sid} was stopped for a reboot of {node}",
-            outlook=f"it starts elsewhere if {node} does not return in time",
+            outlook=f"the services of {node} start elsewhere if it does not return in time",
             about=node,
         )
     elif state == "freeze" and not manager.disarm:
@@ -518,6 +554,7 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Con
             f"the move of {sid} to {record.failed_target} has failed, and may have interrupted it",
             f"see `hacore history {sid}`",
             record.move_problem,
+            event=record.request_id,
         )
     if view.get_node_state(node) == "maintenance" or (view.is_online(node) and node in view.manager.maintenance):
         cause = _explain_rejections(view, sid)
@@ -620,7 +657,9 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
         yield WarningCode.SECOND_COPY_RUNNING(sid, f"{name} runs on {node}, and is being stopped")
     elif age_s < COPY_WARNING_S:
         end = f"was stopped on {node}" if copy.state == "stopped" else f"ran on {node} until"
-        yield WarningCode.SECOND_COPY_ENDED(sid, f"{name} {end} {format_age(age_s)} ago", remedy)
+        advice = join_remedies(remedy, advise_command("to end this warning, run", f"node dismiss {sid}"))
+        problem = f"{name} {end} {format_age(age_s)} ago"
+        yield WarningCode.SECOND_COPY_ENDED(sid, problem, advice, event=f"{node} {copy.count}")
 
 
 def check_replica(replica: ReplicaStatus) -> Conditions:

@@ -34,6 +34,11 @@ class Summary(Struct, frozen=True):
     verdict: str = ""
     """``can_lose_node`` as a sentence; "" if the headline is the whole answer."""
 
+    @property
+    def obstacle(self) -> str:
+        """The verdict as a clause."""
+        return self.verdict[:1].lower() + self.verdict[1:].removesuffix(".")
+
 
 class _Loss(Struct, frozen=True):
     """What would follow from the loss of one node. Both texts are "" if all its services would be recovered."""

@@ -70,4 +70,5 @@ def check_timers(view: ClusterView) -> Conditions:
             f"the last run of {timer.id}, {age} ago on {run.node}, {outcome}",
             f"see `journalctl -u {timer.job}` there; {repeat}",
             outlook="that run is not repeated",
+            event=f"{timer.id} {run.began_at_s}",
         )

@@ -156,9 +156,9 @@ def read_etcd_member_health(gateway: Gateway) -> EtcdHealth:
     return _probe_all(gateway, voters)
 
 
-def probe_endpoints(gateway: Gateway) -> EtcdHealth:
+def probe_endpoints(gateway: Gateway, name_url: Callable[[str], str] = str) -> EtcdHealth:
     """Return the health of the endpoints. The list of members needs a login, and a login needs a quorum."""
-    health = _probe_all(gateway, [(endpoint.url, endpoint.url) for endpoint in gateway.endpoints])
+    health = _probe_all(gateway, [(name_url(endpoint.url), endpoint.url) for endpoint in gateway.endpoints])
     return replace(health, is_listed_by_etcd=False)
 
 

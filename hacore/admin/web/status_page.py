@@ -23,10 +23,10 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from hacore.admin.api.history import HistoryEntry, report_history
-from hacore.admin.api.node_queries import ask_peers, describe_outage
-from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
+from hacore.admin.api.status_reader import ClusterMonitor, StatusReader, diagnose_outage
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.why import Answer, explain
 from hacore.admin.web import Access, Cached
 from hacore.core.errors import HacoreError, NotFoundError, StoreError
@@ -66,9 +66,9 @@ def _read_status(monitor: ClusterMonitor) -> dict[str, object]:
         except StoreError as problem:
             if not has_cluster(monitor.directory):
                 return {"problem": str(problem), "has_no_cluster": True}
-            peers = ask_peers(monitor.directory)
-            advice = describe_outage(monitor.directory).text if peers else ""
-            return {"problem": str(problem), "peers": peers, "advice": advice}
+            outage = diagnose_outage(monitor.directory)
+            advice = join_texts("; ", outage.problem.outlook, outage.problem.remedy) if outage.peers else ""
+            return {"problem": str(problem), "peers": outage.peers, "advice": advice, "problems": [outage.problem]}
     except ConfigError as problem:
         return {"problem": str(problem)}
 

@@ -23,6 +23,7 @@ from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import (
     ADMITTED,
     COMMANDS,
+    DISMISSED,
     DYNAMIC_STATS,
     LISTENERS,
     MEMBERS,
@@ -187,6 +188,7 @@ DOCUMENT_TYPES = (
         "Requests to the master, such as a move.",
         parts=("queue/*", "*"),
     ),
+    DocumentType(DISMISSED, list[str], "`node dismiss`", "The past events that are no longer shown.", Repair.DELETE),
     DocumentType(UPDATE, Update, "`node update`", "The update that is in progress."),
     DocumentType(
         STATIC_STATS, StaticStats, "operators", "Sizes that replace the reported ones.", parts=_NODES_AND_SERVICES
@@ -290,6 +292,8 @@ DOCUMENT_TYPES = (
     _describe_report(node_reports.HANGS_REPORT, "What hangs on the node."),
     _describe_report(node_reports.DISK_REPORT, "Why the disk with the node's state may refuse writes."),
     _describe_report(node_reports.MOUNTS_REPORT, "The mounted file servers that do not answer."),
+    _describe_report(node_reports.SPACE_REPORT, "The file systems of its services that are nearly full."),
+    _describe_report(node_reports.NETWORKS_REPORT, "The networks in which it no longer reaches other nodes."),
     _describe_report(node_reports.DEVICES_REPORT, "The other nodes' fence devices that fail there."),
     _describe_report(node_reports.PREREQUISITES_REPORT, "The services that it has checked, and what it lacks."),
     _describe_report(node_reports.BOOT_STARTERS_REPORT, "What activates the disks of services when the node boots."),

@@ -209,6 +209,23 @@ class Autostart(Struct, frozen=True):
     advice: str
 
 
+class FullFileSystem(Struct, frozen=True):
+    """A mounted file system that has used this share of its ``space`` or its ``inodes``."""
+
+    point: str
+    resource: str
+    percent: int
+
+
+class LostPath(Struct, frozen=True):
+    """A network, such as ``10.0.1.0/24``, in which another node has answered, but now answers only in others."""
+
+    network: str
+    peer: str
+    lost_at_s: float
+    """The time of day."""
+
+
 PRESENCE_REPORT = NodeReport("presence/", dict[str, str])
 """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
 
@@ -230,6 +247,10 @@ DISK_REPORT = NodeReport[str | None]("disk/", str, Lifetime.BOOT)
 """Why the disk with the node's state may refuse writes; "" if it has room."""
 MOUNTS_REPORT = NodeReport[list[str] | None]("mounts/", list[str], Lifetime.BOOT)
 """The mount points whose servers do not answer. That is only a warning: no node is fenced for it."""
+SPACE_REPORT = NodeReport("space/", dict[str, list[FullFileSystem]], Lifetime.BOOT)
+"""By service of the node: its file systems that are nearly full."""
+NETWORKS_REPORT = NodeReport[list[LostPath] | None]("networks/", list[LostPath])
+"""The networks in which the node no longer reaches other nodes."""
 DEVICES_REPORT = NodeReport("devices/", dict[str, list[str]])
 """By other node with a fence device that fails this node's queries: the errors of each level; "" if it has none."""
 SOFTDOG_REPORT = NodeReport[bool | None]("softdog/", bool, Lifetime.BOOT)

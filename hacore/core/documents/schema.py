@@ -57,6 +57,7 @@ RESOURCES = "resources"
 SETTINGS = "settings"
 MEMBERS = "members"
 COMMANDS = "commands"
+DISMISSED = "dismissed"
 STATUS = "manager/status"
 ADMITTED = "manager/admitted"
 UPDATE = "update"
@@ -954,6 +955,11 @@ def read_if_valid(snapshot: Snapshot, key: str, kind: type[T]) -> T | None:
         return msgspec.convert(snapshot[key].value, kind)
     except msgspec.ValidationError:
         return None
+
+
+def dismissed_of(snapshot: Snapshot) -> list[str]:
+    """Return the occurrences of warnings that an operator has dismissed; none if that document is invalid."""
+    return read_if_valid(snapshot, DISMISSED, list[str]) or []
 
 
 def make_reader(key: str, kind: type[T]) -> Callable[[Snapshot], T]:

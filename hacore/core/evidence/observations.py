@@ -270,7 +270,7 @@ class EtcdHealth(Struct, frozen=True):
     expiry_s: Mapping[str, float]
     """When each certificate expires, in seconds since 1970; by the name of its etcd member, or the client's file."""
     is_listed_by_etcd: bool = True
-    """False if the store does not answer. The members are then the endpoints in hacore.toml, named by their URLs."""
+    """False if the store does not answer. The members are then the endpoints in hacore.toml."""
     endpoint_count: int = 1
     """How many endpoints hacore.toml lists."""
     is_own_certificate_valid: bool = True

@@ -50,11 +50,13 @@ from hacore.node.reports.collectors import (
     ReportPublisher,
     list_plain_collectors,
 )
+from hacore.node.reports.disk_space import SpaceCollector
 from hacore.node.reports.monitoring import CheckRunner
 from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.runtime.condition_keeper import ConditionKeeper
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.lease_messages import LeaseClient
+from hacore.node.runtime.network_watch import NetworkCollector
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
@@ -109,10 +111,11 @@ class LrmHost(DaemonHost[Lrm]):
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             self.replicas,
             PrerequisiteCollector(home),
+            SpaceCollector(home),
             *list_plain_collectors(directory, home, self.config),
         ]
-        if not self.config.is_local:  # the nodes of a local cluster never boot
-            collectors.append(AutostartCollector(home))
+        if not self.config.is_local:  # the nodes of a local cluster never boot, and have no network
+            collectors += AutostartCollector(home), NetworkCollector(home)
         self.publishers = [ReportPublisher(collector, self.connect_as_node) for collector in collectors]
         self._nodes_revision = 0
         self.handlers |= self.peers.handlers

@@ -267,6 +267,6 @@ def test_status_joins_only_services_that_wait_for_the_same_one() -> None:
         cluster.configure(database, Resource("n1", "stopped"))
         cluster.configure(sid, Resource("n1"))
     cluster.run(20)
-    shown = "\n".join(format_problems(cluster.read_status().warnings))
+    shown = "\n".join(format_problems(cluster.read_status().problems))
     assert "`hacore start ct:wiki-db`" in shown
-    assert "The same holds for ct:till." in shown
+    assert [problem.services for problem in cluster.read_status().problems] == [["ct:shop", "ct:till"], ["ct:wiki"]]

@@ -7,10 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.api import metrics
 from hacore.admin.api.metrics import METRICS
+from hacore.admin.api.status_reader import build_status
 from hacore.core.documents.schema import RESOURCES, STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT
+from tests.support.condition_examples import EXAMPLES
 from tests.support.needs import needs
 from tests.support.processes import run_captured
 from tests.unit.admin.cli.fake_cluster import FakeCluster, make_report
@@ -31,35 +34,12 @@ HEALTHY_MACHINE = {
 """Series that a local cluster lacks."""
 FAULTS = [
     ("MetricsMissing", "up", "0"),
-    ("NotRunning", "hacore_node_up", "0"),
-    ("StoreUnavailable", "hacore_store_up", "0"),
-    ("NoMaster", 'hacore_master{node="node2"}', "0"),
-    ("NodeLost", 'hacore_node_state{node="node1",state="offline"}', "1"),
     ("PeerUnreachable", 'hacore_peer_paths{node="node1"}', "0"),
-    ("ServiceDown", 'hacore_service_running{service="proc:web"}', "0"),
-    ("ServiceDown", 'hacore_service_state{service="proc:web",node="node1",state="failed"}', "1"),
-    ("MemoryShort", 'hacore_warning{code="no_room",subject="proc:web"}', "1"),
-    ("ServiceUnhealthy", 'hacore_service_health{service="proc:web",health="unhealthy"}', "1"),
-    ("StandbyNotReady", 'hacore_standby_state{service="proc:web",node="node2",state="not ready"}', "1"),
     ("StandbyUnknown", 'hacore_standby_state{service="proc:web",node="node2",state="unknown"}', "1"),
     ("ServiceUnmonitored", 'hacore_service_monitored{service="proc:web"}', "0"),
-    ("ServiceFrozen", 'hacore_warning{code="service_frozen",subject="proc:web"}', "1"),
     ("ServiceCrashing", 'hacore_unexpected_exits_total{service="proc:web"}', "0+1"),
-    ("NodeCheckFailing", 'hacore_node_check_passing{node="node1",check="gateway"}', "0"),
-    ("SecondCopyRunning", 'hacore_second_copy_running{service="proc:web",node="node2"}', "1"),
-    ("SecondCopyFound", 'hacore_second_copies_total{service="proc:web"}', "0+1"),
-    ("ReplicaDegraded", 'hacore_warning{code="replica_outdated",subject="proc:web"}', "1"),
     ("LockUnstable", 'hacore_lock_token{lock="manager"}', "0+1"),
-    ("Paused", "hacore_paused", "1"),
-    ("ShutDown", 'hacore_warning{code="shut_down",subject=""}', "1"),
-    ("EtcdMemberDown", 'hacore_etcd_member_up{member="a"}', "0"),
-    ("FenceDeviceUnusable", 'hacore_warning{code="fence_device_failed",subject="node1"}', "1"),
-    ("VotesMissing", 'hacore_warning{code="etcd_too_few_members",subject=""}', "1"),
-    ("VotesMissing", 'hacore_warning{code="node_without_vote",subject="node1"}', "1"),
-    ("ServiceLocked", 'hacore_warning{code="service_locked",subject="vm:100"}', "1"),
-    ("CertificateExpiring", 'hacore_warning{code="certificate_expiring",subject="a"}', "1"),
     ("EtcdFillingUp", 'hacore_etcd_near_quota{endpoint="a"}', "1"),
-    ("EtcdFull", "hacore_etcd_space_alarm", "1"),
 ]
 """An alert, and a series that must raise it: its value, or its first value and its growth per minute."""
 
@@ -98,7 +78,7 @@ def run_promtool(directory: Path, cases: list[dict[str, object]]) -> None:
 
 @needs("promtool")
 def test_each_fault_raises_its_alert_and_no_other(healthy: dict[str, str], tmp_path: Path) -> None:
-    alerts = {alert for alert, _, _ in FAULTS} | {"WarningPersists"}
+    alerts = {alert for alert, _, _ in FAULTS} | {"Critical", "Warning"}
     assert alerts == set(re.findall(r"alert: Hacore(\w+)", ALERTS.read_text()))
     firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
     cases = [
@@ -110,9 +90,25 @@ def test_each_fault_raises_its_alert_and_no_other(healthy: dict[str, str], tmp_p
         'hacore_service_monitored{service="proc:web"}': "0",
     }
     cases.append(make_case(healthy | unmonitored, firing, '{alertname="HacoreServiceUnmonitored"}'))
-    any_warning = healthy | {'hacore_warning{code="restart_needed",subject="proc:web"}': "1"}
-    cases.append(make_case(any_warning, firing, '{alertname="HacoreWarningPersists"}', minutes=70))
     run_promtool(tmp_path, [make_case(healthy, firing), *cases])
+
+
+@needs("promtool")
+def test_each_warning_raises_one_alert_per_problem(tmp_path: Path) -> None:
+    cases = []
+    for code, example in EXAMPLES.items():
+        if code.is_warning:
+            problems = build_status(example.build_view()).problems
+            series = {format_problem_series(labels): "1" for _, labels, _ in metrics._problem_samples(problems)}
+            alerts = {f'{{alertname="Hacore{it.level.title()}",problem="{it.id}"}}' for it in problems}
+            assert alerts, code
+            cases.append(make_case(series, 'count by (alertname, problem) (ALERTS{alertstate="firing"})', *alerts))
+    run_promtool(tmp_path, cases)
+
+
+def format_problem_series(values: list[str]) -> str:
+    labels = zip(METRICS["hacore_problem"].labels.split(), values, strict=True)
+    return "hacore_problem{" + ",".join(f'{name}="{value}"' for name, value in labels) + "}"
 
 
 @needs("promtool")

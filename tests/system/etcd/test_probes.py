@@ -63,7 +63,7 @@ def test_wrong_clock_and_old_certificate_are_told_apart(
     write_certificates(tmp_path, member=member, client=client)
     with serve_metrics(tmp_path, ahead_s=ahead_days * DAY_S) as url:
         write_store_config(tmp_path, [url], TLS_FILES)
-        (condition,) = diagnose_outage(tmp_path)
+        (condition,) = diagnose_outage(tmp_path).warnings
     assert condition.code == code
     assert text in condition.text
 

@@ -1,6 +1,6 @@
 // Nodes and services, from the report of `hacore status`.
 
-import { badge, formatAge, h, link, note, update } from "./dom.js";
+import { badge, formatAge, h, link, note, prose, update } from "./dom.js";
 import { eventList } from "./events.js";
 import { history, isCurrent, known, status } from "./live.js";
 
@@ -13,6 +13,7 @@ export const clusterView = (element) => () => {
   update(
     element,
     status.value?.has_no_cluster && note(status.value.problem),
+    !status.isStale && status.value?.problems?.map(problemCard),
     peers.length > 0 && h("section", h("h2", "Nodes, asked directly"), h("div.grid", peers.map(peerCard))),
     known.report && h(isCurrent() ? "div.stack" : "div.stack.stale", { id: "report" }, reportSections(known.report)),
     events.length > 0 && h("section", { id: "recent" }, h("h2", "Recent events"), eventList(events)),
@@ -27,7 +28,7 @@ function reportSections(report) {
   const { headline, verdict } = report.summary;
   const isOld = !isCurrent() && !report.outdated.length;
   const notes = [
-    ...report.warnings.slice(report.outdated.length).map((it) => note(it.text, "warning")),
+    ...report.problems.map(problemCard),
     ...report.commands.map((it) => note(`Queued: \`${it.text}\``)),
     ...report.refusals.map((it) => note(`Refused: \`${it.text}\`: ${it.reason}`)),
   ];
@@ -49,6 +50,16 @@ function reportSections(report) {
         : note("There are no services; run `hacore add --help`."),
     ),
   ];
+}
+
+function problemCard(problem) {
+  const also = problem.consequences.map((it) => ["Also", it.text]);
+  const fields = [["Cause", problem.cause], ...also, ["Next", problem.outlook], ["Do", problem.remedy]];
+  return h(
+    problem.level === "critical" ? "div.note.error.problem" : "div.note.warning.problem",
+    h("strong", `${problem.level.toUpperCase()}: `, prose(problem.headline)),
+    h("dl", fields.map(([label, text]) => text && [h("dt", label), h("dd", prose(text))])),
+  );
 }
 
 const facts = (pairs) => h("dl", Object.entries(pairs).map(([name, it]) => it && [h("dt", name), h("dd", it)]));
@@ -74,9 +85,10 @@ function nodeCard([name, node], report) {
 }
 
 function peerCard([name, peer]) {
-  const consent = peer.extended_by.join(", ");
+  const consent = peer.extended_by.filter((it) => it !== name).join(", ");
+  const kept = consent ? `kept running with the consent of ${consent}` : "kept running";
   const state = badge(peer.addresses.length ? "reachable" : "unreachable");
-  return h("div.card", h("div.row", h("h3", name), state), facts({ Services: consent ? `kept running with the consent of ${consent}` : "may be running" }));
+  return h("div.card", h("div.row", h("h3", name), state), facts({ Services: peer.extended_by.length ? kept : "may be running" }));
 }
 
 const health = (it) => it.health && [it.health === "unknown" ? "health unknown" : it.health, it.health_reason].filter(Boolean).join(": ");

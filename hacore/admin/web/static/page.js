@@ -35,7 +35,7 @@ function describeConnection() {
   }
   if (!answer) return ["Connecting", "plain"];
   if (answer.has_no_cluster) return ["No cluster", "plain"];
-  if (answer.problem) return ["Store unavailable", "error", `The store cannot be read.${age}`, answer.advice, answer.problem];
+  if (answer.problem) return ["Store unavailable", "error", `The store cannot be read.${age}`, answer.problem];
   return isCurrent() ? ["Live", "good"] : ["Outdated", "warning", ...answer.report.outdated];
 }
 

@@ -258,7 +258,7 @@ def test_container_that_starts_at_boot_is_a_warning_until_it_is_settled(warned: 
 def test_container_that_starts_at_boot_is_no_warning_without_a_command_or_a_unit(cluster: FakeCluster) -> None:
     publish_autostart(cluster, "node1", "container:wiki")
     assert "container:wiki" not in cluster.run("status").output
-    assert "no warning names" in cluster.run_refused("node dismiss container:wiki")
+    assert "no warning that can be dismissed" in cluster.run_refused("node dismiss container:wiki")
 
 
 # ------------------------------------------------------------------------------ what the running service really has

@@ -86,7 +86,8 @@ def test_machine_metrics(cluster: FakeCluster) -> None:
 
 def test_unreachable_store(cluster: FakeCluster) -> None:
     write_store_config(cluster.directory, ["http://127.0.0.1:9"])
-    assert read_metrics(cluster) == {"hacore_store_up": 0}
+    problem = 'hacore_problem{code="store_unavailable",level="critical",problem="cluster",subject=""}'
+    assert read_metrics(cluster) == {"hacore_store_up": 0, problem: 1}
 
 
 @pytest.mark.parametrize(

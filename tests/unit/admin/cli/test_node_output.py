@@ -55,7 +55,7 @@ def test_web(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_metrics(cluster: FakeCluster) -> None:
     with compare_with_golden("cluster metrics", cluster.directory) as shell:
         shell.note("Without the comments. The format allows no line breaks.")
-        shell.run("cluster metrics", (r"(?m)^#.*\n", ""))
+        shell.run("cluster metrics", (r"(?m)^#.*\n", ""), (",problem=", ",\n  problem="))
         for address in ("127.0.0.1:", "192.0.2.1:9650"):
             shell.run(f"cluster metrics --listen {address}", ERROR_ONLY, (r"(?s)\[Errno.*", "REASON"))
 

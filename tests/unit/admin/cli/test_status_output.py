@@ -161,6 +161,10 @@ SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "the stop has failed": (in_state("error", lrm=FAILURE), "status"),
     "a node has just stopped responding": (Example(nodes=NODE1_LOST), "status"),
     "a node is lost": (with_others(in_state("fence", nodes={"node1": "fence"}), DB, node="node1"), "status"),
+    "a disk is nearly full": (EXAMPLES[WarningCode.DISK_NEARLY_FULL], "status", "status --check"),
+    "the second network is lost": (EXAMPLES[WarningCode.NETWORK_LOST], "status"),
+    "a needed check fails on all nodes": (EXAMPLES[WarningCode.NEED_UNMET], "status", "status --check"),
+    "a rule allows only one node": (Example(ONLY_ON_NODE1), "status"),
     "a node is drained": (drain("node2"), "status"),
     "a node is being drained": (Example(status={"maintenance": ["node1"]}), "status"),
     "paused": (in_state("freeze", status={"disarm": {"mode": "freeze", "state": "disarmed"}}), "status"),
@@ -196,7 +200,7 @@ def test_status(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.
                 transcript.run(line)
         monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
         peers = {"node1": PeerStatus(9, ["10.0.0.1"], ["node2"]), "node2": PeerStatus(9, [], [])}
-        monkeypatch.setattr("hacore.admin.cli.status_commands.ask_peers", lambda _: peers)
+        monkeypatch.setattr(status_reader, "ask_peers", lambda _: peers)
         transcript.note("the store does not answer")
         transcript.run("status")
         transcript.run("status --check")

@@ -39,6 +39,7 @@ from tests.support.condition_examples import (
     PROBLEM,
     REPLICATED,
     RUNNING,
+    SECOND_NETWORK,
     STRANDED,
     UNANSWERED,
     WEB,
@@ -51,13 +52,18 @@ from tests.support.condition_examples import (
     with_members,
     with_replica,
 )
-from tests.support.repository import ROOT
 from tests.unit.admin.cli.conftest import cluster
 from tests.unit.admin.cli.fake_cluster import FakeCluster, resource
 
 __all__ = ["cluster"]
 
-SUBJECTS = {Subject.CLUSTER: "", Subject.DOCUMENT: RULES, Subject.RULE: "rule", Subject.SERVICE: WEB}
+SUBJECTS = {
+    Subject.CLUSTER: "",
+    Subject.DOCUMENT: RULES,
+    Subject.RULE: "rule",
+    Subject.SERVICE: WEB,
+    Subject.NETWORK: SECOND_NETWORK,
+}
 """The subject that the condition of each example must have. For all other kinds, that is node1."""
 
 
@@ -187,6 +193,8 @@ def test_all_commands_agree(code: WarningCode, example: Example) -> None:
     assert not re.search(r"(?i)\b(lrm|crm|master|token|lease|heartbeat|frozen|disarm\w*|maintenance)\b", condition.text)
     assert (condition in status.warnings) == code.is_warning
     assert (("hacore_warning", [code, subject], 1) in metrics._cluster_samples(status)) == code.is_warning
+    listed = [entry for problem in status.problems for entry in problem.list_conditions()]
+    assert (code, subject) in listed or not code.is_warning
     assert (condition in doctor.select_warnings(view)) == (code.is_warning or code is WarningCode.START_MAY_FAIL)
     for sid in ("", WEB):
         answer = explain(view, ClusterHistory(), sid)
@@ -236,13 +244,6 @@ def test_answer_for_the_cluster_only_names_further_services() -> None:
     assert "proc:s3 and proc:s4" in short
 
 
-def test_alerts_name_declared_warnings() -> None:
-    alerts = (ROOT / "packaging/monitoring/alerts.yml").read_text()
-    for patterns in re.findall(r'code=~?"(.+?)"', alerts):
-        for pattern in patterns.split("|"):
-            assert any(re.fullmatch(pattern, code) for code in WarningCode if code.is_warning), pattern
-
-
 # --------------------------------------------------------------------- advice that depends on more than the cluster
 
 
@@ -275,6 +276,7 @@ def test_requests_have_their_advice(cluster: FakeCluster, monkeypatch: pytest.Mo
 
 def test_each_code_has_an_example() -> None:
     of_cluster = {code for code in WarningCode if code.subject is not Subject.MACHINE}  # test_doctor.py has the others
+    of_cluster.remove(WarningCode.REDUNDANCY_LOST)  # it follows from the summary: see test_problems.py
     assert of_cluster <= {*EXAMPLES, *REQUEST_CODES}, "add it to EXAMPLES"
 
 

@@ -111,7 +111,7 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
     result = cluster.run("status --json")
     codes = [warning["code"] for warning in json.loads(result.stdout)["warnings"]]
     assert (result.exit_code, codes) == (1, ["etcd_member_down", "etcd_no_majority"])
-    monkeypatch.setattr("hacore.admin.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})
+    monkeypatch.setattr(status_reader, "ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})
     text = cluster.run("status").stdout
     assert "off, and only then run `hacore cluster recover`" in text
     assert ("takes over by itself" in text, "do not stop any node" in text) == (is_pair, not is_pair)
