@@ -213,6 +213,8 @@ class WatchdogDeadline:
         """Whether this round must still try to take over the deadline of a client that has vanished."""
         self.may_have_orphan = True
         """Whether the multiplexer may have such a deadline."""
+        self._may_have_predecessor = True
+        """Whether that deadline may be another LRM's. A request without an answer can leave one of this LRM."""
         self._refusals_s = (0.0, -inf)
         """When the first and the last of the current attempts to open the watchdog were refused."""
 
@@ -249,7 +251,10 @@ class WatchdogDeadline:
         self.may_have_orphan = not self.was_accepted and answer != NO_DEADLINE
         if isinstance(answer, Accepted):
             self.at_s = answer.deadline_s
-            yield EmitEvent("lrm_resumed", {})
+            if self._may_have_predecessor:
+                yield EmitEvent("lrm_resumed", {})
+        if not self.may_have_orphan:
+            self._may_have_predecessor = False
 
     def move(self, sent_s: float) -> RequestGenerator[None]:
         """Move the deadline to ``watchdog_s`` after ``sent_s``, the clock before a renewal or extension was sent."""
@@ -265,6 +270,7 @@ class WatchdogDeadline:
         self.was_accepted = isinstance(answer, Accepted)
         if self.was_accepted:
             self.at_s = request.deadline_s
+            self._may_have_predecessor = False
 
 
 class KillOrder(Struct, frozen=True):

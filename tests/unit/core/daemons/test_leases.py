@@ -230,6 +230,18 @@ def test_resume_is_repeated_until_it_has_a_clear_answer(answer: Accepted | Refus
     assert deadline.was_accepted == ("lrm_resumed" in host.list_events()) == (at_s > 0)
 
 
+@pytest.mark.parametrize("first", [NO_DEADLINE, NO_ANSWER])
+def test_lrm_that_resumes_its_own_deadline_reports_no_crash(first: Refused) -> None:
+    host, deadline = ScriptedHost(), WatchdogDeadline(TIMING)
+    host.answers[ResumeWatchdog] = first
+    host.serve(deadline.resume())
+    host.answers[OpenWatchdog] = NO_ANSWER if first == NO_DEADLINE else Accepted()
+    host.serve(deadline.open(100))
+    host.answers[ResumeWatchdog] = Accepted(120)
+    host.serve(deadline.resume())
+    assert (deadline.at_s, host.list_events()) == (120, [])
+
+
 @pytest.mark.parametrize(
     ("refusals_s", "can_open"), [((), True), ((100, 129), None), ((100, 115, 130), False), ((100, 130), None)]
 )
