@@ -22,11 +22,12 @@ def read_last_output(driver: ServiceDriver, part: Part) -> str:
         if isinstance(source, Path):
             return read_log_end(source)
         if source:
-            return _read_journal_end(part.sid, source)
+            return read_journal_end(part.sid, source)
     return ""
 
 
-def _read_journal_end(sid: str, source: str) -> str:
+def read_journal_end(sid: str, source: str) -> str:
+    """Return the last lines of these units, or of these matches of the journal. Raises ServiceError and OSError."""
     # With --unit, the last lines would be systemd's own, which only repeat that the unit has failed.
     matches = [word if "=" in word else f"_SYSTEMD_UNIT={word}" for word in source.split()]
     command = ["journalctl", "--quiet", "--boot=0", "--output=cat", f"--lines={OUTPUT_LINES}", *matches]

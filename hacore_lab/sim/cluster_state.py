@@ -126,7 +126,7 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     hidden: set[str] = set()
     """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
     check_outcomes: dict[Place, str] = {}
-    """By node and node check: ``failed``, ``unknown``, ``hangs``, or the default, ``passed``."""
+    """By node and node check: ``failed``, ``stopped``, ``unknown``, ``hangs``, or the default, ``passed``."""
     cached_writes: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """By node: the services whose writes are still in its cache after such a stop, until the node's next flush."""
     down_parts: dict[Place, set[str]] = {}

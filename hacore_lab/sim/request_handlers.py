@@ -8,11 +8,12 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Any
 
+from msgspec import convert
 from msgspec.structs import replace
 
 from hacore.core.daemons.replica_runs import AwaitRetry, InspectReplica, RepeatClaim
 from hacore.core.daemons.worker import Worker, undetermined_outcome
-from hacore.core.documents.checks import parse_check
+from hacore.core.documents.rules import CheckOfNode
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.evidence.observations import Processes
 from hacore.core.evidence.reset import find_reset_reasons
@@ -237,11 +238,11 @@ class RequestHandler(PeerNetwork, Replicas):
         outcome = self.services.check_outcomes.get((lrm.node.name, request.name), "passed")
         if outcome == "hangs":
             outcome = "failed"
-            yield parse_check(request.check, request.name).timeout_s
+            yield convert(request.check, CheckOfNode).timeout_s
         else:
             yield self.rng.uniform(0.01, 0.2)
         lrm.check_results[request.name] = outcome, "" if outcome == "passed" else "injected fault"
-        if request.is_awaited:
+        if request.ends_sleep(outcome):
             self.wake(lrm)
 
     def _collect_check_results(self, lrm: SimProcess, _: CollectCheckResults) -> object:

@@ -209,7 +209,7 @@ def _check_command(words: Sequence[str], scenario: Scenario, number: int) -> Non
             | ("reboot" | "shutdown" | "restart-lrm", _)
             | ("cfs", _, "rw" | "update", "work" | "fail")
             | ("member", _, "add" | "remove")
-            | ("check", _, _, "passed" | "failed" | "unknown" | "hangs")
+            | ("check", _, _, "passed" | "failed" | "stopped" | "unknown" | "hangs")
             | ("service", _, "if-isolated", "kill" | "reset")
         ):
             return

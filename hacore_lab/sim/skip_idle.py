@@ -123,7 +123,7 @@ def longest_timer_s(sim: Simulator) -> float:
         *(
             check.start_period_s + (check.retries + 1) * (check.interval_s + check.timeout_s + timing.heartbeat_s)
             for lrm in lrms
-            for check in lrm.jobs.node_checks.rules.checks.values()
+            for check in (local.counter.check for local in lrm.jobs.node_checks.checks.values())
         ),
         *(
             wait_s

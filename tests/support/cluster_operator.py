@@ -150,8 +150,6 @@ class RuleOptions(Rules, total=False):
     timeout: float
     together: bool
     apart: bool
-    check_command: str
-    check_interval: float
 
 
 _NEGATABLE_FLAGS = frozenset({"failback", "fence_if_stuck", "shared_storage", "rebalance"})

@@ -30,7 +30,7 @@ PACEMAKER_AGENTS = {
 Other agents, such as redis, mysql, pgsql, rabbitmq-cluster and VirtualDomain, call its tools only in a promotable
 clone, or ignore their failure.
 """
-PACEMAKER_ADVICE = "to watch a link, a disk or a gateway, use a node check; otherwise choose another agent"
+PACEMAKER_ADVICE = "to watch a link, a disk or a gateway, use every_node; otherwise choose another agent"
 
 
 def needs_pacemaker(agent: str) -> bool:

@@ -18,7 +18,7 @@ from hacore.admin.api.arguments import (
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.disk_name_checks import refuse_unstable_names
 from hacore.admin.api.file_text import Mistakes, Refusals
-from hacore.admin.api.file_words import NODE_RULES, show_rule
+from hacore.admin.api.file_words import NODE_RULES, select_every_node, show_rule
 from hacore.admin.api.holds import check_holds
 from hacore.admin.api.lasting_stops import refuse_lasting_stops
 from hacore.admin.api.nested_mounts import refuse_nested_mounts
@@ -32,6 +32,7 @@ from hacore.admin.machine.fence_devices import identify_target
 from hacore.core.documents.checks import validate_checks
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.rules import (
+    NodeCheck,
     Rule,
     compile_rules,
     drop_services,
@@ -102,6 +103,10 @@ def check_consistency(draft: Draft, mistakes: Mistakes) -> None:
     for id_, rule in _find_new_rules(draft).items():
         refuse_masks(dump(rule).get("check"), "check")
         table = show_rule(dump(rule))
+        if isinstance(rule, NodeCheck):
+            for node in rule.nodes:
+                with mistakes.at("every_node", id_, "only_on"):
+                    require_node(snapshot, node)
         for key in ("prefer", "avoid", "services", "after", "requires"):
             for name in table.get(key, ()):
                 with mistakes.at("rules", id_, key):
@@ -111,6 +116,20 @@ def check_consistency(draft: Draft, mistakes: Mistakes) -> None:
                         get_configured(draft.services, name)
     if draft.services != old.services or draft.nodes != old.nodes:
         check_change(snapshot, draft.result, describe_service, partial(mistakes.at, "services"))
+    _refuse_managed_units(draft, mistakes)
+
+
+def _refuse_managed_units(draft: Draft, mistakes: Mistakes) -> None:
+    """Raise RefusedError if a unit of every_node belongs to a service, because that may run on only one node."""
+    names = {entry.check.unit: name for name, entry in select_every_node(draft.rules).items() if entry.check.unit}
+    if not names:
+        return
+    for sid, resource in list_managed(draft.services).items():
+        for unit in names.keys() & describe_service(sid, resource.config).uses:
+            with mistakes.at("every_node", names[unit], "unit"):
+                raise RefusedError(
+                    f"{unit} cannot run both on every node, and on one node as {sid}; remove {sid} or {names[unit]}"
+                )
 
 
 def check_rules_are_followed(draft: Draft, mistakes: Mistakes) -> None:

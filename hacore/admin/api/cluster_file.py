@@ -13,15 +13,27 @@ from typing import Any
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.admin.api.arguments import check_node_names, suggest_name
 from hacore.admin.api.cluster_settings import parse_setting
-from hacore.admin.api.file_keys import DEVICE_KEYS, FILE_KEYS, RULE_KEYS, read_service, read_table
+from hacore.admin.api.file_keys import DEVICE_KEYS, EVERY_NODE_KEYS, FILE_KEYS, RULE_KEYS, read_service, read_table
 from hacore.admin.api.file_text import FileText, Mistakes
-from hacore.admin.api.file_words import COMMON_KEYS, OWN_RULES, name_own_rule, store_own_rule, store_rule, store_service
+from hacore.admin.api.file_words import (
+    COMMON_KEYS,
+    NEEDS,
+    OWN_RULES,
+    change_needs,
+    name_own_rule,
+    select_every_node,
+    store_every_node,
+    store_own_rule,
+    store_rule,
+    store_service,
+)
 from hacore.admin.api.service_configs import validate
 from hacore.core.documents.redaction import MASK, find_masks
-from hacore.core.documents.rules import ResourceAffinity, Rule
+from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, Rule
 from hacore.core.documents.schema import FenceDevice, Resource, check_sid, parse_memory
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
@@ -44,7 +56,9 @@ class ClusterFile(Struct):
     services: dict[str, Resource] = {}
     """The node of a service is "" if the file leaves it open."""
     rules: dict[str, Rule] = {}
-    """Also those that stand in the tables of services."""
+    """Also those that stand in the tables of services, and the entries of every_node."""
+    needs: dict[str, list[str]] = {}
+    """By service: the entries of every_node that it needs. They need not be in this file."""
     fence_devices: dict[str, list[list[FenceDevice]]] = {}
     """As in ``Settings.fencing``."""
     node_memory: dict[str, str] = {}
@@ -85,6 +99,7 @@ def parse_tables(raw: Mapping[str, JSON], mistakes: Mistakes) -> ClusterFile:
     readers: dict[str, Callable[..., None]] = {
         "settings": _read_setting,
         "services": _read_service,
+        "every_node": _read_every_node,
         "rules": _read_rule,
         "fence_devices": _read_devices,
         "node_memory": _read_memory,
@@ -97,6 +112,8 @@ def parse_tables(raw: Mapping[str, JSON], mistakes: Mistakes) -> ClusterFile:
             if is_storable or section == "services":
                 with mistakes.at(section, name):
                     read_entry(file, name, entry if is_storable else {}, mistakes)
+    for name, entry in select_every_node(file.rules).items():
+        file.rules[name] = replace(entry, resources=[sid for sid, names in file.needs.items() if name in names])
     return file
 
 
@@ -144,13 +161,46 @@ def _read_service(file: ClusterFile, sid: str, table: JSON, mistakes: Mistakes) 
     if sid not in file.services:
         file.services[sid] = Resource(valid.get("node", ""), "ignored")
         mistakes.unread.add(place)
+    file.needs[sid] = valid.get(NEEDS, [])
     for key in OWN_RULES:
         if valid.get(key):
             with mistakes.at(*place, key):
                 file.rules[name_own_rule(sid, key)] = store_own_rule(sid, key, valid[key])
 
 
+def _read_every_node(file: ClusterFile, name: str, table: JSON, mistakes: Mistakes) -> None:
+    if name in file.rules:
+        raise InvalidInputError("a rule of a service has this name; choose another")
+    # After a mistake, this remains, so that the services which need the entry cause no further ones.
+    file.rules[name] = NodeCheck([], CheckOfNode("true"), disable=True)
+    valid = read_table(table, EVERY_NODE_KEYS, mistakes, "every_node", name)
+    if not mistakes.list_wrong_keys("every_node", name):
+        file.rules[name] = store_every_node(valid)
+
+
+def merge_rules(
+    file: ClusterFile, kept: Mapping[str, Rule], old: Mapping[str, Rule], sids: Collection[str], mistakes: Mistakes
+) -> dict[str, Rule]:
+    """Return the ``kept`` rules and those of the file. ``old`` are the stored ones, and ``sids`` all that remain.
+
+    The table of a service determines what it needs, so a service that is not in the file keeps its needs.
+    """
+    rules = {**kept, **file.rules}
+    for name, before in select_every_node(old).items():
+        users = [sid for sid in before.resources if sid in sids]
+        if isinstance(entry := rules.get(name), NodeCheck):
+            rules[name] = replace(entry, resources=users)
+        elif others := [sid for sid in users if sid not in file.needs]:
+            mistakes.add(f"every_node has no {name}; remove it here, too", "services", others[0], NEEDS)
+    for sid, names in file.needs.items():
+        with mistakes.at("services", sid, NEEDS):
+            change_needs(rules, sid, names)
+    return rules
+
+
 def _read_rule(file: ClusterFile, id_: str, table: JSON, mistakes: Mistakes) -> None:
+    if isinstance(file.rules.get(id_), NodeCheck):
+        raise InvalidInputError("an entry of every_node has this name; rename one of them")
     if id_ in file.rules:
         raise InvalidInputError("the table of that service has this rule already; remove one of them")
     valid = read_table(table, RULE_KEYS, mistakes, "rules", id_)

@@ -11,12 +11,22 @@ from msgspec.structs import replace
 
 from hacore.admin.api.cluster_settings import list_settings, nest_timing
 from hacore.admin.api.file_text import format_key
-from hacore.admin.api.file_words import drop_own_rules, mask_entry, show_own_rules, show_rule, show_service
+from hacore.admin.api.file_words import (
+    drop_own_rules,
+    mask_entry,
+    select_every_node,
+    show_every_node,
+    show_needs,
+    show_own_rules,
+    show_rule,
+    show_service,
+)
 from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
 from hacore.core.documents.document_catalog import list_report_keys
 from hacore.core.documents.instructions import DrainNode, ResumeNode, list_instructions
+from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
     drop_services,
@@ -26,6 +36,7 @@ from hacore.core.documents.schema import (
     ADMITTED,
     COMMANDS,
     DYNAMIC_STATS,
+    EVERY_NODE_LEVEL,
     MEMBERS,
     PAIR_KEY,
     RESOURCES,
@@ -84,9 +95,11 @@ class Configuration:
     def to_tables(self) -> dict[str, JSON]:
         """Return the tables of the cluster file for this configuration, without defaults and the services' nodes."""
 
+        entries = select_every_node(self.rules)
+
         def describe(sid: str) -> JSON:
             stored = {key: value for key, value in dump(self.services[sid]).items() if key != "node"}
-            return show_service(sid, stored) | show_own_rules(sid, self.rules)
+            return show_service(sid, stored) | show_needs(sid, entries) | show_own_rules(sid, self.rules)
 
         def list_devices(levels: list[list[FenceDevice]]) -> JSON:
             return [
@@ -98,8 +111,9 @@ class Configuration:
         rules = drop_own_rules(self.rules, self.services)
         return {
             "settings": nest_timing(list_settings(self.settings)),
+            "every_node": {name: show_every_node(dump(entry)) for name, entry in entries.items()},
             "services": {sid: describe(sid) for sid in sorted(self.services)},
-            "rules": {id_: show_rule(dump(rules[id_])) for id_ in sorted(rules)},
+            "rules": {id_: show_rule(dump(rules[id_])) for id_ in sorted(rules.keys() - entries.keys())},
             "fence_devices": {node: list_devices(levels) for node, levels in sorted(self.settings.fencing.items())},
         }
 
@@ -122,7 +136,7 @@ class Difference(Struct, frozen=True):
 
     action: Action
     section: str
-    """``services``, ``rules``, ``settings`` or ``fence_devices``."""
+    """``every_node``, ``services``, ``rules``, ``settings`` or ``fence_devices``."""
     name: str
     values: Mapping[str, tuple[JSON, JSON]]
     """By key within the entry: the old and the new value. None is the default; the key of a plain setting is ""."""
@@ -178,6 +192,14 @@ class Draft(Configuration):
         """The new services whose node the operator has left open."""
         self._cleanup: dict[str, JSON] = {}
         """The writes to other documents that belong to the change."""
+
+    def remove_service(self, sid: str) -> None:
+        """Also remove the entries of every_node that no service needs any more, while a node cannot read these."""
+        super().remove_service(sid)
+        if any(read_schema_level(self.snapshot, node) < EVERY_NODE_LEVEL for node in self.nodes):
+            for name, before in select_every_node(self.old.rules).items():
+                if before.resources and name in self.rules and not self.rules[name].resources:
+                    del self.rules[name]
 
     def forget_machine(self, node: str, *, keeps_devices: bool = False) -> None:
         """Drop the node's fence devices, drain, update and reports, so that no machine with its name inherits them.

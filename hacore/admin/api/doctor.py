@@ -107,6 +107,7 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
         secrets = list_secret_files(view.snapshot, only_certain=True)
         yield from machine_checks.check_secret_modes(load_config(directory), secrets)
         yield from _check_services(directory, node, view.snapshot)
+        yield from machine_checks.check_watched_units(node, view.rules.checks)
         yield from _check_fencing(directory, settings_of(view.snapshot))
 
 

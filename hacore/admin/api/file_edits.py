@@ -16,13 +16,13 @@ from hacore.admin.api.arguments import (
     get_managed,
     require_node,
 )
-from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
+from hacore.admin.api.cluster_file import ClusterFile, merge_rules, parse_tables, read_tables
 from hacore.admin.api.cluster_settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.configuration import Configuration, Draft, read_valid
 from hacore.admin.api.control import follow
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import FileText, Mistakes, format_key, render_entries
-from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules, mask_entry
+from hacore.admin.api.file_words import NEEDS, drop_empty_tables, drop_own_rules, mask_entry
 from hacore.admin.api.service_edits import CHECK_TIMEOUT_S, allow_another_stop
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
@@ -87,7 +87,9 @@ class FileEditor(StoreConnection):
         if sid:
             get_configured(stored.services, sid)
             rules = {id_: it for id_, it in tables["rules"].items() if sid in list_named_services(stored.rules[id_])}
-            tables = {"services": {sid: tables["services"][sid]}, "rules": rules}
+            service = tables["services"][sid]
+            needed = {name: tables["every_node"][name] for name in service.get(NEEDS, ())}
+            tables = {"every_node": needed, "services": {sid: service}, "rules": rules}
         elif any(service.memory for service in stored.services.values()):
             sizes = {node: size.maxmem >> 20 for node, size in sizes_of(seen, {}).nodes.items() if node in stored.nodes}
             tables["node_memory"] = {node: f"{it}M" if it % 1024 else f"{it >> 10}G" for node, it in sizes.items()}
@@ -174,6 +176,7 @@ def _mask_tables(tables: Mapping[str, JSON]) -> dict[str, JSON]:
     # Only within the entries, because a service, a rule or a node may be named like a secret.
     return {
         **tables,
+        "every_node": {name: mask_entry(entry) for name, entry in tables["every_node"].items()},
         "services": {sid: mask_entry(service) for sid, service in tables["services"].items()},
         "rules": {id_: mask_entry(rule) for id_, rule in tables["rules"].items()},
         "fence_devices": {node: mask_secrets(devices) for node, devices in tables["fence_devices"].items()},
@@ -295,7 +298,7 @@ def _merge_file(
         if restart and is_outdated(new.before, sid, resource):  # also by an earlier change
             resource = replace(resource, restart_version=resource.version)
         new.services[sid] = resource
-    new.rules = drop_own_rules(new.rules, file.services) | file.rules
+    new.rules = merge_rules(file, drop_own_rules(new.rules, file.services), old.rules, new.services, mistakes)
     new.settings = merge_settings(directory, new.settings, changes)
     new.set_fence_devices(file.fence_devices)
     _check_pruned(new, mistakes, may_run=may_run)

@@ -14,7 +14,7 @@ from msgspec.structs import fields, replace
 from hacore.admin.api.attachment_keys import list_free_keys
 from hacore.admin.api.cluster_settings import SETTINGS, nest_timing
 from hacore.admin.api.file_text import Mistakes, Place, format_key
-from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STORED_STATES, list_member_keys
+from hacore.admin.api.file_words import NEEDS, NEEDS_HELP, NODE_RULES, OWN_RULES, STORED_STATES, list_member_keys
 from hacore.core.documents.attachments import IP_LAST
 from hacore.core.documents.checks import KINDS, Check
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField, parse_memory
@@ -87,6 +87,7 @@ _COMMON = {
     **{declared.key: _declare_setting(declared) for declared in SERVICE_SETTINGS.values()},
     "health": _HEALTH,
     "holds": Key(Annotated[list[str], Meta(description='a list such as ["mount:/srv"]')], "What its commands create."),
+    NEEDS: Key(Annotated[list[str], Meta(description='a list such as ["haproxy"]')], NEEDS_HELP),
     **{key: Key(Nodes if key in NODE_RULES else Services, text) for key, text in OWN_RULES.items()},
 }
 _Addresses: TypeAlias = Annotated[str | list[str], Meta(description='an address such as "10.0.0.50/24", or a list')]
@@ -103,7 +104,13 @@ RULE_KEYS = {
     "prefer": Key(_Priorities, OWN_RULES["prefer"]),
     **dict.fromkeys(("together", "apart", "if_possible", "strict", "disable"), Key(Flag)),
     "timeout": Key(Duration, "With after or requires: the longest wait."),
-    "check": Key(_HEALTH.kind, "Run only on nodes where this check passes."),
+    "comment": Key(Text),
+}
+EVERY_NODE_KEYS = {
+    "unit": Key(Text, "The systemd unit that must be active, such as haproxy.service. hacore does not start it."),
+    "health": Key({**_HEALTH.kind}, "A test with one of command, http and tcp. By default every 2s, with 2 retries."),
+    "only_on": Key(Nodes, "The nodes that have it, if not all do."),
+    "disable": Key(Flag),
     "comment": Key(Text),
 }
 DEVICE_KEYS = {
@@ -117,15 +124,17 @@ DEVICE_KEYS = {
 FILE_KEYS = {
     "nodes": Key(Nodes),
     "store_members": Key(Nodes, "The machines of which a majority must run, for `hacore plan failures`."),
-    **dict.fromkeys(("settings", "services", "rules", "fence_devices", "node_memory"), Key(Table)),
+    **dict.fromkeys(("settings", "every_node", "services", "rules", "fence_devices", "node_memory"), Key(Table)),
 }
-_RULE_ADVICE = "remove it; a rule has prefer, avoid, together, apart, after, requires or check"
+_RULE_ADVICE = "remove it; a rule has prefer, avoid, together, apart, after or requires"
+_CLONE_ADVICE = 'let systemd run it, name its unit in [every_node.NAME], and give other services needs = ["NAME"]'
 _OTHER_WORDS = {
     "": {"health": "write health.KEY in the table of its service", "timing": "write [settings.timing]"},
     "services": {
         "config": "write its keys without config.",
         "member_health": "write MEMBER.health",
         "healthcheck": "write health",
+        "clone": _CLONE_ADVICE,
         "env": "write environment",
         **dict.fromkeys(("class", "type"), 'remove it; the id begins with the type, as in [services."unit:nginx"]'),
         "provider": 'write agent = "PROVIDER:AGENT" in a service of the type ocf',
@@ -140,7 +149,13 @@ _OTHER_WORDS = {
         "order": "write requires or after",
         "depends_on": "write requires or after",
     },
+    "every_node": {
+        "check": "write health",
+        "services": 'write needs = ["NAME"] in the tables of these services',
+        "nodes": "write only_on",
+    },
     "rules": {
+        "check": 'write health in a table [every_node.NAME], and needs = ["NAME"] in the tables of the services',
         "resources": "write services",
         "nodes": "write prefer or avoid",
         "only_on": "write prefer, and strict = true",
@@ -265,6 +280,7 @@ def make_schema() -> dict[str, JSON]:
     schema = _describe_keys(FILE_KEYS | {"settings": Key(settings | {"timing": Key(settings["timing"])})})
     sections = schema["properties"]
     sections["services"] |= {"patternProperties": _describe_services(), "additionalProperties": False}
+    sections["every_node"]["additionalProperties"] = _describe_keys(EVERY_NODE_KEYS)
     sections["rules"]["additionalProperties"] = _describe_keys(RULE_KEYS)
     sections["fence_devices"]["additionalProperties"] = {"type": "array", "items": _describe_keys(DEVICE_KEYS)}
     sections["node_memory"]["additionalProperties"] = msgspec.json.schema(Size)

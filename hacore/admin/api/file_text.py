@@ -179,7 +179,7 @@ def render_entries(tables: Mapping[str, JSON]) -> Iterator[tuple[tuple[str, ...]
         yield ("nodes",), list(_render_keys(top))
     if settings := list(_render_keys(tables.get("settings", {}))):
         yield ("settings",), ["[settings]", *settings]
-    for section in ("services", "rules"):
+    for section in ("every_node", "services", "rules"):
         for name, table in tables.get(section, {}).items():
             yield (section, name), [f"[{format_key((section, name))}]", *_render_keys(table)]
     for node, devices in tables.get("fence_devices", {}).items():

@@ -7,6 +7,7 @@ config."+ip" = ["10.0.0.50/24"]                   ip = "10.0.0.50/24"
 state = "disabled" or "ignored"                   state = "stopped" or "unmanaged"
 the rule with the id proc:app/requires            requires, in the table of proc:app
 type, resources, nodes, affinity, restart         services, prefer, avoid, together, apart, requires
+a rule of the type node-check                     a table in every_node, and needs in the tables of its services
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from contextlib import suppress
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from hacore.admin.api.arguments import check_node_names
 from hacore.admin.api.attachment_keys import list_free_keys, show_attachments, store_attachments
@@ -23,11 +25,12 @@ from hacore.admin.explain.vocabulary import REQUEST_WORDS
 from hacore.core.documents.attachments import drop_attachments
 from hacore.core.documents.checks import Check
 from hacore.core.documents.redaction import mask_secrets
-from hacore.core.documents.rules import Rule
+from hacore.core.documents.rules import UNIT_TYPES, CheckOfNode, NodeCheck, Rule
 from hacore.core.documents.schema import SERVICE_SETTINGS, dump
 from hacore.core.documents.time_units import format_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
+from hacore.spelling import suggest_closest
 
 STATE_MEANINGS = {
     "started": "runs, and is started on another node if its node fails",
@@ -50,10 +53,14 @@ OWN_RULES = {
 NODE_RULES = ("prefer", "only_on", "avoid", "never_on")
 """Those that list nodes. The others list services."""
 _STRICT_RULES = {"only_on": "prefer", "never_on": "avoid"}
-RULE_KINDS = ("prefer", "avoid", "together", "apart", "after", "requires", "check")
+RULE_KINDS = ("prefer", "avoid", "together", "apart", "after", "requires")
 """The table of a rule has exactly one of these keys."""
+NEEDS = "needs"
+NEEDS_HELP = "Run only on nodes on which these entries of every_node work."
+EVERY_NODE_DEFAULTS = {"interval_s": 2.0, "retries": 2}
+"""Where the defaults of an entry of every_node differ from those of its stored check, which 0.3.0 has fixed."""
 _RULE_DETAILS = ("strict", "timeout_s", "disable", "comment")
-_COMMON_FIELDS = ("node", *SERVICE_SETTINGS, "health", "holds", *OWN_RULES)
+_COMMON_FIELDS = ("node", *SERVICE_SETTINGS, "health", "holds", NEEDS, *OWN_RULES)
 COMMON_KEYS = tuple(name.removesuffix("_s") for name in _COMMON_FIELDS)
 """The keys of a service that do not belong to its type."""
 
@@ -130,7 +137,7 @@ def _show_part(sid: str, config: JSON, check: JSON) -> JSON:
 
 def store_service(sid: str, table: Mapping[str, JSON]) -> dict[str, JSON]:
     """Undo :func:`show_service` for a result of ``read_service``."""
-    stored = {key: value for key, value in table.items() if key in _COMMON_FIELDS and key not in OWN_RULES}
+    stored = {key: value for key, value in table.items() if key in _COMMON_FIELDS and key not in {NEEDS, *OWN_RULES}}
     config = {key: value for key, value in table.items() if key not in _COMMON_FIELDS}
     attachments = {key: config.pop(key) for key in list_free_keys(sid, table) if key in config}
     config = store_attachments(sid, config, attachments)
@@ -149,7 +156,7 @@ def mask_entry(entry: JSON) -> JSON:
     """Mask the secrets of an entry, but not the names of nodes and services in its rules."""
     if not isinstance(entry, dict):
         return mask_secrets(entry)
-    return mask_secrets(entry) | {key: entry[key] for key in ("services", *OWN_RULES) if key in entry}
+    return mask_secrets(entry) | {key: entry[key] for key in ("services", NEEDS, *OWN_RULES) if key in entry}
 
 
 # ----------------------------------------------------------------------------------------------------------- rules
@@ -173,7 +180,7 @@ def show_rule(stored: Mapping[str, JSON]) -> dict[str, JSON]:
             kind = "together" if stored["affinity"] == "positive" else "apart"
             table |= {kind: True, "if_possible": not stored.get("strict", True)}
         case "node-check":
-            table["check"] = _show_durations(stored["check"])
+            table |= show_every_node(stored)
         case _:
             table |= {"requires": stored["after"]} if stored.get("restart") else {"after": stored["after"]}
             table["strict"] = is_strict and "after" in table
@@ -196,8 +203,6 @@ def store_rule(table: Mapping[str, JSON]) -> Rule:
         case "together" | "apart":
             affinity = "positive" if kind == "together" else "negative"
             stored |= {"type": "resource-affinity", "affinity": affinity, "strict": not table.get("if_possible")}
-        case "check":
-            stored |= {"type": "node-check", "check": value}
         case _:
             stored |= {"type": "start-order", "after": value, "restart": kind == "requires"}
     try:
@@ -215,7 +220,7 @@ def _find_kind(table: Mapping[str, JSON]) -> str:
     (kind,) = kinds
     if table.get("if_possible") and kind != "apart":
         raise InvalidInputError("only apart can be limited to if possible")
-    if table.get("strict") and kind in {"together", "apart", "check"}:
+    if table.get("strict") and kind in {"together", "apart"}:
         raise InvalidInputError("strict applies only to prefer, avoid and after")
     has_timeout = kind == "requires" or (kind == "after" and not table.get("strict"))
     if table.get("timeout_s") is not None and not has_timeout:
@@ -249,7 +254,9 @@ def show_own_rules(sid: str, rules: Mapping[str, Rule]) -> dict[str, list[str]]:
 
 
 def change_own_rules(rules: dict[str, Rule], sid: str, changes: Mapping[str, JSON]) -> None:
-    """Set the rules for the keys of OWN_RULES that ``changes`` has. An empty list removes a rule."""
+    """Set the rules for ``needs`` and the keys of OWN_RULES that ``changes`` has. An empty list removes a rule."""
+    if NEEDS in changes:
+        change_needs(rules, sid, changes[NEEDS])
     for key in OWN_RULES:
         if changes.get(key):
             rules[name_own_rule(sid, key)] = store_own_rule(sid, key, changes[key])
@@ -261,3 +268,55 @@ def drop_own_rules(rules: Mapping[str, Rule], sids: Collection[str]) -> dict[str
     """Return the rules without those that stand in the tables of these services."""
     own = {name_own_rule(sid, key) for sid in sids for key in show_own_rules(sid, rules)}
     return {id_: rule for id_, rule in rules.items() if id_ not in own}
+
+
+# ------------------------------------------------------------------------------------------------------ every_node
+
+
+def show_every_node(stored: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Return the table in every_node for a rule of the type node-check."""
+    defaults = msgspec.structs.asdict(CheckOfNode("true"))
+    check = {name: defaults[name] for name in EVERY_NODE_DEFAULTS} | stored["check"]
+    unit = check.pop("unit", "")
+    health = {name: value for name, value in check.items() if value != EVERY_NODE_DEFAULTS.get(name)}
+    table = {"unit": unit, "only_on": stored.get("nodes"), "health": _show_durations(health)}
+    table |= {key: stored.get(key) for key in ("disable", "comment")}
+    return {key: value for key, value in table.items() if value}
+
+
+def store_every_node(table: Mapping[str, JSON]) -> NodeCheck:
+    """Undo :func:`show_every_node` for a result of ``read_table``. Raises InvalidInputError."""
+    unit = table.get("unit", "")
+    if unit and unit.rpartition(".")[2] not in UNIT_TYPES:
+        unit += ".service"
+    if "only_on" in table:
+        check_node_names(table["only_on"])
+    check = CheckOfNode(unit=unit, **(EVERY_NODE_DEFAULTS | table.get("health", {})))
+    details = {key: table[key] for key in ("disable", "comment") if key in table}
+    return NodeCheck([], check, table.get("only_on", []), **details)
+
+
+def select_every_node(rules: Mapping[str, Rule]) -> dict[str, NodeCheck]:
+    """Return the entries of every_node, also the disabled ones, sorted by name."""
+    return {name: rule for name, rule in sorted(rules.items()) if isinstance(rule, NodeCheck)}
+
+
+def show_needs(sid: str, entries: Mapping[str, NodeCheck]) -> dict[str, list[str]]:
+    """Return the key ``needs`` of a service, if it needs any of these entries of every_node."""
+    names = [name for name, entry in entries.items() if sid in entry.resources]
+    return {NEEDS: names} if names else {}
+
+
+def change_needs(rules: dict[str, Rule], sid: str, names: Collection[str]) -> None:
+    """Let the service need these entries of every_node, and no others. Raises InvalidInputError for an unknown one."""
+    entries = select_every_node(rules)
+    for name in sorted({*names}.difference(entries)):
+        advice = suggest_closest(name, entries, f"define it as [every_node.{name}], with `hacore edit` or in the file")
+        if ":" in name:
+            advice = "for another service, write requires"
+        raise InvalidInputError(f"every_node has no {name}; {advice}")
+    for name, entry in entries.items():
+        if name not in names:
+            rules[name] = replace(entry, resources=[other for other in entry.resources if other != sid])
+        elif sid not in entry.resources:
+            rules[name] = replace(entry, resources=[*entry.resources, sid])

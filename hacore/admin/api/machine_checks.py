@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import socket
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,7 +17,9 @@ from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pid
+from hacore.core.documents.rules import NodeCheck
 from hacore.core.documents.schema import RESOURCES, SETTINGS
+from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.control_group import find_cgroup
@@ -25,6 +28,7 @@ from hacore.linux.systemd_units import run_program
 from hacore.node.config.machine import CONFIG_NAME, Config, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.services.registry import SERVICE_TYPES
+from hacore.services.unit.every_node import is_started_at_boot
 
 COARSE_CLOCKS = frozenset({"jiffies", "refined-jiffies", "pit"})
 CLOCKSOURCE_FILE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")
@@ -193,6 +197,17 @@ def _check_other_units(config: Config) -> Iterator[Condition]:
         text = "pacemaker.service is active or enabled, so a service that both manage can run twice"
         fix = "follow steps 2 to 4 of docs/howto/move-from-pacemaker.md, which leave its services running"
         yield WarningCode.AUTOSTART_FOUND("", text, fix)
+
+
+def check_watched_units(node: str, entries: Mapping[str, NodeCheck]) -> Iterator[Condition]:
+    """Check that systemd starts the units of every_node at boot, because hacore does not."""
+    for name, entry in entries.items():
+        unit = entry.check.unit
+        if unit and entry.is_expected_on(node):
+            with suppress(ServiceError, OSError):  # the node's own check reports that systemd does not answer
+                if not is_started_at_boot(unit):
+                    text = f"{unit} is missing or not enabled, so {name} will fail on {node} after a boot"
+                    yield WarningCode.UNIT_INACTIVE(unit, text, f"run `systemctl enable --now {shlex.quote(unit)}`")
 
 
 def can_abort_connections() -> bool:

@@ -9,7 +9,7 @@ from pathlib import Path
 from msgspec import Struct, convert
 
 from hacore.admin.api.change_checks import check_consistency, check_definitions
-from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
+from hacore.admin.api.cluster_file import ClusterFile, merge_rules, parse_tables, read_tables
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.file_text import FileText, Mistakes
 from hacore.admin.api.store_access import Report, describe_service, report_nothing
@@ -106,7 +106,9 @@ def simulate_failures(
     sizes = StaticStats({node: Capacity(ASSUMED_CPUS, parse_memory(text)) for node, text in file.node_memory.items()})
     empty = Snapshot({MEMBERS: Document(file.nodes, 1), STATIC_STATS: Document(dump(sizes), 1)}, 1)
     new = Draft(empty)
-    new.settings, new.services, new.rules = convert(file.settings, Settings), file.services, file.rules
+    new.settings = convert(file.settings, Settings)
+    new.services = file.services
+    new.rules = merge_rules(file, {}, {}, file.services, mistakes)
     new.set_fence_devices(file.fence_devices)
     new.place_services()
     check_consistency(new, mistakes)
@@ -143,7 +145,7 @@ def simulate_failures(
         started,
         store_members,
         tuple(losses),
-        compile_rules(file.rules, file.nodes).infeasible,
+        compile_rules(new.rules, file.nodes).infeasible,
         is_store_assumed=file.store_members is None,
         is_pair_assumed=is_pair,
         unchecked_agents=_list_missing_agents(file.services),

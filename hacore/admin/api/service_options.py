@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api.attachment_keys import store_attachments
 from hacore.admin.api.disk_name_checks import adopt_corrections
-from hacore.admin.api.file_words import OWN_RULES, list_type_fields
+from hacore.admin.api.file_words import NEEDS, OWN_RULES, list_type_fields
 from hacore.admin.api.setting_text import SettingText, parse_setting_text
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.attachments import IP_LAST
@@ -37,6 +37,7 @@ _ATTACHMENT_OPTIONS = {"ips": "ip", "disks": "disk", IP_LAST: IP_LAST}
 _OPTION_TYPES: dict[str, Any] = {
     **dict.fromkeys((*SERVICE_SETTINGS, *TYPE_SETTINGS, *OWN_RULES, "holds"), Any),
     "members": list[str],
+    NEEDS: list[str],
     "ips": list[str],
     "disks": list[str],
     IP_LAST: bool,

@@ -39,6 +39,7 @@ from hacore.admin.explain.cluster_view import (
 from hacore.admin.explain.codes import Condition, Severity, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.etcd_conditions import find_etcd_conditions
+from hacore.admin.explain.every_node_status import EveryNodeStatus, list_every_node
 from hacore.admin.explain.outage import explain_outage
 from hacore.admin.explain.problems import ClusterProblem, check_redundancy, find_problems
 from hacore.admin.explain.request_conditions import warn_of_quorum
@@ -89,6 +90,7 @@ class ClusterStatus(Struct, frozen=True):
     invalid: list[InvalidDocument]
     replicas: list[ReplicaStatus] = []
     timers: list[TimerStatus] = []
+    every_node: dict[str, EveryNodeStatus] = {}
     warnings: list[Condition] = []
     """Each single finding. One fault may cause many."""
     problems: list[ClusterProblem] = []
@@ -133,6 +135,7 @@ def build_status(view: ClusterView) -> ClusterStatus:
         invalid=view.invalid,
         replicas=view.replicas,
         timers=list(list_timers(view)),
+        every_node=list_every_node(view),
         warnings=[condition for condition in conditions if condition.code.is_warning],
         problems=find_problems(view, conditions, states),
     )

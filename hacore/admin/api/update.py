@@ -1,11 +1,12 @@
 """``hacore node update``: the package update of one node, run on that node (docs/howto/upgrade.md).
 
 1. The document ``update`` is written, if no other update is in progress, the node is healthy and there is a live
-   master.
+   master. If there is a command, the services that need an entry of ``every_node`` then move to other nodes.
 2. ``lrm.hold`` is locked, which prevents the node from restarting the LRM after an orderly exit.
 3. The LRM is asked to restart. It exits once all services of the node are frozen, and its watchdog and lock released.
 4. The command runs. CRM and multiplexer restart, and ``hacore daemon node`` executes the version that is installed now.
 5. ``lrm.hold`` is released, the LRM starts, and the services are no longer frozen. Everything must be as before.
+6. The document is removed. The entries of ``every_node`` must work again, and services may return.
 
 If this process dies at any point, the kernel releases ``lrm.hold``, and the node restarts the LRM.
 """
@@ -24,10 +25,23 @@ from functools import partial
 from pathlib import Path
 
 from hacore.admin.api.status_reader import find_quorum_warnings
-from hacore.admin.api.store_access import Report, connect_store, read
+from hacore.admin.api.store_access import Report, connect_store, describe_service, read
 from hacore.admin.machine.processes import lock_holder_pid
-from hacore.core.documents.schema import STATUS, UPDATE, Update, dump
+from hacore.core.documents.progress import read_schema_level
+from hacore.core.documents.schema import (
+    EVERY_NODE_LEVEL,
+    STATUS,
+    UPDATE,
+    CheckReport,
+    Update,
+    dump,
+    node_names_of,
+    status_of,
+    update_of,
+)
 from hacore.core.errors import OUTAGE_ADVICE, NotFoundError, RefusedError, StoreError, UpdateIncompleteError
+from hacore.core.manager.dry_run import settle, with_documents
+from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
@@ -49,6 +63,8 @@ RESTART_TIMEOUT_S = 60.0
 REFUSAL_TIMEOUT_S = 45.0
 """Enough for the election of a master with the default timing, and for the updates of several other nodes."""
 RETRY_INTERVAL_S = 1.0
+MOVE_TIMEOUT_S = 300.0
+MOVE_POLL_INTERVAL_S = 0.5
 
 
 def update_node(directory: Path, node: str, command: Sequence[str], report: Report) -> None:
@@ -124,7 +140,7 @@ def clear_update_marker(directory: Path, node: str) -> None:
     """Clear the marker that an interrupted update of ``node`` left behind. Raises NotFoundError and StoreError."""
     with connect_store(directory) as store:
         seen = read(store)
-        answer = commit_change(store, seen, {UPDATE: None}) if seen[UPDATE].value == dump(Update(node)) else None
+        answer = commit_change(store, seen, {UPDATE: None}) if update_of(seen).node == node else None
     if isinstance(answer, Unavailable):
         raise StoreError(f"the store did not answer: {answer.reason}", OUTAGE_ADVICE)
     if not isinstance(answer, Committed):
@@ -142,7 +158,11 @@ class _NodeUpdate:
         if not node_pid:
             raise RefusedError(f"{self.node} is not running on this machine; see `systemctl status hacore`")
         self._require_live_master()
-        with self._hold_update_marker() as before:
+        seen = read(self.store)
+        is_supported = all(read_schema_level(seen, node) >= EVERY_NODE_LEVEL for node in node_names_of(seen))
+        checks = self._select_checks(seen) if command and is_supported else {}
+        with self._hold_update_marker(Update(self.node, has_command=bool(checks))) as marked:
+            before = self._move_dependents() if checks else marked
             daemons = self._daemon_pids()
             with ProcessLock(self.home / "lrm.hold"):
                 self.report(f"preparing {self.node} for the update")
@@ -157,6 +177,65 @@ class _NodeUpdate:
                 raise UpdateIncompleteError(f"back to its previous state, but the command exited with {exit_code}")
             if broken_types:  # a rolling update must not break them on the other nodes, too
                 raise UpdateIncompleteError(f"the daemons have restarted, but {broken_types[0]}")
+        if checks:
+            self._require_passing([name for name, report in checks.items() if report.state == "passing"])
+            self._await_moves()  # the update of the next node would be refused during a move
+
+    def _select_checks(self, snapshot: Snapshot) -> dict[str, CheckReport]:
+        """Return this node's reports about the entries of every_node."""
+        by_check = read_checks(snapshot).by_check
+        return {name: reports[self.node] for name, reports in by_check.items() if self.node in reports}
+
+    def _move_dependents(self) -> Snapshot:
+        """Wait until the services that need an entry of every_node have left, if they can. Returns the new state."""
+
+        def has_yielded() -> bool:
+            reports = self._select_checks(read(self.store)).values()
+            return all(report.state not in {"passing", "pending"} for report in reports)
+
+        wait_until(has_yielded, self.timeout_s, POLL_INTERVAL_S)
+        if unfinished := self._await_moves():
+            raise RefusedError(f"the command was not run, because {unfinished} has not moved; see `hacore why`")
+        seen = read(self.store)
+        if reason := refusal_reason(with_documents(seen, {UPDATE: None}), self.node):  # a stop may have failed
+            raise RefusedError(reason)
+        return seen
+
+    def _await_moves(self) -> str:
+        """Wait for the master's moves to and from this node. Returns a service whose move has not ended."""
+        reported: set[str] = set()
+        give_up_s = now_s() + MOVE_TIMEOUT_S
+        while True:
+            seen = read(self.store)
+            rules = read_checks(seen).rules
+            records = status_of(seen).services
+            settled = status_of(settle(seen, describe_service)).services
+            moving = []
+            for sid in sorted(filter(rules.checks_of, records.keys() & settled.keys())):
+                record = records[sid]
+                target = settled[sid].node
+                if record.node != target and self.node in {record.node, target}:
+                    moving.append(sid)
+                    if sid not in reported:
+                        self.report(f"moving {sid} to {target}")
+                        reported.add(sid)
+                elif sid in reported and settled[sid].running and not record.running:
+                    moving.append(sid)
+            if not moving or now_s() >= give_up_s:
+                return next(iter(moving), "")
+            time.sleep(MOVE_POLL_INTERVAL_S)
+
+    def _require_passing(self, names: Sequence[str]) -> None:
+        """Wait until these entries of every_node work again, so that a rolling update cannot break them everywhere."""
+
+        def list_failures() -> list[str]:
+            reports = self._select_checks(read(self.store))
+            failing = [name for name in names if name in reports and reports[name].state != "passing"]
+            return [reports[name].describe(name, self.node) for name in failing]
+
+        wait_until(lambda: not list_failures(), RESTART_TIMEOUT_S, POLL_INTERVAL_S)
+        if failures := list_failures():
+            raise UpdateIncompleteError(f"the daemons have restarted, but {failures[0]}; see `hacore status`")
 
     def _run_command(self, command: Sequence[str]) -> int:
         """Run the command, and return its exit code as a shell would. It does not inherit the lock ``lrm.hold``."""
@@ -218,10 +297,10 @@ class _NodeUpdate:
         raise RefusedError(reason)
 
     @contextmanager
-    def _hold_update_marker(self) -> Iterator[Snapshot]:
+    def _hold_update_marker(self, update: Update) -> Iterator[Snapshot]:
         """Write the document ``update``, if the cluster's state permits an update, and remove it at the end. Yields
         that state."""
-        marker = dump(Update(self.node))
+        marker = dump(update)
         while True:
             snapshot = read(self.store)
             if reason := refusal_reason(snapshot, self.node):

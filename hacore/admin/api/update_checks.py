@@ -10,9 +10,12 @@ from contextlib import suppress
 
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.file_text import Mistakes
+from hacore.admin.api.file_words import select_every_node
 from hacore.core.documents.progress import read_schema_level
+from hacore.core.documents.rules import NodeCheck
 from hacore.core.documents.schema import (
     CLUSTER_SETTINGS,
+    EVERY_NODE_LEVEL,
     HOLD_LEVELS,
     SERVICE_SETTINGS,
     TYPE_KEY_LEVELS,
@@ -38,6 +41,21 @@ def refuse_unsupported(change: Draft, mistakes: Mistakes) -> None:
             with mistakes.at("services", sid):
                 before = _list_used_features(sid, old) if old else {}
                 _require_levels(before, _list_used_features(sid, resource), node_levels)
+    old_entries = select_every_node(change.old.rules)
+    for name, entry in select_every_node(change.rules).items():
+        with mistakes.at("every_node", name):
+            before = _list_used_keys(name, old_entries[name]) if name in old_entries else {}
+            _require_levels(before, _list_used_keys(name, entry), node_levels)
+
+
+def _list_used_keys(name: str, entry: NodeCheck) -> dict[str, int]:
+    """Return the schema level of all in which an entry of every_node exceeds a rule of 0.3.0, by its description."""
+    is_used = {
+        f"the key unit of {name}": entry.check.unit,
+        f"the key only_on of {name}": entry.nodes,
+        f"watching {name} while no service needs it": not entry.resources,
+    }
+    return {feature: EVERY_NODE_LEVEL for feature, value in is_used.items() if value}
 
 
 def _require_levels(before: Mapping[str, int], after: Mapping[str, int], node_levels: Mapping[str, int]) -> None:

@@ -32,7 +32,6 @@ from hacore.admin.cli.options import (
     Directory,
     DryRun,
     Restart,
-    check_options,
     flag,
     seconds_option,
 )
@@ -58,7 +57,7 @@ from hacore.admin.cli.plan_commands import (
 from hacore.admin.cli.results import Change
 from hacore.admin.cli.service_commands import rule_option, split_names
 from hacore.core.documents.redaction import MASK
-from hacore.core.documents.rules import CheckOfNode, describe_rule
+from hacore.core.documents.rules import describe_rule
 from hacore.core.documents.schema import dump
 from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
@@ -154,8 +153,8 @@ def import_files(
 
     A CIB's status shows what runs where. The first `hacore apply` changes none of that: a service that Pacemaker does
     not run is imported as stopped, and one that would be moved or stopped as unmanaged. So is one that needs something
-    which is not imported: cluster file systems, most clones, promotion other than DRBD's, bundles, remote nodes, rule
-    expressions.
+    which is not imported: cluster file systems, most clones of OCF agents, promotion other than DRBD's, bundles,
+    remote nodes, rule expressions.
 
     Exit codes: 0 the file is ready; 3 it lists things to do; 4 something that may run will not be protected, or nothing
     will; 1 a FILE cannot be read, and no file is printed; 2 usage error.
@@ -178,6 +177,7 @@ def import_files(
         answer = {
             "file": result.to_tables(),
             "tasks": dump(tasks),
+            "unit_files": {name: "\n".join([*unit, ""]) for name, unit in result.unit_files.items()},
             "left_out": result.left_out,
             "protection": redundancy and dump_redundancy(redundancy),
             "remarks": dump(result.list_remarks()),
@@ -301,7 +301,6 @@ def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple
 @flag("--together", help="Run all on the same node; a rule for the nodes of one applies to all.")
 @flag("--apart", help="Run each service on a different node.")
 @flag("--if-possible", help="With --apart: share a node rather than stay down.")
-@check_options("check", "check-", CheckOfNode)
 @click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore export`.")
 @from_signature
 def rule(
@@ -320,7 +319,6 @@ def rule(
       hacore cluster rule spread proc:web1 proc:web2 --apart --dry-run
       hacore cluster rule big proc:a proc:b --prefer node1,node2 --strict
       hacore cluster rule boot vm:101 --after vm:100 --timeout 2min
-      hacore cluster rule gateway ip:web --check-command 'ping -c 1 192.0.2.1'
       hacore cluster rule spread --remove
 
     A plain rule for one service needs no ID: see --prefer and --requires in `hacore set --help`. `hacore export` shows
@@ -332,8 +330,7 @@ def rule(
     With --after, running services are not restarted, and stops are not ordered. With --requires, the services also stop
     when the required one stops, crashes or moves, and start when it runs again; its planned stop waits for theirs.
 
-    With a check, the services run only on nodes where it passes. Every node runs it, as root. If it fails everywhere,
-    nothing is stopped.
+    For services that need a daemon, a mount or a gateway on their node, see --needs in `hacore set --help`.
     """
     if remove:
         if sids or any(options.values()):

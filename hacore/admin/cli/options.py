@@ -12,7 +12,7 @@ from typing import Annotated, Any, TypeAlias
 
 import click
 
-from hacore.admin.cli.parameters import Decorator, Function, option
+from hacore.admin.cli.parameters import Function, option
 from hacore.core.documents.checks import Check
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError
@@ -51,23 +51,19 @@ _CHECK_OPTIONS: dict[str, tuple[str, str, Any, str]] = {
 """For each field of a check: its option, and the option's metavar, type and help."""
 
 
-def check_options(parameter: str, prefix: str, defaults: type[Check] = Check) -> Decorator:
-    """Add the options ``--<prefix>command`` and so on. The command gets those that were given as one argument,
-    ``parameter``: a dictionary by field of :class:`Check`, or None."""
+def health_options(command: Function) -> Function:
+    """Add the options ``--health-command`` and so on. The command gets those that were given as one argument,
+    ``health``: a dictionary by field of :class:`Check`, or None."""
 
-    def decorate(command: Function) -> Function:
-        @wraps(command)
-        def collect(**options: Any) -> Any:
-            given = {field: value for field in _CHECK_OPTIONS if (value := options.pop(f"check_{field}")) is not None}
-            options[parameter] = given or None
-            return command(**options)
+    @wraps(command)
+    def collect(**options: Any) -> Any:
+        given = {field: value for field in _CHECK_OPTIONS if (value := options.pop(f"check_{field}")) is not None}
+        return command(health=given or None, **options)
 
-        for field, (name, metavar, kind, text) in reversed(_CHECK_OPTIONS.items()):
-            help_ = text.format(getattr(defaults(command="true"), field))
-            click.option(f"--{prefix}{name}", f"check_{field}", metavar=metavar, type=kind, help=help_)(collect)
-        return collect
-
-    return decorate
+    for field, (name, metavar, kind, text) in reversed(_CHECK_OPTIONS.items()):
+        help_ = text.format(getattr(Check(command="true"), field))
+        click.option(f"--health-{name}", f"check_{field}", metavar=metavar, type=kind, help=help_)(collect)
+    return collect
 
 
 @contextmanager

@@ -12,13 +12,13 @@ from typing import Any, Literal
 import click
 from msgspec.structs import asdict
 
-from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, STORED_STATES
+from hacore.admin.api.file_words import NEEDS, NEEDS_HELP, NODE_RULES, OWN_RULES, STATE_MEANINGS, STORED_STATES
 from hacore.admin.api.setting_text import SettingText
 from hacore.admin.cli.api_calls import Wait, open_cluster
 from hacore.admin.cli.completion import Service, complete_node, complete_service
 from hacore.admin.cli.corrected_command import advise_corrected_command
 from hacore.admin.cli.json_output import is_json, without_json
-from hacore.admin.cli.options import Directory, DryRun, Restart, as_type, check_options, flag, seconds, seconds_option
+from hacore.admin.cli.options import Directory, DryRun, Restart, as_type, flag, health_options, seconds, seconds_option
 from hacore.admin.cli.output import format_paragraph, print_answer, print_warning
 from hacore.admin.cli.parameters import Decorator, Function, argument, command, from_signature, option
 from hacore.admin.cli.plan_commands import ConfigurationChange, describe_change, report_change
@@ -104,6 +104,7 @@ _OPTIONS: tuple[Decorator, ...] = (
         default=None,
         help="Add its addresses only after its start, as a file server needs. Default: no.",
     ),
+    click.option(f"--{NEEDS}", multiple=True, metavar="NAME,...", callback=split_names, help=NEEDS_HELP),
     *map(rule_option, OWN_RULES),
     click.option(
         "--members",
@@ -138,7 +139,7 @@ _OPTIONS: tuple[Decorator, ...] = (
     ),
     *map(_make_option, SERVICE_SETTINGS.values()),
     seconds_option("--stop-timeout", "stop_timeout_s", help="Time to stop before the service is killed."),
-    check_options("health", "health-"),
+    health_options,
     flag("--no-healthcheck", help="Remove the health check."),
     click.option("--health-member", metavar="NAME", help="Apply the health options to this member (groups only)."),
 )

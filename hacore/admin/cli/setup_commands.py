@@ -542,6 +542,8 @@ def update(
     services again, and checks that the node has returned to its previous state. If this command itself is killed,
     hacore takes the services back immediately while COMMAND continues.
 
+    Services that need an entry of every_node move to other nodes first, because COMMAND may stop that daemon.
+
     For an update that needs a reboot, move the services away instead: `hacore node drain NODE`.
 
     The update is refused unless the cluster works, no service of NODE is moving or has failed, and no other node is

@@ -24,11 +24,10 @@ from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
 from hacore.core.documents.attachments import ATTACHED_TYPES, list_attached
 from hacore.core.documents.checks import KINDS
-from hacore.core.documents.redaction import mask_document, mask_secrets
-from hacore.core.documents.rules import NodeCheck, Rule, describe_effect, list_named_services, rules_of
+from hacore.core.documents.redaction import mask_document
+from hacore.core.documents.rules import NodeCheck, describe_effect, list_named_services, rules_of
 from hacore.core.documents.schema import RESOURCES, dump
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
-from hacore.core.protocol.requests import JSON
 from hacore.node.history.cluster_history import ClusterHistory
 
 PLUGIN_LEVELS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
@@ -60,11 +59,22 @@ def format_status(view: ClusterView, history: ClusterHistory, verbose: bool) -> 
     return _join(
         [click.style(wrap(status.summary.text), bold=True)],
         format_table(("SERVICE", "STATE", "NODE", "SINCE", "NOTE"), services),
+        format_table(("ON EVERY NODE", "WORKS ON", "FAILS ON", "UNKNOWN ON", "NEEDED BY"), _list_every_node(status)),
         format_table(("NODE", "STATE", "NOTE"), nodes),
         *(_list_protocol_tables(status) if verbose else ()),
         format_problems(status.problems),
         list(_list_requests(view, status)),
     )
+
+
+def _list_every_node(status: ClusterStatus) -> list[tuple[str, ...]]:
+    rows = []
+    for name, entry in status.every_node.items():
+        nodes = [entry.works_on, entry.fails_on, entry.unknown_on]
+        if status.outdated:
+            nodes = [[], [], sorted(entry.works_on + entry.fails_on + entry.unknown_on)]
+        rows.append((name, *(", ".join(names) or "-" for names in (*nodes, entry.needed_by))))
+    return rows
 
 
 def _join(*paragraphs: list[str]) -> str:
@@ -107,9 +117,8 @@ def _remark(view: ClusterView, sid: str) -> str:
 
 
 def _remark_on_node(status: ClusterStatus, name: str) -> str:
-    checks = [f"check {check} {it.state}" for check, it in status.nodes[name].checks.items() if it.state != "passing"]
     is_off = status.local_cluster and status.local_cluster.power.get(name) == "off"
-    return "powered off" if is_off else ", ".join(checks)
+    return "powered off" if is_off else ""
 
 
 def _list_requests(view: ClusterView, status: ClusterStatus) -> Iterator[str]:
@@ -164,6 +173,8 @@ def format_service(view: ClusterView, history: ClusterHistory, sid: str, verbose
     answer = [f"{sid}: {state.label}", "" if node == "-" else f" on {node}", since and f", for {since}"]
     facts = "state {}, requested {}, request {}, outcome {}".format(*_list_service_facts(service))
     rules = [(id_, rule) for id_, rule in rules_of(view.snapshot).items() if sid in list_named_services(rule)]
+    needs = [id_ for id_, rule in rules if isinstance(rule, NodeCheck) and not rule.disable]
+    rules = [(id_, rule) for id_, rule in rules if not isinstance(rule, NodeCheck)]
     fields = [
         ("Note", _remark(view, sid)),
         ("Requested", REQUEST_WORDS.get(service.requested or "", "")),
@@ -171,7 +182,8 @@ def format_service(view: ClusterView, history: ClusterHistory, sid: str, verbose
         *_list_configuration(view, sid),
         ("Health", "" if status.outdated else _format_monitoring(service)),
         ("Crashes", str(service.exits or "")),
-        *(("Rule", _describe_rule(sid, id_, rule)) for id_, rule in rules if not rule.disable),
+        ("Needs", ", ".join(needs)),
+        *(("Rule", f"{describe_effect(sid, rule)} ({id_})") for id_, rule in rules if not rule.disable),
         *(("Replica", _describe_replica(it)) for it in status.replicas if it.service == sid),
         *(("Timer", _describe_timer(it)) for it in status.timers if it.service == sid),
         ("Stored", facts if verbose else ""),
@@ -184,17 +196,6 @@ def format_service(view: ClusterView, history: ClusterHistory, sid: str, verbose
         format_table(("MEMBER", "STATE", "CRASHES", "HEALTH"), members),
         format_problems(select_problems(status, sid)),
     )
-
-
-def _describe_rule(sid: str, id_: str, rule: Rule) -> str:
-    effect = f"{describe_effect(sid, rule)} ({id_})"
-    if isinstance(rule, NodeCheck):
-        return join_texts(": ", effect, *_describe_check(mask_secrets(dump(rule.check))))
-    return effect
-
-
-def _describe_check(check: Mapping[str, JSON]) -> list[str]:
-    return [f"{kind} {test}" for kind, test in check.items() if kind in KINDS]
 
 
 def select_problems(status: ClusterStatus, sid: str | None) -> list[ClusterProblem]:
@@ -225,7 +226,7 @@ def _list_configuration(view: ClusterView, sid: str) -> Iterator[tuple[str, str]
         written = [str(value).partition("/")[0] for value in (config.get("ip"), *list_attached(config, "ip"))]
         yield from (("Address", address) for address in view.services[sid].addresses if address not in written)
         yield "Memory", resource.memory
-        yield from (("Check", text) for text in _describe_check(masked.get("health", {})))
+        yield from (("Check", f"{kind} {test}") for kind, test in masked.get("health", {}).items() if kind in KINDS)
 
 
 def _format_monitoring(service: ServiceStatus) -> str:

@@ -120,7 +120,8 @@ class NodeLock(Struct, frozen=True):
 
 
 class NodeCheckStatus(Struct, frozen=True):
-    """A check on one node. ``state`` is ``passing``, ``failing``, ``unknown`` if it cannot be run, or ``pending``."""
+    """A check on one node. ``state`` is ``passing``, ``failing``, ``unknown`` if it cannot be run, ``pending``, or
+    ``updating`` during an update of the node."""
 
     state: str
     problem: str | None
@@ -450,7 +451,11 @@ class ClusterView(Struct, frozen=True, dict=True):
         for node, (limit_bytes, declared_bytes) in sorted(read_memory(self.state).items()):
             lrm = self.state.lrms[node]
             lock = Lock.from_document(snapshot[agent_lock_key(node)])
-            reports = {name: by_node.get(node, NO_REPORT) for name, by_node in checks.items()}
+            reports = {
+                name: by_node.get(node, NO_REPORT)
+                for name, by_node in checks.items()
+                if self.rules.checks[name].is_expected_on(node)
+            }
             results = {
                 name: NodeCheckStatus(report.state, None if report.state == "passing" else report.describe(name, node))
                 for name, report in reports.items()

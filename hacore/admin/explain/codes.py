@@ -326,7 +326,7 @@ class WarningCode(StrEnum):
     KERNEL_NO_TCP_ABORT = "kernel_no_tcp_abort", "this machine"
     """The kernel cannot abort TCP connections, which [a stop may need](outages.md#ordinary-stops)."""
     UNIT_INACTIVE = "unit_inactive", "this machine"
-    """hacore does not run or start at boot, or a machine of a pair does not run `hacore-takeover.service`."""
+    """hacore does not run, it or a unit of `every_node` is not enabled, or a pair lacks `hacore-takeover.service`."""
     VERSION_DIFFERS = "version_differs", "this machine"
     """The running version is not the installed one."""
     PEER_UNREACHABLE = "peer_unreachable", "this machine"

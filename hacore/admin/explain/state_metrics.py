@@ -22,7 +22,8 @@ def list_state_samples(view: ClusterView) -> Samples:
             yield "hacore_node_memory_limit_bytes", [name], node.memory_limit_bytes
             yield "hacore_node_memory_declared_bytes", [name], node.memory_declared_bytes
         for check, result in node.checks.items():
-            yield "hacore_node_check_passing", [name, check], result.state == "passing"
+            if result.state != "updating":  # no result is known then, and 0 would raise an alert
+                yield "hacore_node_check_passing", [name, check], result.state == "passing"
         if node.lrm:
             yield "hacore_lrm_mode", [name, node.lrm.mode or "silent"], 1
     states = {sid: find_service_state(view, sid) for sid in view.services}

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import join_texts
+from hacore.admin.explain.every_node_status import explain_unmet_need
 from hacore.admin.explain.request_conditions import explain_no_power_off
 from hacore.admin.explain.vocabulary import ServiceState, is_outdated
 from hacore.core.documents.schema import ServiceRecord
@@ -66,7 +67,7 @@ def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
         verb = "is" if running == 1 else "are"
         doubt = f", and the state of {unknown} is unknown" if unknown else ""
         can_lose, verdict = _judge_tolerance(view, wanted)
-        headline = f"{running} of {len(wanted)} services {verb} running{doubt}."
+        headline = explain_unmet_need(view, wanted) or f"{running} of {len(wanted)} services {verb} running{doubt}."
     return Summary(running, len(wanted), can_lose, join_texts(" ", headline, verdict), headline, verdict)
 
 

@@ -130,7 +130,7 @@ class Constraint(Struct):
         for each in self.element.find("resource_set"):
             each.read_attributes |= {"role", "action"}  # Pacemaker uses only the one that suits the constraint
             if not each.read_flag("require-all", True) and self.element.tag == "rsc_order":
-                raise UntranslatableError("order", "a service cannot wait for any one of several", "use a node check")
+                raise UntranslatableError("order", "a service cannot wait for any one of several", "use every_node")
             operands = self._resolve([ref.id for ref in each.find("resource_ref")], each.get(mode_key, default))
             sets.append(_ResourceSet(operands, each.read_flag("sequential", True), each))
         return sets
@@ -219,7 +219,7 @@ class Constraint(Struct):
                 for node in cib.nodes:
                     self._score(operand, node, 0)
         else:
-            refusal = ("rule", "rule expressions are out of scope", "name the nodes in a rule, or use a node check")
+            refusal = ("rule", "rule expressions are out of scope", "name the nodes in a rule, or use every_node")
             if score <= 0 or cib.is_opt_in:
                 raise UntranslatableError(*refusal)
             rule.is_judged = True  # a mere preference, without which the resource may run

@@ -1,4 +1,4 @@
-"""Reads the resources of a CIB. Each primitive becomes a part of a service, a node check or a fence device."""
+"""Reads the resources of a CIB. Each primitive becomes a part of a service, an entry of every_node, or a device."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from itertools import pairwise
 
 from hacore.admin.api.agent_meta_data import PROMOTABLE_AGENTS, check_parameters, needs_pacemaker
 from hacore.admin.api.disk_name_checks import advise_by_this_machine
+from hacore.admin.api.file_words import EVERY_NODE_DEFAULTS
 from hacore.admin.api.reserved_addresses import ADVICE, list_local_addresses, list_taken_addresses
 from hacore.admin.api.service_configs import validate
 from hacore.admin.importing.cib_document import INFINITY, CibElement, NamedValues, UntranslatableError
@@ -20,7 +21,10 @@ from hacore.admin.importing.cib_model import (
     CibRelation,
     Primitive,
 )
+from hacore.admin.importing.cib_mounts import can_mount_everywhere, make_mount_unit
 from hacore.core.documents.disk_names import list_unstable_names
+from hacore.core.documents.rules import CheckOfNode
+from hacore.core.errors import InvalidInputError
 from hacore.core.operations.driver import ServiceError
 from hacore.services.drbd import MODULE_STATUS
 from hacore.spelling import UNIT_CLASSES
@@ -89,7 +93,7 @@ def read_resources(cib: Cib) -> None:
             cib.by_id[owner.id].append(primitive)
         try:
             _read_options(primitive, cib.properties)
-            _classify(primitive, own[-1], len(cib.nodes))
+            _classify(cib, primitive, own[-1])
             if primitive.is_part:
                 _read_operations(cib, primitive, own, NamedValues(operation_defaults, "meta_attributes"))
                 _read_utilization(cib, primitive, own + parents)
@@ -150,7 +154,7 @@ def _read_options(primitive: Primitive, properties: NamedValues) -> None:
             primitive.note("option", f"{name} is left out: {text}")
 
 
-def _classify(primitive: Primitive, definition: CibElement, node_count: int) -> None:
+def _classify(cib: Cib, primitive: Primitive, definition: CibElement) -> None:
     """Set the kind and the settings. ``definition`` is its template, or else its own element."""
     standard, provider, agent = map(definition.get, ("class", "provider", "type"))
     primitive.agent, parameters = agent, primitive.parameters
@@ -160,14 +164,14 @@ def _classify(primitive: Primitive, definition: CibElement, node_count: int) -> 
     elif primitive.is_promotable:
         _read_drbd(primitive)
     elif any(parent.tag in CLONE_TAGS for parent in primitive.parents):
-        _read_check(primitive, standard, node_count)
+        _read_check(cib, primitive, standard)
     elif standard in UNIT_CLASSES:
         primitive.kind, primitive.config = "unit", {"unit": _name_unit(agent)}
         if standard != "systemd":
             text = "systemd runs it; restart it with systemctl if Pacemaker has called its init script directly"
             primitive.note("init-script", text)
     elif needs_pacemaker(f"{provider}:{agent}"):
-        raise UntranslatableError("agent", "its agent needs Pacemaker", "use a node check, or `hacore cluster notify`")
+        raise UntranslatableError("agent", "its agent needs Pacemaker", "use every_node, or `hacore cluster notify`")
     elif agent == "drbd" or f"{provider}:{agent}" in PROMOTABLE_AGENTS:
         raise UntranslatableError("promotion", "its agent works only if it is promoted", "run it outside hacore")
     else:
@@ -326,30 +330,45 @@ def _read_drbd(primitive: Primitive) -> None:
     primitive.note("drbd-setup", text)
 
 
-def _read_check(primitive: Primitive, standard: str, node_count: int) -> None:
+def _read_check(cib: Cib, primitive: Primitive, standard: str) -> None:
     agent, parameters, meta = primitive.agent, primitive.parameters, primitive.meta
-    advice = "run it on every node with systemd or /etc/fstab, and give the services that need it a node check"
+    advice = "run it on every node with systemd, name its unit in every_node, and give other services the key needs"
     refusal = UntranslatableError("clone", "general clones are out of scope", advice)
-    code, text = "check", "it becomes a node check of the services that need it"
+    code = "clone"
+    text = f"enable {agent} in systemd on its nodes, with Restart=on-failure; hacore only watches it"
     if agent in {"ping", "pingd"} and (hosts := parameters.get("host_list").split()):
-        command = " || ".join(f"ping -c 1 -W 2 -- {shlex.quote(host)}" for host in hosts)
+        config = {"command": " || ".join(f"ping -c 1 -W 2 -- {shlex.quote(host)}" for host in hosts)}
         primitive.attribute = parameters.get("name", "pingd")
-        text += "; a node passes if any of the hosts answers; the number of answers and all other options do not count"
+        code = "check"
+        text = "a node passes if any of the hosts answers; the number of answers and all other options do not count"
     elif agent == "ethmonitor" and (interface := parameters.get("interface")):
-        command = f"grep -qx 1 /sys/class/net/{shlex.quote(interface)}/carrier"
+        config = {"command": f"grep -qx 1 /sys/class/net/{shlex.quote(interface)}/carrier"}
         primitive.attribute = parameters.get("name", f"ethmonitor-{interface}")
-        text += "; a node passes if the interface has a carrier; all other options do not count"
-    elif meta.read_flag("globally-unique") or meta.read_score("clone-max", INFINITY) < node_count:
+        code = "check"
+        text = "a node passes if the interface has a carrier; all other options do not count"
+    elif meta.read_flag("globally-unique") or meta.read_score("clone-max", INFINITY) < len(cib.nodes):
         raise refusal
     elif standard in UNIT_CLASSES:
-        command = f"systemctl is-active --quiet -- {shlex.quote(_name_unit(agent))}"
+        config = {"unit": _name_unit(agent)}
+    elif can_mount_everywhere(primitive):
+        unit, lines = make_mount_unit(primitive)
+        cib.result.unit_files[unit] = lines
+        config = {"unit": unit}
+        text = (
+            f"on each node, create the unit {unit}, which is printed below, and enable it. Write the value of any "
+            "masked option. hacore only watches the mount, and systemd does not repeat one that has failed"
+        )
     elif agent in DAEMON_PROCESSES:
-        command = f"pidof {DAEMON_PROCESSES[agent]}"
+        config = {"command": f"pidof {DAEMON_PROCESSES[agent]}"}
     else:
         raise refusal
-    if not primitive.attribute:
-        code, text = "clone", f"enable {agent} in systemd on its nodes, with Restart=on-failure; {text}"
-    primitive.kind, primitive.config = "check", {"command": command}
+    # A few lost pings must not move services, so these keep the slower defaults of a stored check.
+    primitive.config = {**config} if primitive.attribute else {**config, **EVERY_NODE_DEFAULTS}
+    try:
+        CheckOfNode(**primitive.config)
+    except InvalidInputError as problem:
+        raise UntranslatableError("clone", str(problem), advice) from None
+    primitive.kind = "check"
     primitive.element.is_judged = True
     primitive.differences = [(code, text)]
 

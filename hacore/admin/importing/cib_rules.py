@@ -90,6 +90,8 @@ class CibRules(Struct):
             self._translate_scores([part for part in parts if part in companions])
         for check in cib.primitives:
             if check.kind == "check":
+                if not (check.attribute or check.is_disabled):  # the status shows it even if no service needs it
+                    self._propose_check(check)
                 check.element.differ(*check.differences[0], ("rules", self.check_ids.get(check, "")))
         self._keep_feasible(cib.result)
         _hold_conflicts(cib.services)
@@ -115,11 +117,14 @@ class CibRules(Struct):
             affected = list_ids(dependent.companions | primary.companions)
             element.differ(code, text.format(later, first), ("rules", id_), affected, list_ids(primary.service.members))
 
-    def _require_check(self, element: CibElement, dependent: Primitive, check: Primitive) -> None:
+    def _propose_check(self, check: Primitive) -> str:
         if check not in self.check_ids:
             table = {"type": "node-check", "resources": [], "check": check.config}
             self.check_ids[check] = self._propose(check.id, _Proposal(table))
-        id_, sid = self.check_ids[check], dependent.service.sid
+        return self.check_ids[check]
+
+    def _require_check(self, element: CibElement, dependent: Primitive, check: Primitive) -> None:
+        id_, sid = self._propose_check(check), dependent.service.sid
         table = self.proposals[id_].table
         table["resources"] = sorted({*table["resources"], sid})
         text = (
@@ -234,7 +239,7 @@ def _hold_conflicts(services: list[ImportedService]) -> None:
     for use, found in users.items():
         if len(found) > 1:
             sids = " and ".join(first.service.sid for first in found)
-            hold(found, f"{sids} manage {use} (if all need it, run it on every node, with a node check)")
+            hold(found, f"{sids} manage {use} (if all need it, let systemd run it, and name it in every_node)")
 
 
 def hold_crowded(cib: Cib) -> None:

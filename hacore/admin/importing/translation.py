@@ -10,7 +10,7 @@ from enum import StrEnum, auto
 from msgspec import Struct
 
 from hacore.admin.api.file_text import render_entries
-from hacore.admin.api.file_words import show_rule, show_service
+from hacore.admin.api.file_words import NEEDS, show_every_node, show_rule, show_service
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 
@@ -84,6 +84,8 @@ class Translation(Struct):
     keeps_rule_ids: bool = True
     """Otherwise, a simple rule becomes a key of its service."""
     fence_devices: dict[str, list[dict[str, JSON]]] = {}
+    unit_files: dict[str, list[str]] = {}
+    """By name: the lines of each unit that the operator must create."""
     remarks: list[Remark] = []
     left_out: list[str] = []
     """The resources that have become no service, and that hacore will therefore not protect."""
@@ -92,13 +94,20 @@ class Translation(Struct):
         """Return the content of the cluster file."""
         services, rules = {sid: show_service(sid, stored) for sid, stored in self.services.items()}, {}
         commented = {remark.entry for remark in self.remarks if remark.text}
+        every_node = {}
         for id_, stored in self.rules.items():
+            if stored["type"] == "node-check":
+                every_node[id_] = show_every_node(stored)
+                for sid in stored["resources"]:
+                    services[sid].setdefault(NEEDS, []).append(id_)
+                continue
             rule = show_rule(stored)
             if self.keeps_rule_ids or ("rules", id_) in commented or not _move_to_service(rule, services):
                 rules[id_] = rule
         filled = {
             "node_memory": self.node_memory,
             "settings": self.settings,
+            "every_node": every_node,
             "services": services,
             "rules": rules,
             "fence_devices": self.fence_devices,
@@ -119,7 +128,12 @@ class Translation(Struct):
 
     def render(self) -> str:
         """Return the cluster file: the things to do, the entries with their differences, and all other remarks."""
-        blocks, tasks = dict(render_entries(self.to_tables())), self.list_tasks()
+        tasks = self.list_tasks()
+        # Remarks name an entry of every_node as the rule in which it is stored.
+        blocks = {
+            ("rules", *entry[1:]) if entry[0] == "every_node" else entry: lines
+            for entry, lines in render_entries(self.to_tables())
+        }
         heading = [f"# Imported from {self.source}."]
         if tasks:
             heading += ["#", "# TO DO before `hacore apply`:"]
@@ -140,6 +154,7 @@ class Translation(Struct):
                 differences.append(_describe_remark(remark))
         paragraphs = [
             heading,
+            *(_render_unit(name, lines) for name, lines in self.unit_files.items()),
             *([*comments[entry], *lines] for entry, lines in blocks.items()),
             _render_list(f"Other differences from {self.source}:", differences),
             _render_list("These need no entry:", unneeded),
@@ -206,6 +221,11 @@ def _describe_remark(remark: Remark) -> str:
     if remark.code in _SELF_CONTAINED_CODES:
         return f"{remark.text}."
     return f"{subject}: {remark.text}."
+
+
+def _render_unit(name: str, lines: list[str]) -> list[str]:
+    """Return the comment with a unit file. Its lines are not wrapped, so that they can be copied."""
+    return [f"# /etc/systemd/system/{name}:", *(f"#     {make_printable(line)}" for line in lines)]
 
 
 def _render_list(title: str, items: list[str]) -> list[str]:

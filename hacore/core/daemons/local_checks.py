@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult
 from hacore.core.documents.rules import NO_RULES, CompiledRules
-from hacore.core.documents.schema import RULES, CheckReport, dump
+from hacore.core.documents.schema import RULES, CheckReport, dump, update_of
 from hacore.core.manager.node_checks import NO_REPORT, read_checks
 from hacore.core.protocol.requests import (
     CollectCheckResults,
@@ -58,6 +58,8 @@ class LocalCheck:
         self.is_running = self.is_regular = False
         """Only regular runs count as failures, or a burst of questions would use up the retries."""
         self.due_s = -inf
+        self.reported_outcome = ""
+        """The outcome whose repetition changes nothing; "" while failures are being counted."""
         self.cleared: dict[str, tuple[str, str, int]] = {}
         """By service: the start for which the check has passed, if it has not failed since."""
         self._passing_peers: list[str] = []
@@ -80,6 +82,7 @@ class LocalCheck:
         if result.outcome == "passed":
             self.cleared |= {start[0]: start for start in self.questions.starts}
             self._failures_by_peer.clear()
+            self.reported_outcome = result.outcome
             self.report = CheckReport("passing", passed_after=dict(sorted(self.questions.failures)))
             return
         self.cleared.clear()
@@ -91,12 +94,14 @@ class LocalCheck:
             state = "unknown"
         else:
             state = "failing" if self.counter.state == UNHEALTHY else "pending"
-        if state == self.report.state and self.report is not NO_REPORT:
+        self.reported_outcome = "" if state == "pending" else result.outcome
+        is_local = result.outcome == "stopped"
+        if (state, is_local) == (self.report.state, self.report.is_local) and self.report is not NO_REPORT:
             # The first reason is kept, because a text with a time in it would cause a write per run.
             confirmed = [peer for peer in self.questions.confirmers if counts[peer] >= self.counter.check.retries]
             self.report = replace(self.report, failed_after=sorted(confirmed))
         else:
-            self.report = CheckReport(state, result.reason, revision)
+            self.report = CheckReport(state, result.reason, revision, is_local=is_local)
 
 
 class NodeChecks:
@@ -111,9 +116,10 @@ class NodeChecks:
     def follow_rules(self, rules: CompiledRules, now_s: float) -> None:
         """Add, change and remove checks."""
         self.rules = rules
-        self.checks = {name: self.checks.get(name) or LocalCheck(check, now_s) for name, check in rules.checks.items()}
+        earlier = self.checks
+        self.checks = {name: earlier.get(name) or LocalCheck(rule.check, now_s) for name, rule in rules.checks.items()}
         for name, local in self.checks.items():
-            local.counter.check = rules.checks[name]
+            local.counter.check = rules.checks[name].check
             local.due_s = min(local.due_s, now_s + local.counter.check.interval_s)
 
     def list_needed(self, sid: str) -> Collection[str]:
@@ -152,6 +158,9 @@ class NodeChecks:
         """Begin the runs that are due. ``starts``: the jobs that wait for checks."""
         for name, reports in read_checks(snapshot, self.rules).by_check.items():
             local = self.checks[name]
+            if not self.rules.checks[name].is_expected_on(own_node):
+                self.checks[name] = LocalCheck(local.counter.check, now_s)  # an earlier success must permit no start
+                continue
             peers = {node: report for node, report in reports.items() if node != own_node}
             passing = [node for node, report in peers.items() if report.state == "passing"]
             questions = Questions(
@@ -162,15 +171,23 @@ class NodeChecks:
             )
             is_awaited = questions.adds_to(local.questions)
             if name not in self._running and (is_awaited or now_s >= local.due_s):
-                yield RunCheck(name, is_awaited, dump(local.counter.check))
+                yield RunCheck(name, is_awaited, dump(local.counter.check), local.reported_outcome)
                 self._running.add(name)
                 local.begin(questions, passing, now_s)
 
-    def make_reports(self, held: list[str]) -> Mapping[str, CheckReport]:
+    def find_next_run_s(self, now_s: float) -> float:
+        """Return when the next regular run is due. A run that is overdue waits for the result of an earlier one."""
+        return min((local.due_s for local in self.checks.values() if local.due_s > now_s), default=inf)
+
+    def make_reports(self, own_node: str, snapshot: Snapshot, held: list[str]) -> Mapping[str, CheckReport]:
         """Return the node's document. ``held``: the services that do not run, and wait for checks."""
-        return {
-            name: replace(local.report, held=[sid for sid in held if name in self.rules.checks_of(sid)])
-            if local.report.state != "passing"
-            else local.report
-            for name, local in self.checks.items()
-        }
+        update = update_of(snapshot)
+        reports = {}
+        for name, local in self.checks.items():
+            report = local.report
+            if update.node == own_node and update.has_command and report.state not in _NOT_PASSING:
+                report = CheckReport("updating", is_local=True)
+            elif report.state != "passing":
+                report = replace(report, held=[sid for sid in held if name in self.rules.checks_of(sid)])
+            reports[name] = report
+        return reports

@@ -37,6 +37,7 @@ from hacore.core.documents.schema import (
     RULES,
     SETTINGS,
     STATUS,
+    UPDATE,
     DocumentCache,
     LrmStatus,
     Status,
@@ -103,6 +104,8 @@ class LrmRound(Struct):
     """Whether this round has published, or started a worker."""
     is_start_cleared: bool = False
     """Whether a start no longer waits for node checks, so that the next round is due at once."""
+    next_check_s: float = inf
+    """When the next round must begin, so that node checks keep their intervals."""
     retry_s: float = inf
     """When the next round must begin, if this one has tried to keep the lease without the store."""
 
@@ -224,7 +227,7 @@ class Lrm(Daemon):
         keys += [DEFECTS_REPORT.key(self.node), HANGS_REPORT.key(self.node), machine_key(self.node)]
         keys.append(DEVICES_REPORT.prefix)
         if self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value:
-            keys.append(CHECKS_REPORT.prefix)
+            keys += [CHECKS_REPORT.prefix, UPDATE]
         return tuple(keys)
 
     def _follow_documents(self, valid: Snapshot) -> None:
@@ -287,10 +290,12 @@ class Lrm(Daemon):
             return Sleep(sleep.until_s)
         # In other modes, the LRM releases its lock as soon as no worker is left.
         checks = self.jobs.find_routine_checks(self.duties) if self.duties.lrm_status.mode == "active" else frozenset()
-        due_s = self.now_s if self.round.is_start_cleared else self.round.retry_s
+        due_s = self.now_s if self.round.is_start_cleared else min(self.round.retry_s, self.round.next_check_s)
+        # A service moves only when other nodes have answered the failure of a check.
+        wake_on = (*sleep.wake_on, CHECKS_REPORT.prefix, UPDATE) if self.jobs.node_checks.checks else sleep.wake_on
         # Each publication costs all nodes a round, so a batch is published when its newest job has ended.
         batch = self.jobs.list_running_batch(self.now_s)
-        return Sleep(min(sleep.until_s, due_s), sleep.since, () if batch else sleep.wake_on, checks.union(batch[:-1]))
+        return Sleep(min(sleep.until_s, due_s), sleep.since, () if batch else wake_on, checks.union(batch[:-1]))
 
     def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:
         """End a round that an unexpected exception has interrupted. Returns when the next one is due.
@@ -584,8 +589,11 @@ class Lrm(Daemon):
     def _run_node_checks(self) -> RequestGenerator[dict[str, JSON]]:
         checks = self.jobs.node_checks
         yield from checks.collect_results(self.now_s, self.read_revision)
-        yield from checks.begin_runs(self.node, self.snapshot, self.jobs.list_unchecked(), self.now_s)
-        reports = checks.make_reports(self.jobs.list_down())
+        yield from checks.begin_runs(self.node, self.snapshot, self.jobs.list_unchecked(), self.round_start_s)
+        # Each round writes to the store, so a very short interval must not drive the rounds.
+        earliest_s = self.round_start_s + self.timing.round_s / 2
+        self.round.next_check_s = max(checks.find_next_run_s(self.round_start_s), earliest_s)
+        reports = checks.make_reports(self.node, self.snapshot, self.jobs.list_down())
         return CHECKS_REPORT.make_writes(self.snapshot, self.node, reports)
 
     def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:

@@ -60,8 +60,7 @@ class Check(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True)
     """For how long after a start failures are not counted. The first success ends this period."""
 
     def __post_init__(self) -> None:
-        if sum(bool(getattr(self, kind).strip()) for kind in KINDS) != 1:
-            raise InvalidInputError("a check needs exactly one of command, http and tcp")
+        self._check_kinds()
         if "\0" in self.command:
             raise InvalidInputError("command contains a zero byte")
         if self.http and not _is_address(_HTTP_PATTERN, self.http):
@@ -72,6 +71,10 @@ class Check(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True)
             raise InvalidInputError(f"interval, timeout and retries must be greater than 0, up to {MAX_VALUE:.0f}")
         if not 0 <= self.start_period_s <= MAX_VALUE:
             raise InvalidInputError(f"start_period must be from 0 to {MAX_VALUE:.0f}")
+
+    def _check_kinds(self) -> None:
+        if sum(bool(getattr(self, kind).strip()) for kind in KINDS) != 1:
+            raise InvalidInputError("a check needs exactly one of command, http and tcp")
 
 
 def _is_address(pattern: re.Pattern[str], text: str) -> bool:
@@ -117,7 +120,8 @@ def has_unmonitored_part(health: Mapping[str, Health]) -> bool:
 class CheckResult(Struct, frozen=True):
     """The result of one run. ``unknown`` means that the check could not be run, which is no evidence of a failure."""
 
-    outcome: Literal["passed", "failed", "unknown"]
+    outcome: Literal["passed", "failed", "stopped", "unknown"]
+    """``stopped`` is the failure of a node check whose unit is not active."""
     reason: str = ""
     """Why it has not passed. It contains neither the command nor the URL, which may be secret."""
 
@@ -137,7 +141,7 @@ class CheckCounter(Struct):
         if result.outcome == "passed":
             self.state = HEALTHY
             self.failures = 0
-        elif result.outcome == "failed" and not self._is_in_start_period(now_s):
+        elif result.outcome != "unknown" and not self._is_in_start_period(now_s):
             self.failures += 1
             if self.failures >= self.check.retries:
                 self.state = UNHEALTHY

@@ -21,6 +21,7 @@ from msgspec.structs import asdict, replace
 from hacore.core.documents.checks import Check
 from hacore.core.documents.document_catalog import type_of
 from hacore.core.documents.generation import GENERATION_KEY
+from hacore.core.documents.rules import CheckOfNode
 from hacore.core.documents.schema import ADMITTED, RESOURCES, RULES, SETTINGS, Admitted, Resource, Settings
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import list_parts
@@ -39,6 +40,7 @@ def _list_public(struct: type[Struct], *secret: str) -> dict[str, Outline]:
 
 
 _CHECK = _list_public(Check, "command", "http")
+_CHECK_OF_NODE = _list_public(CheckOfNode, "command", "http")
 _CHECKS = {"*": _CHECK}
 _SERVICE = {
     **_list_public(Resource, "config"),
@@ -154,7 +156,7 @@ def _hide_check(rule: JSON) -> JSON:
     """Hide what a rule's check runs. A valid URL is replaced by another, so that the rule stays valid."""
     if not isinstance(rule, dict) or "check" not in rule:
         return rule
-    hidden = hide(rule["check"], _CHECK)
+    hidden = hide(rule["check"], _CHECK_OF_NODE)
     with suppress(InvalidInputError, AttributeError, KeyError, TypeError):
         Check(http=rule["check"]["http"])
         hidden["http"] = "http://hidden"

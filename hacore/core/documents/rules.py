@@ -19,6 +19,7 @@ Start-order rules affect placement only through ``needed_by``: see :mod:`hacore.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
@@ -33,6 +34,9 @@ from hacore.core.documents.checks import Check
 from hacore.core.documents.schema import RULES, DocumentError, check_node, check_sid, convert, make_reader
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
+
+UNIT_TYPES = ("service", "socket", "mount", "automount", "swap", "target", "path", "timer", "device", "slice", "scope")
+_UNIT_PATTERN = re.compile(rf"[\w:.\\-]+(@[\w:.@\\-]+)?\.({'|'.join(UNIT_TYPES)})", re.ASCII)
 
 
 class _BaseRule(Struct, kw_only=True, tag_field="type", omit_defaults=True):
@@ -110,19 +114,44 @@ class StartOrder(_BaseRule, tag="start-order"):
 
 
 class CheckOfNode(Check, frozen=True):
-    """A check without a start period, unless one is set: a service need not wait for a node that is not ready."""
+    """A test of something that every node has: its systemd unit, one of the tests of a :class:`Check`, or both."""
 
     start_period_s: float = 0.0
+    """There is none by default: a service need not wait for a node that is not ready."""
+    unit: str = ""
+    """It passes only while this unit is active."""
+
+    @property
+    def has_test(self) -> bool:
+        """Whether more is tested than the state of the unit."""
+        return bool(self.command or self.http or self.tcp)
+
+    def _check_kinds(self) -> None:
+        if self.unit and not _UNIT_PATTERN.fullmatch(self.unit):
+            raise InvalidInputError("unit must be a name such as haproxy.service or srv-data.mount")
+        if not (self.unit or self.has_test):
+            raise InvalidInputError("give it a unit, or one of health.command, health.http and health.tcp")
+        if self.has_test:
+            super()._check_kinds()
 
 
 class NodeCheck(_BaseRule, tag="node-check"):
-    """Services run only on nodes on which the check passes. The rule's id is the name of the check."""
+    """An entry of ``every_node``, whose name is the rule's id. Services run only on nodes on which its check passes."""
 
     resources: list[str]
+    """The services that need it. There may be none."""
     check: CheckOfNode
+    nodes: list[str] = []
+    """If there are any, only these nodes have it, and the services never run on others."""
 
     def __post_init__(self) -> None:
-        _check_resources(self.resources)
+        if self.resources:
+            _check_resources(self.resources)
+        for node in self.nodes:
+            check_node(node)
+
+    def is_expected_on(self, node: str) -> bool:
+        return not self.nodes or node in self.nodes
 
 
 Rule: TypeAlias = NodeAffinity | NodeAvoidance | ResourceAffinity | StartOrder | NodeCheck
@@ -164,14 +193,14 @@ def drop_services(rules: Rules, sids: Collection[str]) -> dict[str, Rule]:
             after = [sid for sid in rule.after if sid not in sids]
             if resources and after:
                 remaining[id_] = replace(rule, resources=resources, after=after)
-        elif len(resources) >= minimum or resources == rule.resources:
+        elif len(resources) >= minimum or resources == rule.resources or isinstance(rule, NodeCheck):
             remaining[id_] = replace(rule, resources=resources)
     return remaining
 
 
 def list_named_nodes(rule: Rule) -> list[str]:
     """Return all nodes that a rule names."""
-    return list(rule.nodes) if isinstance(rule, NodeAffinity | NodeAvoidance) else []
+    return list(rule.nodes) if isinstance(rule, NodeAffinity | NodeAvoidance | NodeCheck) else []
 
 
 def keep_nodes(rules: Rules, nodes: Collection[str]) -> dict[str, Rule]:
@@ -185,7 +214,7 @@ def keep_nodes(rules: Rules, nodes: Collection[str]) -> dict[str, Rule]:
         match rule:
             case NodeAffinity() if kept:
                 remaining[id_] = replace(rule, nodes={node: rule.nodes[node] for node in kept})
-            case NodeAvoidance() if kept:
+            case NodeAvoidance() | NodeCheck() if kept:
                 remaining[id_] = replace(rule, nodes=kept)
             case NodeAvoidance() | NodeAffinity(strict=False) | NodeAffinity(disable=True):
                 continue
@@ -196,6 +225,8 @@ def keep_nodes(rules: Rules, nodes: Collection[str]) -> dict[str, Rule]:
 
 def describe_rule(rule: Rule) -> str:
     """Describe a rule in one line, such as ``vm:1 prefers node1; vm:2 prefers node1``."""
+    if isinstance(rule, NodeCheck):
+        return f"checked on {', '.join(rule.nodes) or 'every node'}"
     sids = rule.resources[:-1] if isinstance(rule, ResourceAffinity) else rule.resources
     return "; ".join(f"{sid} {describe_effect(sid, rule)}" for sid in sids)
 
@@ -256,7 +287,7 @@ class CompiledRules(Struct, frozen=True):
     """By leader: the nodes that its companions avoid."""
     forbidden_nodes: dict[str, set[str]] = {}
     """The same, only by strict rules."""
-    checks: dict[str, Check] = {}
+    checks: dict[str, NodeCheck] = {}
     """The node checks, by name."""
     needed_checks: dict[str, list[str]] = {}
     """By leader: the names of the node checks that its companions need."""
@@ -264,7 +295,7 @@ class CompiledRules(Struct, frozen=True):
     """By leader: the leaders of the services that its companions are kept apart from if possible."""
     required_by: dict[str, dict[str, float]] = {}
     """See :func:`index_requirements`."""
-    strict_rules: dict[str, NodeAffinity | NodeAvoidance] = {}
+    strict_rules: dict[str, NodeAffinity | NodeAvoidance | NodeCheck] = {}
     """By id: the rules that forbid nodes. Only for messages; :meth:`allows` is faster."""
 
     def leader_of(self, sid: str) -> str:
@@ -418,6 +449,13 @@ class _RuleIndex:
         leader_of = self.leader_of
         orders = select_rules(self.rules, StartOrder)
         checks = select_rules(self.rules, NodeCheck)
+        limited = {id_: rule for id_, rule in checks.items() if rule.nodes}
+        bans = [rule for rule in self.avoidances.values() if rule.strict]
+        for rule in limited.values():
+            others = self.nodes.difference(rule.nodes)
+            if rule.resources and others:
+                bans.append(NodeAvoidance(rule.resources, sorted(others)))
+        strict = {id_: rule for id_, rule in (self.node_rules | self.avoidances).items() if rule.strict}
         apart = [
             (companion, other)
             for sid, other in _list_pairs(self.negative)
@@ -441,14 +479,12 @@ class _RuleIndex:
             ),
             infeasible=infeasible,
             unwanted_nodes=self._index_avoided(self.avoidances.values()),
-            forbidden_nodes=self._index_avoided(rule for rule in self.avoidances.values() if rule.strict),
-            checks={id_: rule.check for id_, rule in checks.items()},
+            forbidden_nodes=self._index_avoided(bans),
+            checks=checks,
             needed_checks=self.index_by_leader(checks),
             unwanted_neighbors=group_pairs((leader_of(sid), leader_of(other)) for sid, other in spread),
             required_by=index_requirements(orders.values()),
-            strict_rules={
-                id_: rule for id_, rule in sorted((self.node_rules | self.avoidances).items()) if rule.strict
-            },
+            strict_rules=dict(sorted((strict | limited).items())),
         )
 
 

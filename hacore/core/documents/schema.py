@@ -648,7 +648,7 @@ class CheckReport(Struct, frozen=True, omit_defaults=True):
 
     state: str
     """``passing`` if the last run has passed, ``failing`` after ``retries`` failures in a row, ``unknown`` if the
-    check cannot be run, otherwise ``pending``."""
+    check cannot be run, otherwise ``pending``. ``updating`` replaces the first and the last during a node update."""
     reason: str = ""
     id: int = 0
     """Identifies this failure among those of the node."""
@@ -658,9 +658,13 @@ class CheckReport(Struct, frozen=True, omit_defaults=True):
     """The nodes that had passed after this failure when the last run began."""
     held: list[str] = []
     """The services that were not found running, and whose start waits for the check."""
+    is_local: bool = False
+    """Whether the cause certainly lies in this node, so that no other node need confirm that."""
 
     def describe(self, name: str, node: str) -> str:
         """Describe a check that does not pass."""
+        if self.state == "updating":
+            return f"{node} is being updated, which may interrupt {name}"
         verb = {"failing": "fails", "unknown": "cannot be run"}.get(self.state, "has not passed")
         return f"the check {name} {verb} on {node}" + (f": {self.reason}" if self.reason else " yet")
 
@@ -831,9 +835,12 @@ HOLD_REPORT_LEVEL = 2
 """The schema level from which an LRM reports the states of holds."""
 CHECK_VERSION_LEVEL = 2
 """The schema level from which an LRM reports the version of the health checks that it runs."""
+EVERY_NODE_LEVEL = 2
+"""The schema level from which a node check can have a unit, certain nodes or no services, and yields to an update."""
 QUADLET_LEVEL = 2
 """The schema level from which a node finds the containers of a Quadlet without a declaration."""
 SCHEMA_LEVEL = max(
+    EVERY_NODE_LEVEL,
     QUADLET_LEVEL,
     HOLD_REPORT_LEVEL,
     CHECK_VERSION_LEVEL,
@@ -913,10 +920,12 @@ class Commands(Struct):
     queue: list[Command] = []
 
 
-class Update(Struct):
+class Update(Struct, omit_defaults=True):
     """The node that is being updated. The document's revision identifies the update."""
 
     node: str = ""
+    has_command: bool = False
+    """Whether more is updated than hacore, so that the services which need a node check leave the node first."""
 
 
 class StatusSummary(Struct):

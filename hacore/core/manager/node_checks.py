@@ -8,6 +8,9 @@ success may be the same fault, and a service leaves its node A for B only on evi
 3. A reads that, then fails again, and lists B in ``failed_after``. A must also have failed ``retries`` times in a row
    since B reports the check as passing.
 
+A unit that is not active is a fault of A alone, so its services leave without steps 2 and 3. They also leave while A
+is being updated, because the frozen services of A could not follow a daemon that the update stops.
+
 No clocks are compared, and a node that has died confirms nothing. The protocol allows placement to choose any node, and
 any start to be late, so no table has a row for node checks.
 
@@ -80,12 +83,14 @@ class CheckReports(Struct, frozen=True):
         return {
             name: report
             for name, report in self.of_service(sid, node).items()
-            if report.state == "failing" or (report.state == "unknown" and sid in report.held)
+            if report.state in {"failing", "updating"} or (report.state == "unknown" and sid in report.held)
         }
 
     def lacks_evidence(self, sid: str, node: str, targets: frozenset[str]) -> bool:
         """Whether a check fails on the service's node, and may be failing on one of the targets, too."""
         failed = self.find_failed(sid, node).values()
+        if any(report.is_local for report in failed):
+            return False
         return bool(failed) and not targets <= {other for report in failed for other in report.failed_after}
 
     def find_failures(self, nodes: frozenset[str]) -> frozenset[NodeFailure]:
@@ -110,7 +115,10 @@ def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> Check
             replicas.setdefault(sid, {}).update({name: read_current(snapshot, name) for name in names})
     defects = {node: text for node in node_names_of(snapshot) if (text := describe_defects(snapshot, node))}
     reports = {node: CHECKS_REPORT.read(snapshot, node) for node in node_names_of(snapshot)}
-    by_check = {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
+    by_check = {
+        name: {node: own[name] for node, own in reports.items() if name in own and rule.is_expected_on(node)}
+        for name, rule in rules.checks.items()
+    }
     return CheckReports(rules, by_check, replicas, defects)
 
 

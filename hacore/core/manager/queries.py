@@ -210,7 +210,7 @@ def find_conflicts(view: RoundState, describe: Describer) -> dict[str, str]:
         if holder in managed and names[use] in managed[holder].holds:
             return f"{holder} holds {names[use]} already, which could then be on two nodes; make both one group"
         if use in facts[holder].wanted_uses or holder in status.held_back:
-            advice = "if both need it, run it outside hacore on every node, with a node check"
+            advice = "if both need it, let systemd run it, and name it in every_node"
             return f"{holder} manages {names[use]} already; change or remove one of the two; {advice}"
         return f"{holder} manages {names[use]} until its next stop; run `hacore restart {holder}` first"
 

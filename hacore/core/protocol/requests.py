@@ -750,11 +750,17 @@ class Migrate(Request[bool]):
 
 
 class RunCheck(Request[None]):
-    """Run a node check once, in the background. If it ``is_awaited``, its result ends a :class:`Sleep`."""
+    """Run a node check once, in the background."""
 
     name: str
     is_awaited: bool
     check: JSON
+    reported_outcome: str = ""
+    """The outcome that would change nothing in the node's report."""
+
+    def ends_sleep(self, outcome: str) -> bool:
+        """Whether this outcome needs a round at once."""
+        return self.is_awaited or outcome != self.reported_outcome
 
 
 class CollectCheckResults(Request[Mapping[str, tuple[Any, str]]]):

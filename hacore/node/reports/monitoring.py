@@ -14,9 +14,10 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, convert
 
-from hacore.core.documents.checks import CheckResult, parse_check
+from hacore.core.documents.checks import CheckResult
+from hacore.core.documents.rules import CheckOfNode
 from hacore.core.evidence.health import Monitor
 from hacore.core.protocol.requests import CollectCheckResults, RunCheck
 from hacore.linux.clock import now_s
@@ -25,6 +26,11 @@ from hacore.linux.tasks import BackgroundTask, Task, TaskRunner, start_all
 from hacore.services.check_runner import run_check
 from hacore.services.execution import OperationThread, pause, raise_if_cancelled
 from hacore.services.execution.helper_process import Orphans
+from hacore.services.unit import unit_hold
+from hacore.services.unit.every_node import run_node_check
+
+HOLD_INTERVAL_S = 60.0
+"""How often the hold of a watched unit is created again if it is missing."""
 
 
 class ExitWatcher:
@@ -124,25 +130,34 @@ class _CheckRun(Struct, frozen=True):
 
 
 class CheckRunner:
-    """Runs the checks of one node. ``wake`` is set when a run has ended that is awaited."""
+    """Runs the checks of one node. ``wake`` is set when a run has ended whose result needs a round at once."""
 
     def __init__(self, node: str, wake: threading.Event) -> None:
         self._node = node
-        self._tasks = TaskRunner[_CheckRun](wake, lambda run: run.request.is_awaited)
+        self._tasks = TaskRunner[_CheckRun](wake, lambda run: run.request.ends_sleep(run.result.outcome))
         self._prepared: list[Task] = []
+        self._holds: dict[str, BackgroundTask] = {}
+        """By unit."""
 
     def prepare(self, request: RunCheck) -> None:
         """See :class:`RunCheck`. The run begins with :meth:`start_prepared`."""
 
         def run() -> _CheckRun:
-            return _CheckRun(
-                request, run_check(parse_check(request.check, request.name), {"HACORE_NODE_NAME": self._node})
-            )
+            check = convert(request.check, CheckOfNode)
+            result = run_node_check(check, {"HACORE_NODE_NAME": self._node})
+            if check.unit and result.outcome == "passed":
+                self._hold(check.unit)
+            return _CheckRun(request, result)
 
         def fail(problem: BaseException) -> _CheckRun:
             return _CheckRun(request, CheckResult("unknown", type(problem).__name__))
 
         self._prepared.append(self._tasks.prepare(Task, f"check {request.name}", run, fail))
+
+    def _hold(self, unit: str) -> None:
+        """Have a shutdown stop the unit after hacore, so that it serves until the services that need it have left."""
+        task = BackgroundTask(partial(unit_hold.hold, unit, [unit]), f"hold {unit}")
+        self._holds.setdefault(unit, task).start_if_due(HOLD_INTERVAL_S)
 
     def start_prepared(self) -> None:
         """Begin the runs of a round together, so that their number does not delay the next renewal."""

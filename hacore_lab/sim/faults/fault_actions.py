@@ -547,7 +547,7 @@ class FaultActions(RealState):
         if "gateway" not in (rules := self.sim.store.get(RULES)):
             self.sim.write(RULES, {**rules, "gateway": dump(rule)})
         names = self.rng.sample(sorted(self.nodes), self.rng.randint(1, len(self.nodes)))
-        fault = self.rng.choice(["failed", "failed", "hangs", "unknown"])
+        fault = self.rng.choice(["failed", "stopped", "hangs", "unknown"])
         duration_s = self.rng.uniform(1, 30)
         outcomes = {(name, "gateway"): fault for name in names}
         self.services.check_outcomes |= outcomes

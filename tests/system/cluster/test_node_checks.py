@@ -30,7 +30,10 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     cluster.wait_for_start(SID)
     (tmp_path / "node2.down").write_text("no route\n")
     command = f"! cat {tmp_path}/$HACORE_NODE_NAME.down 2> /dev/null # {SECRET}"
-    cluster.operator.add_rule("gateway", SID, check_command=command, check_interval=0.5)
+    file = tmp_path / "cluster.toml"
+    file.write_text(f"[every_node.gateway]\nhealth = {{ command = '{command}', interval = 0.5 }}")
+    cluster.operator.apply(file)
+    cluster.operator.run("set", SID, "--needs", "gateway")
     cluster.wait_for("the reports", lambda: read_states() == ["passing", "failing", "passing"])
     with expect_error(ErrorKind.REFUSED, "gateway", "node2", "no route"):
         cluster.operator.move(SID, "node2", timeout=60)
@@ -47,4 +50,4 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     history = "\n".join(entry.text for entry in operator.history())
     assert reason in history
     assert command in history, "it does not look like a secret, so only the traces hide it"
-    assert operator.export()["rules"]["gateway"]["check"]["command"] == command
+    assert operator.export()["every_node"]["gateway"]["health"]["command"] == command

@@ -96,6 +96,7 @@ DETAILS = """\
 members = ["ocf:ip", "proc:memory"]
 state = "unmanaged"
 never_on = ["node3"]
+needs = ["up"]
 ip = { agent = "lab:agent", parameters.wait_s = 3, start_timeout = 120, health.tcp = "a:1", health.interval = "5s" }
 "proc:memory" = { command = ["a", "b"], environment.TOKEN.file = "/token" }
 
@@ -108,9 +109,8 @@ services = ["proc:app"]
 after = ["group:shop"]
 timeout = "1min"
 
-[rules.up]
-services = ["proc:app"]
-check = { tcp = "a:1", start_period = "1h" }
+[every_node.up]
+health = { tcp = "a:1", start_period = "1h" }
 """
 MISTAKES = """\
 [services."proc:app"]
@@ -317,13 +317,13 @@ def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster) -> Non
     assert "***" in cluster.run_refused("cluster document resources --set", masked)
 
 
-CHECK_RULE = '[rules.up]\nservices = ["proc:web"]\n'
+NEEDED = 'needs = ["up"]\n[every_node.up]\n'
 
 
 @pytest.mark.parametrize("check", ['http = "http://localhost/?token=5ecret"', 'command = "PGPASSWORD=5ecret psql"'])
 def test_secrets_in_checks_are_masked(cluster: FakeCluster, check: str) -> None:
     group = '[services."group:g"]\nmembers = ["proc:db"]\ndb.command = "db"\n'
-    text = f"{WEB}health.{check}\n{group}db.health.{check}\n{CHECK_RULE}check.{check}\n"
+    text = f"{group}db.health.{check}\n{WEB}health.{check}\n{NEEDED}health.{check}\n"
     outputs = [cluster.run_ok("apply", cluster.write_file(text))]
     outputs += [cluster.run_ok(words) for words in ("export --json", "export proc:web", "export")]
     assert all("***" in output and "5ecret" not in output for output in outputs)
@@ -336,21 +336,20 @@ def test_secrets_in_checks_are_masked(cluster: FakeCluster, check: str) -> None:
     assert not cluster.apply(cluster.run_ok("export --secrets")).changed
 
 
-def test_new_rule_shows_no_secret_and_takes_no_mask(cluster: FakeCluster) -> None:
+def test_changes_show_no_secret_of_a_check(cluster: FakeCluster) -> None:
     cluster.apply(WEB, "--no-wait")
-    assert "5ecret" not in cluster.run_ok("cluster rule a proc:web --check-command 'probe --token 5ecret'")
+    file = cluster.write_file(f'{WEB}{NEEDED}health.command = "probe --token 5ecret"')
     for line in (
-        "cluster rule b proc:web --check-command 'probe --token 5ecret'",
+        f"apply {file} --no-wait",
         "add proc:new --command 'serve --token 5ecret' --set environment.KEY=5ecret --dry-run",
         "set proc:web --set environment.KEY=5ecret --dry-run",
-        "cluster rule b --remove",
+        "cluster rule up --remove",
     ):
         assert "5ecret" not in cluster.run_ok(line, "--json"), line
-    assert "*** stands for" in cluster.run_refused("cluster rule b proc:web --check-command '***'")
 
 
 def test_export_of_checks_without_secrets_can_be_applied(cluster: FakeCluster) -> None:
-    text = f'{WEB}health.http = "http://localhost/?full=1"\n{CHECK_RULE}check.command = "ping -c 1 192.0.2.1"\n'
+    text = f'{WEB}health.http = "http://localhost/?full=1"\n{NEEDED}health.command = "ping -c 1 192.0.2.1"\n'
     cluster.apply(text)
     assert not cluster.apply(cluster.run_ok("export")).changed
 

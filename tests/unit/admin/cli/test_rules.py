@@ -89,13 +89,6 @@ def test_rules_of_a_service_come_and_go_with_it(cluster: FakeCluster) -> None:
     assert cluster.value(RULES) == {}
 
 
-def test_options_of_a_node_check_are_stored(cluster: FakeCluster) -> None:
-    add_services(cluster, "web")
-    cluster.run_ok("cluster rule proxy proc:web --check-command 'curl http://host' --check-retries 2")
-    check = {"command": "curl http://host", "retries": 2}
-    assert cluster.value(RULES) == {"proxy": make_stored_rule("node-check", "proc:web", check=check)}
-
-
 @pytest.mark.parametrize(
     ("existing", "words", "added"),
     [
