@@ -226,7 +226,7 @@ whole cluster. `hacore why` and `start` give the obstacles as reasons. `hacore d
 An operation that adds or changes a service returns the warnings about that service.
 
 One fault may cause many warnings. The field `problems` and the metric `hacore_problem` have one entry per cause, with
-its [level](../howto/troubleshoot.md#problems-and-their-levels) and the code of the warning that is nearest to the cause.
+its [level](../howto/troubleshoot.md#problems-and-their-levels) and the code of the warning nearest to the cause.
 """
 MACHINE_INTRODUCTION = """\
 ## Problems of one machine

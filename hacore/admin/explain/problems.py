@@ -355,14 +355,14 @@ class _SourceTracer:
         if code in _FAILURE_CODES:
             return name_service_source(sid)
         if code in _REPLICA_CODES:
-            nodes = [replica.node for replica in self._view.replicas if replica.service == sid]
-            absent = [*filter(self._is_absent, nodes)]
-            return name_machine_source(absent[0]) if absent else f"replica/{sid}"
-        if code is WarningCode.BLOCKS_MAINTENANCE:
-            return name_machine_source(self._view.services[sid].node)
-        if condition.about in self._view.nodes:
-            return name_machine_source(condition.about)
-        return _name_own_source(condition)
+            return self._trace_replica(sid)
+        node = self._view.services[sid].node if code is WarningCode.BLOCKS_MAINTENANCE else condition.about
+        return name_machine_source(node) if node in self._view.nodes else _name_own_source(condition)
+
+    def _trace_replica(self, sid: str) -> str:
+        nodes = [replica.node for replica in self._view.replicas if replica.service == sid]
+        absent = [*filter(self._is_absent, nodes)]
+        return name_machine_source(absent[0]) if absent else f"replica/{sid}"
 
     def _trace_unreadable(self, condition: Condition) -> str:
         for part in self._view.invalid:

@@ -90,7 +90,7 @@ def test_node_of_a_pair_lists_only_itself_without_a_grace_period() -> None:
     ],
 )
 def test_last_of_two_nodes_lists_only_itself_if_a_device_can_fence_it(
-    members: str, state: str, owner: str, silent_s: float, device: str, listed: str
+    *, members: str, state: str, owner: str, silent_s: float, device: str, listed: str
 ) -> None:
     peers = Peers(members)
     peers.put(STATUS, Status(nodes=dict.fromkeys(members, state) | {"a": "online"}))
