@@ -113,6 +113,7 @@ class ServiceOptions(Waiting, Rules, total=False):
     never_on: str
     together: str
     apart: str
+    needs: str
     members: str
     holds: Sequence[str]
     set: Mapping[str, object]

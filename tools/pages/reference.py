@@ -186,7 +186,7 @@ def _states_page() -> Iterator[str]:
 
 def _events_page() -> Iterator[str]:
     yield "Daemons write events to the journal (stderr) and pass them to the `notify` command of"
-    yield f"[{CONFIG_NAME}](hacore-toml.md). `hacore cluster notify` sends those that are more severe than info."
+    yield f"[{CONFIG_NAME}](hacore-toml.md)."
     yield ""
     yield from markdown_table(
         ("event", "severity", "fields", "meaning"),

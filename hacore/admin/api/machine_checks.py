@@ -13,7 +13,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from hacore import __version__
-from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pid
@@ -25,7 +24,7 @@ from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.control_group import find_cgroup
 from hacore.linux.netlink import TcpConnection, abort_connection
 from hacore.linux.systemd_units import run_program
-from hacore.node.config.machine import CONFIG_NAME, Config, load_config, state_path
+from hacore.node.config.machine import CONFIG_NAME, URLS_FILE, Config, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.services.registry import SERVICE_TYPES
 from hacore.services.unit.every_node import is_started_at_boot

@@ -1,35 +1,36 @@
-"""Sends events by mail, chat, webhook or any other service that Apprise supports."""
+"""Sends messages by mail, chat, webhook or any other service that Apprise supports."""
 
 from __future__ import annotations
 
 import json
 import logging
-import socket
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from hacore.admin.explain.wording import describe_entry
+from hacore.core.documents.notices import Message
 from hacore.core.errors import NotFoundError, OperationFailedError
+from hacore.node.config.machine import URLS_FILE
 from hacore.node.history.cluster_history import ClusterHistory, Entry, shorten
-from hacore.node.history.event_types import INFO, severity
 
-URLS_FILE = "notify.urls"
+_TYPES = {"critical": "failure", "warning": "warning", "resolved": "success", "info": "info"}
+"""Apprise's name for each level. Chats and pagers take their colour and their urgency from it."""
 
 
-def select_events(events: Iterable[str], *, everything: bool = False) -> Iterator[str]:
-    """Yield a sentence for each event, given as JSON, that may need action or reports that none is needed now."""
+def describe_events(events: Iterable[str]) -> Iterator[str]:
+    """Yield a sentence for each event, given as JSON."""
     for event in map(json.loads, events):
-        if everything or severity(event["event"], event["about"]) < INFO:
-            about = {name: shorten(value) for name, value in event["about"].items()}
-            services, node = [about.pop("sid")] if "sid" in about else [], about.pop("node", event["node"])
-            yield describe_entry(ClusterHistory(), Entry(0.0, event["node"], event["event"], 0, services, node, about))
+        about = {name: shorten(value) for name, value in event["about"].items()}
+        services = [about.pop("sid")] if "sid" in about else []
+        node = about.pop("node", event["node"])
+        yield describe_entry(ClusterHistory(), Entry(0.0, event["node"], event["event"], 0, services, node, about))
 
 
-def send_notification(directory: Path, lines: Sequence[str]) -> None:
-    """Send one message to all recipients in the directory's URLS_FILE. Needs ``hacore[notify]``.
+def send_notification(directory: Path, message: Message) -> str:
+    """Send the message to all recipients in the directory's URLS_FILE. Needs ``hacore[notify]``.
 
-    Raises OSError if the file cannot be read, NotFoundError if it names no recipient, and OperationFailedError if any
-    recipient could not be notified.
+    Returns the errors of the recipients that could not be notified; "" if all were. Raises OSError if the file cannot
+    be read, NotFoundError if it names no recipient, and OperationFailedError if none could be notified.
     """
     import apprise
 
@@ -41,7 +42,10 @@ def send_notification(directory: Path, lines: Sequence[str]) -> None:
     recipients.add(config)
     if not len(recipients):
         raise NotFoundError(f"{urls} has no recipients; write one URL per line")
-    more = f" (and {len(lines) - 1} more)" if lines[1:] else ""
-    with apprise.LogCapture(level=logging.WARNING, fmt="%(message)s") as errors:  # type: ignore[no-untyped-call] # theirs
-        if not recipients.notify(title=f"hacore on {socket.gethostname()}: {lines[0]}{more}", body="\n".join(lines)):
-            raise OperationFailedError(f"some notifications failed: {errors.getvalue()}")
+    kind = apprise.NotifyType(_TYPES[message.level])
+    with apprise.LogCapture(level=logging.WARNING, fmt="%(message)s") as log:  # type: ignore[no-untyped-call] # theirs
+        results = [apprise.Apprise(target).notify(message.body, message.title, notify_type=kind) for target in recipients]
+        errors = " ".join(log.getvalue().split()) or "no reason is known"
+    if not any(results):
+        raise OperationFailedError(f"no recipient could be notified: {errors}")
+    return "" if all(results) else errors

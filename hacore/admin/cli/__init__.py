@@ -91,7 +91,7 @@ CLUSTER_SECTIONS: Sections = {
         "rule": ("configuration_commands:rule", "Add or remove a rule for placement or start order."),
         "timing": ("timing_commands:timing", "Show what services survive, and the failover time."),
         "metrics": ("status_commands:metrics", "Print or serve metrics for Prometheus."),
-        "notify": ("node_commands:notify", "Send notifications by mail, chat or webhook."),
+        "notify": ("node_commands:notify", "Test notifications by mail, chat or webhook."),
     },
     "Maintenance": {
         "pause": ("control_commands:pause", "Leave all services alone, for work on the network."),

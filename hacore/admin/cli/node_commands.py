@@ -23,7 +23,7 @@ from hacore.linux.own_process import list_passed_sockets
 @command
 def daemon(
     directory: Directory,
-    role: Literal["node", "relay", "takeover", "cleanup"],
+    role: Literal["node", "relay", "takeover", "notify", "cleanup"],
     name: str | None,
     *,
     check: bool = option("node: only check whether this version accepts the configuration."),
@@ -43,6 +43,7 @@ def daemon(
                 these need neither root nor credentials
       takeover  continues the store alone when the other machine of a pair is
                 verified to be off, and rejoins after its takeover
+      notify    sends notifications; the CRM runs it while DIR/notify.urls exists
       cleanup   disables the managed units on this machine, and removes their
                 start conditions, before hacore is removed or downgraded
 
@@ -55,6 +56,8 @@ def daemon(
         _run_node(directory, name, lock, check=check)
     elif role == "relay":
         _run_relay(directory)
+    elif role == "notify":
+        _run_notify(directory, name)
     elif role == "cleanup":
         _remove_start_conditions()
     else:
@@ -112,42 +115,63 @@ def _run_relay(directory: Path) -> None:
     run_relay(directory, socket.socket(fileno=passed[0]))
 
 
+def _run_notify(directory: Path, name: str | None) -> None:
+    from importlib import import_module
+    from select import select
+
+    from hacore.admin.api.problem_watch import watch_problems
+
+    def wait_for_end(timeout_s: float) -> bool:
+        return bool(select([sys.stdin], [], [], timeout_s)[0])
+
+    if not name:
+        raise click.UsageError("hacore starts this process by itself; to try it, run `hacore cluster notify --test`")
+    with needs_extra("notify"):  # already now, so that a node which could send nothing never becomes the sender
+        import_module("apprise")
+    watch_problems(directory, name, wait_for_end)
+
+
 @command
 def notify(
     directory: Directory,
     *,
-    everything: bool = option("Send every event.", "--all"),
-    test: bool = option("Send a test message instead of events."),
+    everything: bool = option("Send the events that the standard input has as JSON lines.", "--all"),
+    test: bool = option("Send a test message."),
 ) -> None:
-    """Send notifications about the cluster's events, by mail, chat or webhook.
+    """Test the notifications about problems, which go out by mail, chat or webhook.
 
     \b
-    Examples:
-      hacore cluster notify --test      send a test message
-      hacore cluster notify < events    send events given as JSON lines
+    Example:
+      hacore cluster notify --test
 
-    To have hacore send them, add this line to DIR/hacore.toml:
-
-    \b
-      notify = "hacore -C /etc/hacore cluster notify"
-
-    List recipients in DIR/notify.urls, one Apprise URL per line (https://appriseit.com). The file may contain
-    passwords: chmod 600.
+    To switch them on, list recipients in DIR/notify.urls on each node, one Apprise URL per line
+    (https://appriseit.com). The file may contain passwords: chmod 600.
 
     \b
       mailtos://ha:secret@example.org?smtp=mail.example.org&to=ops@example.org
       jsons://example.org/hook
 
-    By default, only events that may need action are sent, and a follow-up when they are resolved; --all sends every
-    event. Needs the extra `notify`.
+    hacore then reports when a problem of `hacore status` has begun, and when it has ended. To get each single event of
+    the daemons as well, use this command with --all for the setting `notify` in DIR/hacore.toml. Needs the extra
+    `notify`.
     """
-    from hacore.admin.api.notifications import URLS_FILE, select_events, send_notification
+    from hacore.admin.api.notifications import describe_events, send_notification
     from hacore.admin.cli.results import Change
+    from hacore.core.documents.notices import Message
+    from hacore.node.config.machine import URLS_FILE
 
-    lines = ["this is a test"] if test else list(select_events(sys.stdin, everything=everything))
+    # Without an option, this is the line in hacore.toml that release 0.3.0 has needed. It must send nothing twice.
+    if not (test or everything) and sys.stdin.isatty():
+        raise click.UsageError("to send a test message, add --test")
+    lines = ["this is a test"] if test else []
+    if everything and not test:
+        lines = list(describe_events(sys.stdin))
     if lines:
+        more = f" (and {len(lines) - 1} more)" if lines[1:] else ""
+        message = Message("info", f"hacore on {socket.gethostname()}: {lines[0]}{more}", "\n".join(lines))
         with needs_extra("notify"):
-            send_notification(directory, lines)
+            if failures := send_notification(directory, message):
+                raise click.ClickException(f"not all recipients were reached: {failures}")
     set_answer(Change(changed=bool(lines)))
     if test and not is_json():
         click.echo(f"sent to all recipients in {directory / URLS_FILE}")

@@ -19,7 +19,7 @@ TEMPLATE = """\
 
 node = {node}   # this machine's name in the cluster
 state = "/var/lib/hacore"   # sockets, locks and traces of its daemons, for root only
-{notify}   # mail and webhooks, or another command for events: docs/howto/deploy.md
+{notify}   # gets all events; for mail and webhooks, write notify.urls: docs/howto/deploy.md
 # accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/howto/deploy.md
 
 [store]                     # the same on all nodes
@@ -68,7 +68,7 @@ def format_config(
     """
     node = check_node(node or find_host_name())
     store = _store_settings(engine, endpoints or [f"https://{node}:2379"])
-    example = f'# notify = "hacore -C {directory.absolute()} cluster notify"'
+    example = '# notify = "/usr/local/bin/on-event"'
     text = TEMPLATE.format(
         notify=f"notify = {json.dumps(notify, ensure_ascii=False)}" if notify else example,
         node=json.dumps(node),

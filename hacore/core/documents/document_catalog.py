@@ -17,6 +17,7 @@ from msgspec import Struct
 from hacore.core.documents import node_reports
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.node_reports import Lifetime, NodeReport, ReplicaRecord, record_key
+from hacore.core.documents.notices import NOTICES, Notices
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.progress import LastRound, mark_key, progress_key
 from hacore.core.documents.rules import Rule
@@ -189,6 +190,7 @@ DOCUMENT_TYPES = (
         parts=("queue/*", "*"),
     ),
     DocumentType(DISMISSED, list[str], "`node dismiss`", "The past events that are no longer shown.", Repair.DELETE),
+    DocumentType(NOTICES, Notices, "`daemon notify`", "Which problems were reported, and by whom.", Repair.DELETE),
     DocumentType(UPDATE, Update, "`node update`", "The update that is in progress."),
     DocumentType(
         STATIC_STATS, StaticStats, "operators", "Sizes that replace the reported ones.", parts=_NODES_AND_SERVICES

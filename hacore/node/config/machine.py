@@ -2,7 +2,7 @@
 
     node = "alpha"              # this machine's name in the cluster
     state = "/var/lib/hacore"   # sockets, locks and traces of its daemons; without it: DIR/nodes/NODE
-    notify = "hacore -C /etc/hacore cluster notify"   # receives events as JSON lines: docs/howto/deploy.md
+    notify = "/usr/local/bin/on-event"   # receives events as JSON lines: docs/howto/deploy.md
     accepted_risks = ["plain-http"]           # what `hacore doctor` must not report as a failure
 
     [store]                     # where the cluster's documents are
@@ -60,6 +60,8 @@ from hacore.plugins import PluginError
 Risk: TypeAlias = Literal["plain-http", "no-authentication", "readable-files", "paused-vm"]
 
 CONFIG_NAME = "hacore.toml"
+URLS_FILE = "notify.urls"
+"""Next to hacore.toml: the recipients of notifications."""
 DEFAULT_ENGINE = "sqlite"
 """The store of a local cluster. It is a plug-in in ``hacore_lab.local``."""
 EMULATED_WATCHDOG = "hacore_lab.local.emulated_watchdog"
@@ -128,7 +130,7 @@ class Config(Struct, frozen=True, forbid_unknown_fields=True):
     state: str = ""
     """The directory for sockets, locks and traces of the daemons; empty: `nodes/NODE`."""
     notify: str = ""
-    """A shell command that gets events as JSON lines on its standard input, such as `hacore -C DIR cluster notify`."""
+    """A shell command that gets events as JSON lines on its standard input. Notifications need only notify.urls."""
     accepted_risks: tuple[Risk, ...] = ()
     """Risks that `hacore doctor` does not report: `plain-http`, `no-authentication`, `readable-files`, `paused-vm`."""
     store: StoreBackend = msgspec.field(default_factory=_create_default_store)

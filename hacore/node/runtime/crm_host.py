@@ -42,6 +42,7 @@ from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.generation_watch import GenerationWatch
 from hacore.node.runtime.lease_messages import LeaseServer, PeerDirectory
+from hacore.node.runtime.notify_process import NotifyProcess
 from hacore.node.runtime.shape_keeper import ShapeKeeper
 from hacore.node.runtime.timing_watch import TimingWatch
 from hacore.services.registry import describe_service
@@ -81,6 +82,7 @@ class CrmHost(DaemonHost[Crm]):
         self.safety_tasks = self.generations.safety_tasks
         self.timing_watch = TimingWatch(directory, crm.node, crm.timing, init_pid)
         self.shape = ShapeKeeper(directory)
+        self.notify_process = NotifyProcess(directory, crm.node)
         self.votes = VoteCounter(
             lambda: self.config.store.count_votes(directory, PeerDirectory.of(crm.snapshot).index_addresses())
         )
@@ -102,6 +104,7 @@ class CrmHost(DaemonHost[Crm]):
         self.shape.observe(snapshot)
 
     def follow_round(self) -> None:
+        self.notify_process.keep_running()
         master = Lock.from_document(self.daemon.lock).owner
         is_standby = master != self.daemon.node and master in self.daemon.watch.observations.online
         self.sleeper.gather_until_s = now_s() + GATHER_S if is_standby and not self.daemon.signals else 0.0

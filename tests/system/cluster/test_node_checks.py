@@ -33,7 +33,7 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     file = tmp_path / "cluster.toml"
     file.write_text(f"[every_node.gateway]\nhealth = {{ command = '{command}', interval = 0.5 }}")
     cluster.operator.apply(file)
-    cluster.operator.run("set", SID, "--needs", "gateway")
+    cluster.operator.set(SID, needs="gateway")
     cluster.wait_for("the reports", lambda: read_states() == ["passing", "failing", "passing"])
     with expect_error(ErrorKind.REFUSED, "gateway", "node2", "no route"):
         cluster.operator.move(SID, "node2", timeout=60)

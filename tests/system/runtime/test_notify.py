@@ -1,4 +1,4 @@
-"""Notifications: each event is one JSON line, and daemons never wait for the command."""
+"""Notifications about problems, and the command that gets each event as a JSON line. Daemons wait for neither."""
 
 import json
 from contextlib import closing
@@ -6,12 +6,15 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.documents.notices import NOTICES
 from hacore.core.protocol.requests import EmitEvent
-from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.config.machine import CONFIG_NAME, URLS_FILE
 from hacore.node.reports import log
 from hacore.node.reports.log import Notifier
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
+from tests.support.etcd.member import free_port
 from tests.support.waiting import ends_within, wait_until
+from tests.support.web_hook import collect_posts
 
 
 def wait_for_lines(path: Path, count: int) -> list[str]:
@@ -70,3 +73,25 @@ def test_cluster_reports_the_states_of_its_services(tmp_path: Path) -> None:
         cluster.settle()
         events = [json.loads(line) for line in wait_for_lines(tmp_path / "events", 8)]
         assert ("crm", "service_state") in {(event["daemon"], event["event"]) for event in events}
+
+
+@pytest.mark.slow
+def test_file_alone_reports_the_loss_of_the_sender_and_its_return(tmp_path: Path) -> None:
+    port = free_port()
+    with closing(ProcessCluster(tmp_path)) as cluster, collect_posts("127.0.0.1", port) as posts:
+        cluster.settle()
+        (cluster.directory / URLS_FILE).write_text(f"json://127.0.0.1:{port}/\n")
+        cluster.wait_for("all nodes", lambda: (cluster.read()[NOTICES].value or {}).get("nodes") == cluster.nodes)
+        sender = cluster.read()[NOTICES].value["sender"]
+        sid = next(sid for sid, (node, _) in cluster.running_services().items() if node == sender)
+        cluster.set_power(sender, "off")
+        cluster.wait_for_failover(sender)
+        cluster.wait_for("the warning", lambda: posts and json.loads(posts[-1])["type"] == "warning")
+        assert sid in json.loads(posts[-1])["title"]
+        cluster.set_power(sender, "on")
+        cluster.wait_for("the end", lambda: json.loads(posts[-1])["type"] == "success")
+        assert len(posts) <= 3
+
+        count = len(cluster.find_processes())
+        (cluster.directory / URLS_FILE).unlink()
+        cluster.wait_for("the end of the processes", lambda: len(cluster.find_processes()) <= count - 3)

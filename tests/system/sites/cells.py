@@ -22,6 +22,9 @@ PATIENT_LIMIT_S = 300.0
 """Times are not asserted, so a cell that is expected to pass may take long."""
 BRIEF_PATIENCE_S = 15.0
 """How long a repair waits for hacore once the verdict is clear."""
+FAILOVERS = frozenset({"power_loss", "cut_cable"})
+MAX_ANNOUNCEMENTS = 2
+"""The services are down, and they run again. The third message of a failover reports the end of its problem."""
 
 
 def run_cell(site: Site, event: Event, cell: str) -> Result:
@@ -37,7 +40,6 @@ def run_cell(site: Site, event: Event, cell: str) -> Result:
         event(site, watch, repairs)
         _judge_end(site, watch)
         outages = watch.measure_outages()
-        notifications = site.list_notifications()[earlier:]
     if watch.evidence:
         print(site.cluster.describe())
     _repair(site, watch, repairs)
@@ -49,9 +51,22 @@ def run_cell(site: Site, event: Event, cell: str) -> Result:
         watch.report(Failure.LOST_WRITES, f"{lost_writes} confirmed records are gone")
     for job in site.list_repeated_jobs():
         watch.report(Failure.RAN_TWICE, f"the job {job} ran twice for one due time")
-    if Failure.NEEDED_PERSON in watch.evidence and not notifications:
-        watch.report(Failure.NOT_NOTIFIED, "no notification arrived")
+    print(*site.list_notifications()[earlier:], sep="\n")
+    # The end of a problem is reported after a delay, and may arrive during the next cell.
+    notifications = [title for title in site.list_notifications()[earlier:] if not title.startswith("RESOLVED")]
+    _judge_notifications(site, watch, event_name, notifications)
     return Result(site_name, event_name, outages, lost_writes, watch.evidence, notifications, known)
+
+
+def _judge_notifications(site: Site, watch: Watch, event_name: str, titles: list[str]) -> None:
+    if Failure.NEEDED_PERSON in watch.evidence and not titles:
+        watch.report(Failure.NOT_NOTIFIED, "no notification arrived")
+    if event_name not in FAILOVERS:
+        return
+    if not any(sid in title for sid in site.services for title in titles):
+        watch.report(Failure.NOT_NOTIFIED, f"no title names a service: {titles}")
+    if len(titles) > MAX_ANNOUNCEMENTS:
+        watch.report(Failure.TOO_MANY_NOTIFICATIONS, "; ".join(titles))
 
 
 def gather_services(site: Site) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 
+from tests.support.web_hook import collect_posts
 from tests.system.sites.clients import Client, HttpClient
 from tests.system.sites.namespace_site import NamespaceSite
-from tests.system.sites.outside_server import collect_posts
 from tests.system.sites.site import Change, Part, hang_unit
 
 ADDRESS = "ip:web"

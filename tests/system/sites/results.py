@@ -19,7 +19,8 @@ class Failure(StrEnum):
     RAN_TWICE = "ran twice"
     NEEDED_PERSON = "needed a person"
     NOT_NOTIFIED = "not notified"
-    """A person was needed, and no notification was sent."""
+    """A person was needed, and no notification was sent; or no title of a failover has named a service."""
+    TOO_MANY_NOTIFICATIONS = "too many notifications"
     FALSE_STATUS = "false status"
     INTERRUPTED = "interrupted"
     """A planned step has restarted a service that could have stayed, or has left one down that could have moved."""
@@ -52,7 +53,7 @@ class Result(Struct, frozen=True):
     evidence: dict[Failure, str]
     """What was seen of each failure."""
     notifications: list[str]
-    """Their titles, until the watch ended."""
+    """The titles of those that announce a problem or a change of its level, until the site was repaired."""
     known: KnownFailure | None
 
     @property

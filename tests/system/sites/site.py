@@ -19,9 +19,9 @@ from tests.support.doc_commands import read_steps
 from tests.support.machine import Machine
 from tests.support.processes import run_in_background
 from tests.support.repository import ROOT
+from tests.support.web_hook import collect_posts
 from tests.system.deploy.machines import THREE, DeployedCluster
 from tests.system.sites.clients import Client
-from tests.system.sites.outside_server import collect_posts
 from tests.system.sites.power import Power
 
 EXAMPLES = ROOT / "docs/examples/sites"
@@ -31,11 +31,7 @@ ACTIVE = "alpha"
 HANG_COMMAND = "sleep 86398"
 
 HOOK_PORT = 8099
-ENABLE_NOTIFICATIONS = f"""
-(umask 077; echo json://10.0.0.254:{HOOK_PORT}/ > /etc/hacore/notify.urls)
-sed -i '1i notify = "hacore -C /etc/hacore cluster notify"' /etc/hacore/hacore.toml
-systemctl reload hacore
-"""
+ENABLE_NOTIFICATIONS = f"umask 077; echo json://10.0.0.254:{HOOK_PORT}/ > /etc/hacore/notify.urls"
 
 
 @dataclass(frozen=True)

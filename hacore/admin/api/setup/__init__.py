@@ -18,7 +18,6 @@ from msgspec import Struct
 from hacore.admin.api.doctor import run_checks
 from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.node_queries import ask_peers
-from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.store_access import Report, connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
@@ -47,7 +46,7 @@ from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
 from hacore.linux.systemd_units import run_program
-from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, has_authority, load_config
+from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, URLS_FILE, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import run_steps
 from hacore.node.watchdogs import watchdog_info

@@ -9,10 +9,9 @@ import click
 import pytest
 import uvicorn
 
-from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.cli.results import Change
 from hacore.core.documents.schema import UPDATE
-from hacore.node.config.machine import CONFIG_NAME, state_path
+from hacore.node.config.machine import CONFIG_NAME, URLS_FILE, state_path
 from hacore.services.proc import ProcessDriver
 from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_record

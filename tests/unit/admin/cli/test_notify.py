@@ -13,7 +13,7 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Message
 from click.testing import Result
 
-from hacore.admin.api.notifications import URLS_FILE
+from hacore.node.config.machine import URLS_FILE
 from tests.support.etcd.member import free_port
 from tests.unit.admin.cli.fake_cluster import run_hacore
 
@@ -65,21 +65,20 @@ def hook() -> Iterator[tuple[int, list[Any]]]:
 
 
 @pytest.mark.thorough
-def test_important_events_are_sent_by_mail_and_webhook(
+def test_events_are_sent_by_mail_and_webhook_only_on_request(
     tmp_path: Path, mails: tuple[int, list[Any]], hook: tuple[int, list[Any]]
 ) -> None:
     mail = f"mailto://127.0.0.1:{mails[0]}?from=ha@example.org&to=ops@example.org&mode=insecure"
     (tmp_path / URLS_FILE).write_text(f"# recipients\n{mail}\njson://127.0.0.1:{hook[0]}/hook\n")
-    result = run_notify(tmp_path)
+    assert (run_notify(tmp_path).exit_code, hook[1]) == (0, []), "the line of 0.3.0 must not repeat the problems"
+    result = run_notify(tmp_path, "--all")
     assert result.exit_code == 0, result.output
     ((message,), (posted,)) = mails[1], hook[1]
     subject = str(make_header(decode_header(message["Subject"])))
-    assert "beta is being fenced (and 1 more)" in subject
+    assert "(and 2 more)" in subject
     assert message["To"] == "ops@example.org"
     text = posted["message"]
     assert "proc:web moves from beta, which was lost, to alpha" in text
-    assert "is waiting for its node" not in text, "an intermediate state needs no action"
-    assert "is waiting for its node" in (run_notify(tmp_path, "--all"), hook[1][-1]["message"])[1]
 
 
 @pytest.mark.thorough
@@ -87,4 +86,4 @@ def test_failed_notification_is_an_error(tmp_path: Path, hook: tuple[int, list[A
     (tmp_path / URLS_FILE).write_text(f"json://127.0.0.1:{hook[0]}/no\n")
     result = run_notify(tmp_path, "--test")
     assert (result.exit_code, hook[1][0]["message"]) == (1, "this is a test")
-    assert "some notifications failed" in result.stderr
+    assert "no recipient could be notified" in result.stderr

@@ -1,0 +1,132 @@
+"""Several nodes share the notifications, with a real store and a real web hook. Their clock is virtual."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hacore.admin.api import problem_watch
+from hacore.admin.api.node_queries import PeerStatus
+from hacore.admin.api.problem_watch import ProblemWatch
+from hacore.admin.api.status_reader import StatusReader
+from hacore.admin.api.store_access import read_unchecked
+from hacore.core.documents.notices import NOTICES
+from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.requests import Unavailable
+from hacore.node.config.machine import URLS_FILE
+from hacore_lab.local.sqlite import SqliteStore
+from tests.support.condition_examples import Example
+from tests.support.etcd.member import free_port
+from tests.support.web_hook import collect_posts
+from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, pretend_local_cluster
+
+STEP_S = 5
+
+
+class Site:
+    """Three nodes with a healthy service. Only the nodes in ``running`` write heartbeats, and take steps."""
+
+    def __init__(self, cluster: FakeCluster, port: int, posts: list[bytes]) -> None:
+        self.cluster = cluster
+        self.port = port
+        self.posts = posts
+        self.now_s = 0.0
+        self.running = list(NODES)
+        self.watches = {node: ProblemWatch(cluster.directory, node, lambda: self.now_s) for node in NODES}
+        cluster.write(**Example().build_documents())
+        self.use_port(port)
+
+    def use_port(self, *ports: int) -> None:
+        (self.cluster.directory / URLS_FILE).write_text("".join(f"json://127.0.0.1:{port}/\n" for port in ports))
+
+    def run(self, duration_s: int) -> None:
+        for _ in range(0, duration_s, STEP_S):
+            self.now_s += STEP_S
+            self.cluster.store.transact({}, {heartbeat_key(node): {"n": self.now_s} for node in self.running})
+            for node in self.running:
+                self.watches[node].step()
+
+    def set_warning(self, *, is_present: bool) -> None:
+        self.cluster.put("softdog/node2", is_present or None)
+
+    def list_messages(self) -> list[tuple[str, str]]:
+        """Return the type and the sender of each message."""
+        posts = map(json.loads, self.posts)
+        return [(post["type"], post["message"].partition("by hacore on ")[2].split()[0]) for post in posts]
+
+
+@pytest.fixture
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+    pretend_local_cluster(monkeypatch)
+    monkeypatch.setattr(StatusReader, "_watch_master", lambda reader: (read_unchecked(reader.store), True))
+    port = free_port()
+    with collect_posts("127.0.0.1", port) as posts:
+        site = Site(FakeCluster(tmp_path), port, posts)
+        yield site
+    for watch in site.watches.values():
+        watch.close()
+    site.cluster.store.close()
+
+
+def test_one_node_reports_the_beginning_and_its_successor_the_end(site: Site) -> None:
+    site.set_warning(is_present=True)
+    site.run(60)
+    site.running.remove("node1")
+    site.run(60)
+    site.set_warning(is_present=False)
+    site.run(30)
+    assert site.list_messages() == [("warning", "node1"), ("success", "node2")]
+
+
+def test_message_outlasts_its_problem_its_sender_and_an_outage_of_the_recipient(site: Site) -> None:
+    site.use_port(free_port())
+    site.set_warning(is_present=True)
+    site.run(40)
+    site.set_warning(is_present=False)
+    site.run(20)
+    site.running.remove("node1")
+    site.use_port(site.port)
+    site.run(60)
+    assert site.list_messages() == [("warning", "node1"), ("success", "node1")]
+    assert "outbox" not in site.cluster.value(NOTICES)
+
+
+def test_sender_that_reaches_no_recipient_lets_another_node_try(site: Site) -> None:
+    site.use_port(free_port())
+    site.set_warning(is_present=True)
+    site.run(110)
+    assert site.cluster.value(NOTICES)["sender"] == "node2"
+
+
+def test_failing_recipient_causes_no_repetition_for_the_other(site: Site) -> None:
+    site.use_port(free_port(), site.port)
+    site.set_warning(is_present=True)
+    site.run(120)
+    assert site.list_messages() == [("warning", "node1")]
+
+
+def test_sender_whose_process_hangs_is_replaced(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    site.run(10)
+    monkeypatch.setattr(site.watches["node1"], "step", lambda: None)
+    site.set_warning(is_present=True)
+    site.run(int(problem_watch.SENDER_TIMEOUT_S) + 50)
+    assert site.list_messages() == [("warning", "node2")]
+
+
+@pytest.mark.parametrize(("answering", "reporters"), [(NODES, ["node1"]), ([], NODES)])
+def test_nodes_without_the_store_report_that_once_unless_they_are_cut_off_from_each_other(
+    site: Site, monkeypatch: pytest.MonkeyPatch, answering: list[str], reporters: list[str]
+) -> None:
+    site.run(10)
+    with monkeypatch.context() as outage:
+        for method in ("read", "transact"):
+            outage.setattr(SqliteStore, method, lambda *_: Unavailable("no leader"))
+        peers = {node: PeerStatus(1, ["10.0.0.1"] * (node in answering), []) for node in NODES}
+        outage.setattr("hacore.admin.api.status_reader.ask_peers", lambda *_: peers)
+        site.run(25)
+        assert site.posts == []
+        site.run(300)
+    site.run(60)
+    assert site.list_messages() == [*(("failure", node) for node in reporters), ("success", "node1")]
+    assert json.loads(site.posts[0])["title"] == "CRITICAL: the store does not answer this machine"

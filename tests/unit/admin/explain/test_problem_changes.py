@@ -1,0 +1,110 @@
+"""Which messages a sequence of states causes. A step of the sequence is an example, and the seconds that it lasts."""
+
+from collections.abc import Sequence
+
+import pytest
+from msgspec.structs import replace
+
+from hacore.admin.api.status_reader import build_status
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.problem_changes import ChangeTimer, compose_message, find_changes, record_changes
+from hacore.core.documents.notices import Message, Notice
+from hacore.core.protocol.requests import Votes
+from hacore.node.history.cluster_history import ClusterHistory, Entry
+from tests.support.condition_examples import EXAMPLES, NODE1_LOST, NOW_S, WEB, Example, in_state
+from tests.unit.admin.cli.fake_cluster import NODES, make_report
+from tests.unit.admin.explain.test_problems import DEAD, FAILED_JOB, LOST_DISK
+
+HOUR_S = 3600
+HEALTHY = Example()
+SILENT = Example(nodes=NODE1_LOST, view=DEAD)
+FENCING = in_state("fence", nodes={"node1": "fence"}, view=DEAD)
+NO_MASTER = Example(view={**DEAD, "has_master": False})
+STARTING = Example(record={"node": "node2", "running": False}, nodes=NODE1_LOST, view=DEAD)
+RECOVERED = Example(make_report("node2", "1"), record={"node": "node2"}, nodes=NODE1_LOST, view=DEAD)
+RECOVERY = Entry(NOW_S, "node3", "service_state", 5, [WEB], "node1", {"from": "recovery", "moved_to": "node2"})
+DOWN = "CRITICAL: node1 is being fenced; proc:web is possibly down"
+RUNS_AGAIN = "WARNING (was CRITICAL): proc:web is running on node2; node1 is offline"
+
+
+def list_messages(steps: Sequence[tuple[Example, int]]) -> list[Message]:
+    timer = ChangeTimer()
+    notices: dict[str, Notice] = {}
+    messages = []
+    elapsed_s = 0
+    for example, duration_s in steps:
+        view = example.build_view()
+        view = replace(view, votes=Votes(3, dict.fromkeys(filter(view.is_online, NODES), 1)))
+        problems = build_status(view).problems
+        history = ClusterHistory([RECOVERY] if example in (STARTING, RECOVERED) else [])
+        for _ in range(0, duration_s, 5):
+            elapsed_s += 5
+            view = replace(view, time_of_day_s=NOW_S + elapsed_s)
+            if due := timer.select_due(find_changes(view, problems, history, notices), elapsed_s):
+                messages.append(compose_message(due.values(), "node3", view.time_of_day_s))
+                notices = record_changes(notices, due, view.time_of_day_s)
+    return messages
+
+
+def list_titles(*steps: tuple[Example, int]) -> list[str]:
+    return [message.title for message in list_messages(steps)]
+
+
+def test_failover_makes_three_messages_that_name_the_service() -> None:
+    steps = [(SILENT, 5), (FENCING, 20), (STARTING, 60), (RECOVERED, 300), (HEALTHY, 60)]
+    messages = list_messages(steps)
+    assert [(message.level, message.title) for message in messages] == [
+        ("critical", DOWN),
+        ("warning", RUNS_AGAIN),
+        ("resolved", "RESOLVED (was WARNING): node1 is offline; proc:web is now running on node1"),
+    ]
+    assert "  Next: " in messages[0].body
+
+
+def test_service_does_not_count_as_back_while_it_starts() -> None:
+    assert list_titles((FENCING, 20), (STARTING, 300)) == [DOWN]
+
+
+def test_failover_that_was_over_before_its_first_message_still_names_the_service() -> None:
+    assert list_titles((NO_MASTER, 20), (RECOVERED, 300)) == ["WARNING: node1 is offline; proc:web is running on node2"]
+
+
+@pytest.mark.parametrize("example", [FENCING, NO_MASTER, LOST_DISK, Example(FAILED_JOB)])
+def test_lasting_problem_is_reported_once_and_a_brief_one_never(example: Example) -> None:
+    assert [message.level for message in list_messages([(example, 300), (HEALTHY, 60)])][1:] == ["resolved"]
+    assert list_titles((example, 5), (HEALTHY, 60)) == []
+
+
+def test_failed_job_is_a_warning_with_its_name() -> None:
+    (title,) = list_titles((Example(FAILED_JOB), 60))
+    assert title.startswith("WARNING: ")
+    assert WEB in title
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("pause_s", [5, 30, 100])
+@pytest.mark.parametrize("example", [LOST_DISK, EXAMPLES[WarningCode.NO_STANDBY]])
+def test_fault_that_flaps_for_an_hour_makes_at_most_three_messages(example: Example, pause_s: int) -> None:
+    flapping = [(example, 40), (HEALTHY, pause_s)] * (HOUR_S // (40 + pause_s))
+    during = list_messages(flapping)
+    assert len(during) <= 3
+    assert during[-1].level != "resolved"
+    assert [message.level for message in list_messages([*flapping, (HEALTHY, 400)])[len(during) :]] == ["resolved"]
+
+
+def test_problem_that_returns_much_later_is_a_new_one() -> None:
+    messages = list_messages([(LOST_DISK, 20), (HEALTHY, 200)] * 2)
+    assert [message.level for message in messages] == ["critical", "resolved"] * 2
+
+
+def test_nothing_ends_while_the_states_are_unknown() -> None:
+    titles = list_titles((Example(FAILED_JOB), 60), (Example(view={"has_master": False}), 300))
+    assert [title.partition(":")[0] for title in titles] == ["WARNING", "CRITICAL"]
+    assert "more)" not in titles[1]
+
+
+def test_problems_that_begin_together_share_a_message_under_the_worst() -> None:
+    both = replace(LOST_DISK, documents={**LOST_DISK.documents, "softdog/node2": True})
+    messages = list_messages([(Example({"softdog/node2": True}), 20), (both, 60)])
+    assert [(message.level, message.title.endswith("(and 1 more)")) for message in messages] == [("critical", True)]
+    assert "softdog" in messages[0].body
