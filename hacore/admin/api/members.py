@@ -22,6 +22,7 @@ from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration, machine_of
 from hacore.core.membership.etcd_member import find_host
+from hacore.core.membership.machine_requests import RemoveEtcdMember
 from hacore.core.membership.shape_changes import remove_voter
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.node.config.directory import read_node_names, read_settings, timing_of
@@ -126,11 +127,28 @@ class NodeEditor(StoreConnection):
         is_node = node in self.members()
         if is_node:
             self._report_changed_rules(write_configuration(self, drop, depends_on=(agent_lock_key(node),)))
+        was_learner = False
         if voters and has_authority(self.directory):
+            was_learner = self._remove_learner(node)
             self._remove_vote(node, was_node=is_node)
-        if not (is_node or node in voters):
+        if not (is_node or was_learner or node in voters):
             self.check_member(node)
         return Membership(self.members())
+
+    def _remove_learner(self, name: str) -> bool:
+        """Undo the unfinished join of the machine with this name or address. Returns whether there was one."""
+        from hacore.admin.machine.credentials import read_addresses
+
+        endpoints = load_backend(self.directory).endpoints
+        admin = open_admin(self.directory, endpoints)
+        for member in admin.list_members():
+            # etcd learns the name of a member only from its first start.
+            if member.is_learner and (
+                member.name == name or find_host(member.peer_url) in {name, *read_addresses(self.directory, name)}
+            ):
+                run_steps(self.directory, iter(RemoveEtcdMember(endpoints, member.id)))
+                return True
+        return False
 
     def _remove_vote(self, name: str, *, was_node: bool) -> None:
         """Remove the machine's etcd member unless it runs, and complete any earlier change of the shape."""

@@ -44,7 +44,9 @@ def send_notification(directory: Path, message: Message) -> str:
         raise NotFoundError(f"{urls} has no recipients; write one URL per line")
     kind = apprise.NotifyType(_TYPES[message.level])
     with apprise.LogCapture(level=logging.WARNING, fmt="%(message)s") as log:  # type: ignore[no-untyped-call] # theirs
-        results = [apprise.Apprise(target).notify(message.body, message.title, notify_type=kind) for target in recipients]
+        results = [
+            apprise.Apprise(target).notify(message.body, message.title, notify_type=kind) for target in recipients
+        ]
         errors = " ".join(log.getvalue().split()) or "no reason is known"
     if not any(results):
         raise OperationFailedError(f"no recipient could be notified: {errors}")

@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from hacore.admin.cli.options import EXISTING_FILE, FILE, Directory, Yes, needs_extra
-from hacore.admin.cli.output import confirm, format_paragraph, print_answer, print_paragraph, print_step
+from hacore.admin.cli.output import confirm, format_paragraph, print_answer, print_paragraph, print_step, print_warning
 from hacore.admin.cli.parameters import argument, command, option
 from hacore.admin.cli.results import Change
 from hacore.admin.cli.setup_commands import parse_node, print_setup, watch_setup
@@ -48,7 +48,8 @@ def recover(
     document peers/key was replaced while this machine was away, the others ignore this machine: keep them off.
 
     This machine may lack the newest changes. So its services are restarted, and replicated data waits for `hacore node
-    accept-loss`. Neither applies to a machine of a pair that has been running since its peer failed.
+    accept-loss`. Neither applies to a machine of a pair that has been running since its peer failed. If that peer
+    has failed while this machine was rejoining, the data from before the rejoin is used, after a warning about its age.
 
     If several machines have survived, the refusal names the one with the newest data.
 
@@ -59,8 +60,13 @@ def recover(
     if not yes:
         print_paragraph(f"If another machine is running, services will run twice. {RETURN_WARNING}")
         confirm("Are all others off?")
+
+    def confirm_old_copy(warning: str) -> None:
+        print_warning(warning)
+        confirm("Continue with that copy?", yes)
+
     has_changed = watch_setup(directory)
-    setup = recover_store(directory, print_step, address=address or "")
+    setup = recover_store(directory, print_step, address=address or "", confirm_old_copy=confirm_old_copy)
     print_setup(setup, has_changed(), "run `hacore node join LOGIN --replace` on a new one")
     print_paragraph(PAIR_RETURN_WARNING if setup.is_pair else RETURN_WARNING)
 

@@ -373,8 +373,9 @@ def create(
 
     With addresses, this sets up everything: certificates, etcd and its users, DIR/hacore.toml, and the watchdog's
     kernel module. Then it runs the doctor, and starts hacore. Each node with an address runs a member of etcd, so give
-    addresses to three or five nodes. Two nodes need --witness or --pair. The command can be repeated after an
-    interruption. It refuses a machine whose etcd is in use.
+    addresses to three or five nodes. For two nodes, --witness is recommended: a small third machine then votes in
+    etcd. With --pair, a failover depends on fence devices, and more faults need a person. The command can be repeated
+    after an interruption. It refuses a machine whose etcd is in use.
 
     Without addresses, it only writes the nodes and the timing to an existing store: the one in DIR/hacore.toml. If that
     file is missing, --endpoint or --engine writes it. Then run `hacore node join` on each node, including this one. An
@@ -404,8 +405,8 @@ def create(
             from hacore.admin.api.setup.create import create_first_node
         if len(nodes) == PAIR_SIZE and not (witness or pair_file):
             raise RefusedError(
-                "two machines alone survive no failure; add --witness if a third machine will join as a witness, or "
-                "--pair FILE if each can switch the other off: docs/howto/two-machines.md"
+                "two machines alone survive no failure; add --witness, which is recommended, if a small third "
+                "machine will join; or else --pair FILE if each can switch the other off: docs/howto/two-machines.md"
             )
         has_changed = watch_setup(directory)
         setup = create_first_node(directory, nodes, timing, print_step, pair_file=pair_file)

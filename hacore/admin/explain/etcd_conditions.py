@@ -16,6 +16,7 @@ from hacore.core.evidence.etcd_verdicts import (
     judge_etcd_member,
 )
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
+from hacore.core.membership.etcd_member import find_host
 
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
@@ -161,6 +162,21 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Conditions:
     for name in sorted(etcd_urls_of(view.snapshot)):
         if not view.list_voters_on(name):
             yield _describe_missing_vote(view, name, f"hacore node join root@{names[0]}")
+    yield from _check_learners(view, health)
+
+
+def _check_learners(view: ClusterView, health: EtcdHealth) -> Conditions:
+    """Yield a warning for each member that a join or an invitation has added, and that only etcd's list has."""
+    entered = {*map(find_host, etcd_urls_of(view.snapshot).values())}
+    for url, name in health.learners.items():
+        address = find_host(url)
+        if address not in entered:
+            yield WarningCode.NODE_WITHOUT_VOTE(
+                name or address,
+                f"the join of {name or address} has not finished, so it has no vote in etcd",
+                f"repeat its `hacore node invite` or `join`, or undo that with `hacore node remove {name or address}`",
+                cause="its etcd member has started" if name else "its etcd member has never started",
+            )
 
 
 def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition:

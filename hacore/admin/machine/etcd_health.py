@@ -153,7 +153,8 @@ def read_etcd_member_health(gateway: Gateway) -> EtcdHealth:
     with suppress(StoreError):
         listed = read_etcd_members(gateway)
     voters = sorted((voter.name or voter.peer_url, voter.client_url) for voter in listed if not voter.is_learner)
-    return _probe_all(gateway, voters)
+    learners = {member.peer_url: member.name for member in listed if member.is_learner}
+    return replace(_probe_all(gateway, voters), learners=learners)
 
 
 def probe_endpoints(gateway: Gateway, name_url: Callable[[str], str] = str) -> EtcdHealth:

@@ -277,6 +277,8 @@ class EtcdHealth(Struct, frozen=True):
     """By this machine's clock. Also true without a certificate."""
     has_space_alarm: bool = False
     """Whether etcd has reported the alarm NOSPACE."""
+    learners: Mapping[str, str] = {}
+    """By the peer URL of each member that has no vote yet: its name, or "" if it has never started."""
 
     def has_quorum_without(self, names: Collection[str]) -> bool:
         left = [voter for voter in self.members if not voter.problem and voter.name not in names]

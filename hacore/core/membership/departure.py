@@ -8,6 +8,7 @@ first *claims* the departure in the store, and the other one waits while that cl
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from hacore.core.daemons.takeover import CheckVote, Takeover
@@ -95,7 +96,13 @@ class _DepartureSteps(TakeoverSteps):
             return False
         members = yield from AskEtcdMembers(self._address)  # after the read, so that a peer that has left is not listed
         own = etcd_member.find_member(members, self._address)
-        if not own or any(member.is_learner for member in members):
+        learners = [member for member in members if member.is_learner]
+        if own and len(members) - len(learners) == PAIR_SIZE and can_leave(snapshot, self._node):
+            # A failed invitation leaves one. It cannot get a vote meanwhile, because this machine has not withdrawn.
+            for learner in learners:
+                with suppress(StoreError):
+                    yield from RemoveEtcdMember([own.client_url], learner.id)
+        if not own or learners:
             return False
         if len(members) != PAIR_SIZE or not can_leave(snapshot, self._node):
             return True

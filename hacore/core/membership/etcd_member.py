@@ -47,6 +47,8 @@ SETTINGS_FILE = f"{SETTINGS_DIRECTORY}/etcd"
 DATA_PARENT = "/var/lib/etcd"
 DATA_DIRECTORY = f"{DATA_PARENT}/hacore"
 OUTDATED_DIRECTORY = f"{DATA_DIRECTORY}.outdated"
+REJOIN_FILE = f"{DATA_DIRECTORY}.rejoining"
+"""Exists from before a rejoin puts the data into OUTDATED_DIRECTORY until the new member is current."""
 
 HEADING = "# The etcd member of a hacore cluster. hacore does not change this file once the member has started.\n"
 SETTINGS = """\
@@ -331,9 +333,11 @@ def put_data_aside(*, is_disposable: bool = False) -> RequestGenerator[str]:
     yield from stop_unit("etcd", STOP_TIMEOUT_S)
     yield from clear_decision()  # first, because a forced start without data could create an empty cluster
     yield from RemovePath(HOLD_FILE)
-    if is_disposable:
+    # In a repeated rejoin, the data is that of a learner, and must not replace the copy.
+    if is_disposable and not (yield from has_unfinished_rejoin()):
         aside = OUTDATED_DIRECTORY
         yield from RemovePath(aside)
+        yield from write_durably(REJOIN_FILE, "")
     else:
         for number in count(1):
             aside = f"{DATA_DIRECTORY}.old{number}"
@@ -342,6 +346,29 @@ def put_data_aside(*, is_disposable: bool = False) -> RequestGenerator[str]:
     yield from RenamePath(DATA_DIRECTORY, aside)
     yield from SyncDirectory(DATA_PARENT)
     return aside
+
+
+def has_unfinished_rejoin() -> RequestGenerator[bool]:
+    """Whether the last data of a voting member may be that in OUTDATED_DIRECTORY."""
+    if not (yield from HasPath(OUTDATED_DIRECTORY)):
+        return False
+    return (yield from HasPath(REJOIN_FILE)) or not (yield from has_etcd_data())
+
+
+def finish_rejoin() -> RequestGenerator[None]:
+    if (yield from HasPath(REJOIN_FILE)):
+        yield from RemovePath(REJOIN_FILE)
+        yield from SyncDirectory(DATA_PARENT)
+
+
+def restore_old_copy() -> RequestGenerator[None]:
+    """Undo an unfinished rejoin. The member is stopped afterwards."""
+    yield from stop_unit("etcd", STOP_TIMEOUT_S)
+    if (yield from HasPath(DATA_DIRECTORY)):
+        yield from put_data_aside()
+    yield from RenamePath(OUTDATED_DIRECTORY, DATA_DIRECTORY)
+    yield from SyncDirectory(DATA_PARENT)
+    yield from finish_rejoin()
 
 
 # ----------------------------------------------------------------------------- the actions of the takeover table

@@ -9,6 +9,7 @@ wrong since.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from hacore.core.daemons.takeover import Takeover, distrust_replicas
 from hacore.core.documents.generation import choose_generation
@@ -47,6 +48,8 @@ def recover_etcd_member(takeover: Takeover) -> RequestGenerator[None]:
     Raises RefusedError before anything is changed, if another machine answers or is on. Raises OperationFailedError.
     """
     address = yield from etcd_member.read_own_address()
+    if address and (yield from etcd_member.has_unfinished_rejoin()):
+        yield from _return_to_old_copy(address)
     if not (address and (yield from etcd_member.has_etcd_data())):
         raise RefusedError(f"this machine has no data of an etcd member that hacore has set up; {ELSEWHERE_ADVICE}")
     config = yield from LoadConfig()
@@ -78,6 +81,24 @@ def recover_etcd_member(takeover: Takeover) -> RequestGenerator[None]:
     steps = _RecoverySteps(config.node, takeover, members)
     if not (yield from poll(advance, FORCE_TIMEOUT_S)):
         raise OperationFailedError("etcd does not continue alone; see `journalctl -u etcd`, then try again")
+
+
+class ConfirmOldCopy(MachineRequest[None], frozen=True):
+    """Warn the operator that the data in OUTDATED_DIRECTORY will be used. Raises an error unless that is accepted."""
+
+
+def _return_to_old_copy(address: str) -> RequestGenerator[None]:
+    """Put the data from before the rejoin back, unless the new member has got its vote. Raises RefusedError."""
+    if (yield from HasPath(etcd_member.DECISION_FILE)):
+        return
+    if (yield from etcd_member.has_etcd_data()):
+        with suppress(RefusedError):
+            yield from _ask_own_member(address)
+            return
+    yield from _refuse_others([])
+    yield from _refuse_powered((yield from LoadConfig()).node)
+    yield from ConfirmOldCopy()
+    yield from etcd_member.restore_old_copy()
 
 
 def change_address(address: str) -> RequestGenerator[None]:

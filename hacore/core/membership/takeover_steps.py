@@ -265,6 +265,7 @@ class TakeoverSteps:
     def _note_current(self) -> RequestGenerator[None]:
         settings = PairSettings.of(leave_out_invalid(self._snapshot), self._node)
         if settings != self._takeover.seen.noted:
+            yield from etcd_member.finish_rejoin()
             yield from WriteFile(etcd_member.CURRENT_FILE, msgspec.json.encode(settings).decode(), 0o600)
         histories = yield from MonitorDevices(settings.peer, settings.devices, self._snapshot)
         yield from etcd_member.note_working()

@@ -526,6 +526,7 @@ class MachineSimulator(MachineControl):
             yield from recovery.recover_etcd_member(self._make_takeover())
 
         def run(host: MachineHandlers) -> Steps:
+            host.handlers[recovery.ConfirmOldCopy] = lambda _: self.log(name, "the operator accepts the old copy")
             yield from host.run_locked(recover_etcd_member())
             self._announce_address(machine)
             yield from shape_changes.enter_voter(name, address)

@@ -153,6 +153,34 @@ def test_machines_reboot_one_after_the_other_and_then_at_once(pair: Site) -> Non
         pair.switch_on()
 
 
+def test_failed_invitation_is_reported_and_can_be_removed(pair: Site) -> None:
+    alpha = pair.cluster.operate("alpha")
+    invite = "hacore node invite gamma 10.0.0.3 --witness --no-wait > /dev/null"
+    pair.cluster.run_ok("alpha", invite)
+    assert has_condition(alpha.list_warnings(), WarningCode.NODE_WITHOUT_VOTE, "10.0.0.3")
+    alpha.remove_node("gamma")
+    assert not alpha.warnings(WarningCode.NODE_WITHOUT_VOTE)
+
+    pair.cluster.run_ok("alpha", invite)
+    pair.in_firmware.add("beta")
+    pair.cluster.take_down("beta", "systemctl reboot")
+    alpha.set("proc:alpha", comment="beta has given up its vote")
+    pair.repair()
+
+
+def test_survivor_is_lost_during_the_rejoin(pair: Site) -> None:
+    cluster = pair.cluster
+    pair.in_firmware.add("beta")
+    cluster.take_down("beta", "systemctl reboot")
+    cluster.boot("beta")
+    cluster.run_ok("beta", "timeout 120 sh -c 'until [ -e /var/lib/etcd/hacore.rejoining ]; do sleep 0.02; done'")
+    pair.power_off("alpha")
+    output = cluster.run_ok("beta", "hacore cluster recover --yes 2>&1")
+    assert quote("only has an old copy of the store") in " ".join(output.split())
+    cluster.wait_for("the services", lambda: {pair.list_starts(name)[-1] for name in PEERS} == {"beta"})
+    pair.repair()
+
+
 def test_orderly_poweroff(pair: Site) -> None:
     with pair.expect_failover("beta"):
         pair.cluster.take_down("beta", "systemctl poweroff")

@@ -13,17 +13,19 @@ from hacore.admin.api.setup import (
     summarise,
 )
 from hacore.admin.api.store_access import Report, is_keyless_witness, report_nothing
+from hacore.admin.explain.codes import format_age
 from hacore.admin.machine.credentials import create_credentials, install_archive, read_addresses
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.schema import commands_of, status_of
 from hacore.core.errors import OperationFailedError, RefusedError
-from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
+from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY, format_url, read_own_address, read_setting
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from
-from hacore.core.membership.recovery import change_address, recover_etcd_member
+from hacore.core.membership.recovery import ELSEWHERE_ADVICE, ConfirmOldCopy, change_address, recover_etcd_member
 from hacore.core.membership.shape_changes import enter_voter
 from hacore.core.membership.unit_control import control_unit
 from hacore.core.protocol.requests import Snapshot
+from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import load_config
 from hacore.node.runtime.member_host import load_backend, lock_etcd_member, open_admin, run_steps
@@ -31,13 +33,18 @@ from hacore.node.runtime.shape_keeper import follow_shape, settle_shape
 from hacore.node.runtime.takeover_host import PeerDevices
 
 
-def recover_store(directory: Path, report: Report = report_nothing, *, address: str = "") -> Setup:
+def recover_store(
+    directory: Path, report: Report = report_nothing, *, address: str = "", confirm_old_copy: Report | None = None
+) -> Setup:
     """Make this machine's etcd member the only one, and have the services of all other nodes recovered. Needs root.
 
     The call confirms that all other machines are off; otherwise services run twice. Raises RefusedError before anything
     is stopped, if one of them answers or is on. After an OperationFailedError or an interruption, it can be called
     again. ``address`` is the one that this machine's member has from now on; even a refused call adds it to the
     member's certificate.
+
+    After an unfinished rejoin, only the data from before is left. ``confirm_old_copy`` then gets a warning, and raises
+    an error unless that data may be used. Without it, the call is refused with that warning.
     """
     prepare_system(directory)
     if is_keyless_witness(directory):
@@ -61,13 +68,28 @@ def recover_store(directory: Path, report: Report = report_nothing, *, address: 
             archive = create_credentials(directory, addresses, with_authority=True).read_archive(name)
             install_archive(directory, archive, with_etcd=True)
             run_steps(directory, change_address(address))
-        run_steps(directory, recover_etcd_member(Takeover()), report, PeerDevices().handlers)
+        handlers = PeerDevices().handlers | {ConfirmOldCopy: lambda _: _ask_for_old_copy(confirm_old_copy)}
+        run_steps(directory, recover_etcd_member(Takeover()), report, handlers)
     _announce_address(directory, name, address)
     settle_shape(directory, report)
     if load_config(directory).node:
         start_daemons(directory, report)
         _wait_for_master(directory, report)
     return finish_patiently(lambda: summarise(directory, [name]))
+
+
+def _ask_for_old_copy(confirm: Report | None) -> None:
+    written_s = max((path.stat().st_mtime for path in Path(OUTDATED_DIRECTORY).glob("member/wal/*.wal")), default=0)
+    if not written_s:
+        raise RefusedError(f"this machine's etcd member has no usable data; {ELSEWHERE_ADVICE}")
+    warning = (
+        "this machine has not finished its rejoin, so it only has an old copy of the store, which was last written "
+        f"{format_age(time_of_day_s() - written_s)} ago; later changes are lost, and replicated data may be outdated "
+        "here, so it waits for `hacore node accept-loss`; if you can, bring the other machine back instead"
+    )
+    if confirm is None:
+        raise RefusedError(warning)
+    confirm(warning)
 
 
 def _announce_address(directory: Path, name: str, address: str) -> None:
