@@ -93,9 +93,15 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
         )
     for check_name, check in node.checks.items():
         if check.problem and check.state in {"failing", "unknown"}:
-            yield WarningCode.NODE_CHECK_FAILING(
-                name, check.problem, "fix what the check tests; `hacore export` shows it", about=check_name
-            )
+            remedy = _advise_on_check(view, name, check_name)
+            yield WarningCode.NODE_CHECK_FAILING(name, check.problem, remedy, about=check_name)
+
+
+def _advise_on_check(view: ClusterView, node: str, name: str) -> str:
+    unit = view.rules.checks[name].check.unit
+    if unit and view.state.placement.checks.by_check[name][node].is_local:
+        return f"hacore does not start {unit}; on each such node, fix the cause, and run `systemctl start {unit}`"
+    return "fix what the check tests; `hacore export` shows it"
 
 
 def _describe_power_cut(view: ClusterView, name: str) -> Condition | None:

@@ -10,7 +10,7 @@ from hacore.admin.api.cluster import Planner
 from hacore.admin.api.configuration import Draft
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, Rule
-from hacore.core.documents.schema import machine_key
+from hacore.core.documents.schema import UPDATE, Update, dump, machine_key
 from hacore.core.protocol.requests import Start, Stop
 from hacore_lab.sim.part_faults import ANY
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, prefer, together
@@ -279,3 +279,41 @@ def test_start_that_waits_after_a_failed_search_is_a_warning() -> None:
     cluster.inject(ANY, APP, "monitor", "fails")
     cluster.request(APP, "started")
     cluster.wait_until(60, lambda: cluster.list_warnings("no_suitable_node"))
+
+
+def watch_unit(cluster: CheckedCluster, *nodes: str) -> None:
+    """Replace the check by that of a unit, which only these nodes have, or all."""
+    cluster.set_rules(gateway=NodeCheck([APP], CheckOfNode(unit="haproxy.service", interval_s=2), [*nodes]), home=HOME)
+    cluster.run(8)
+
+
+def test_service_follows_a_unit_only_to_the_nodes_that_have_it() -> None:
+    cluster = CheckedCluster()
+    watch_unit(cluster, "n1", "n2")
+    cluster.fail("n1", fault="stopped")
+    cluster.wait_for_app("n2")
+    assert cluster.actions == ["stop n1", "start n2"]
+    entry = cluster.read_status().every_node["gateway"]
+    assert (entry.works_on, entry.fails_on, entry.unknown_on) == (["n2"], ["n1"], [])
+    assert "systemctl start haproxy.service" in cluster.list_warnings("node_check_failing")[0]
+
+
+def test_nothing_is_stopped_if_a_unit_is_stopped_everywhere() -> None:
+    cluster = CheckedCluster()
+    watch_unit(cluster)
+    cluster.fail(*NODES, fault="stopped")
+    cluster.assert_left_alone(30)
+    assert cluster.read_status().summary.headline == f"{APP} cannot work, because gateway fails on every node."
+    cluster.repair("n2")
+    cluster.wait_for_app("n2")
+
+
+@pytest.mark.parametrize("has_command", [True, False])
+def test_service_leaves_only_before_an_update_that_may_stop_the_unit(has_command: bool) -> None:
+    cluster = CheckedCluster()
+    watch_unit(cluster)
+    cluster.sim.write(UPDATE, dump(Update("n1", has_command)))
+    if has_command:
+        cluster.wait_for_app("n3")
+    else:
+        cluster.assert_left_alone(30)

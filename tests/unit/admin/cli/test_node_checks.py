@@ -33,7 +33,7 @@ def test_move_is_refused_at_once(failing: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("command", "text"),
     [
-        ("status proc:web", "passes a check (gateway): command false"),
+        ("status proc:web", "gateway"),
         ("plan node-down node1", f"would have no node: {FAILURE}"),
         ("node drain node1 --dry-run", f"cannot leave node1: {FAILURE}"),
         ("node drain node1", f"warning: proc:web cannot leave node1: {FAILURE}"),

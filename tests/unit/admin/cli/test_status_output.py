@@ -127,6 +127,16 @@ SICK = Example(
     documents={"lrm/node2": {"mode": "active", **report_problem(REFUSED)}},
 )
 EXITED = Example(lrm={"health": {"1": {WHOLE: {"state": "unobserved", "reason": "a main process has exited"}}}})
+
+
+def stop_haproxy(*nodes: str) -> Example:
+    """The service needs a unit that is stopped on these nodes."""
+    entry = make_stored_rule("node-check", WEB, check={"unit": "haproxy.service"})
+    stopped = {"state": "failing", "reason": "haproxy.service is stopped", "is_local": True}
+    reports = {f"checks/{node}": {"haproxy": stopped if node in nodes else {"state": "passing"}} for node in NODES}
+    return Example({RULES: {"haproxy": entry}, **reports})
+
+
 DETAILS = ("status", f"status {WEB}", "status --check")
 SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "all is well": (with_others(GROUP, DB), *DETAILS, "status --verbose", f"status {WEB} --check", "status proc:wbe"),
@@ -164,6 +174,8 @@ SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "a disk is nearly full": (EXAMPLES[WarningCode.DISK_NEARLY_FULL], "status", "status --check"),
     "the second network is lost": (EXAMPLES[WarningCode.NETWORK_LOST], "status"),
     "a needed check fails on all nodes": (EXAMPLES[WarningCode.NEED_UNMET], "status", "status --check"),
+    "a daemon is stopped on one node": (stop_haproxy("node2"), "status"),
+    "a daemon is stopped on all nodes": (stop_haproxy(*NODES), "status"),
     "a rule allows only one node": (Example(ONLY_ON_NODE1), "status"),
     "a node is drained": (drain("node2"), "status"),
     "a node is being drained": (Example(status={"maintenance": ["node1"]}), "status"),

@@ -496,3 +496,18 @@ def test_each_node_of_the_host_map_gets_its_plug(option: dict[str, str]) -> None
 def test_doubtful_device_is_refused(device: str) -> None:
     result = import_cib(device)
     assert (list_refused(result), result.fence_devices) == ({"primitive F"}, {})
+
+
+def test_cloned_unit_becomes_an_entry_of_every_node() -> None:
+    tables = import_cib(A + clone("Y", PROXY), colocation("A", "Y")).to_tables()
+    assert tables["every_node"] == {"proxy": {"unit": "haproxy.service"}}
+    assert tables["services"]["ocf:A"]["needs"] == ["proxy"]
+
+
+@pytest.mark.parametrize(("fstype", "units"), [("nfs4", ["srv-my\\x2ddata.mount"]), ("ext4", [])])
+def test_cloned_mount_gets_a_unit_only_if_many_nodes_may_mount_it(fstype: str, units: list[str]) -> None:
+    mount = primitive("data", "ocf:heartbeat:Filesystem", device="nas:/data", directory="/srv/my-data/", fstype=fstype)
+    result = import_cib(clone("X", mount))
+    assert list(result.unit_files) == units
+    assert [entry["unit"] for entry in result.to_tables().get("every_node", {}).values()] == units
+    assert all("Options=nofail,_netdev" in lines for lines in result.unit_files.values())
