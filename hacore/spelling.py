@@ -54,7 +54,8 @@ def suggest_type(word: str) -> str:
     if standard in UNIT_CLASSES and name:
         return f"write unit:{name.removesuffix('.service')}"
     if standard == "stonith":
-        return f"a fence device is no service; run `hacore node device NODE {name or 'AGENT'}`"
+        agent = name or "AGENT"
+        return f"a fence device is no service; run `hacore node device NODE {agent}`"
     if standard == "nagios":
         return "give a service that plug-in as its --health-command"
     # crm_mon used to write ocf::heartbeat:IPaddr2.

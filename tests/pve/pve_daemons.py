@@ -31,11 +31,11 @@ from hacore.core.documents.schema import (
     node_names_of,
     status_summary_of,
 )
-from hacore.core.manager import disarm_steps, nodes, services
+from hacore.core.manager import disarm_steps, nodes, power_steps, services
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget
 from hacore.core.manager.placement.filters import Placement, Strategy
 from hacore.core.manager.placement.selection import most_frequent
-from hacore.core.manager.round import NO_DECISION, Decision, run_round
+from hacore.core.manager.round import MASTER_TABLES, NO_DECISION, Decision, run_round
 from hacore.core.manager.round_state import Event, PendingCommand, RoundState
 from hacore.core.manager.services import ServiceStep
 from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
@@ -261,6 +261,7 @@ _COMPILED_TABLES: dict[str, CompiledTable[Any]] = {
     "service": CompiledTable(PVE_TABLES["service"], _SERVICE_FACTS, _SERVICE_ACTIONS),
     "node": CompiledTable(PVE_TABLES["node"], _NODE_FACTS, nodes.ACTIONS),
     "disarm": CompiledTable(PVE_TABLES["disarm"], _DISARM_FACTS, _DISARM_ACTIONS),
+    "power": CompiledTable(MASTER_TABLES["power"], power_steps.FACTS, power_steps.ACTIONS),  # Proxmox VE has none
 }
 
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from hacore.admin.api.arguments import get_configured, require_node
 from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command, read_view
 from hacore.admin.api.drill import DrillController
+from hacore.admin.api.etcd_view import view_with_etcd_members
 from hacore.admin.api.file_edits import FileEditor
 from hacore.admin.api.members import NodeEditor
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, DeviceStatus, query_devices
@@ -21,7 +22,7 @@ from hacore.admin.api.redundancy import NO_QUORUM
 from hacore.admin.api.repairs import Repairer
 from hacore.admin.api.service_edits import ServiceEditor
 from hacore.admin.api.setting_edits import SettingsEditor
-from hacore.admin.api.status_reader import ClusterStatus, StatusReader, view_with_etcd_members
+from hacore.admin.api.status_reader import ClusterStatus, StatusReader
 from hacore.admin.api.store_access import Report, describe_service, open_as_operator, read, report_nothing
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum

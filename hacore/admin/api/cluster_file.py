@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.admin.api.arguments import check_node_names, suggest_name
+from hacore.admin.api.arguments import check_new_sid, check_node_names, suggest_name
 from hacore.admin.api.cluster_settings import parse_setting
 from hacore.admin.api.file_keys import DEVICE_KEYS, EVERY_NODE_KEYS, FILE_KEYS, RULE_KEYS, read_service, read_table
 from hacore.admin.api.file_text import FileText, Mistakes
@@ -34,7 +34,7 @@ from hacore.admin.api.file_words import (
 from hacore.admin.api.service_configs import validate
 from hacore.core.documents.redaction import MASK, find_masks
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, Rule
-from hacore.core.documents.schema import FenceDevice, Resource, check_sid, parse_memory
+from hacore.core.documents.schema import FenceDevice, Resource, parse_memory
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import encode_value
@@ -149,7 +149,8 @@ def _read_setting(file: ClusterFile, name: str, value: JSON, mistakes: Mistakes)
 
 
 def _read_service(file: ClusterFile, sid: str, table: JSON, mistakes: Mistakes) -> None:
-    place = ("services", check_sid(sid))
+    check_new_sid(sid)
+    place = ("services", sid)
     valid = read_service(sid, table, mistakes)
     wrong = mistakes.list_wrong_keys(*place)
     valid = {key: value for key, value in valid.items() if key not in wrong}

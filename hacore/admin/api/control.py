@@ -214,7 +214,7 @@ class Controller(StoreConnection):
         is_needed = changes_drain(before.snapshot, node, is_drained=True)
         operation = self._queue_moves(before, drain, partial(goals.drain_node, node), outcome, is_needed=is_needed)
         # The rest only adds warnings, so the drain need not wait for it, or for its imports.
-        from hacore.admin.api.status_reader import find_quorum_warnings
+        from hacore.admin.api.etcd_view import find_quorum_warnings
 
         quorum = find_quorum_warnings(self.store, before.snapshot, node)
         expected = plan_command(before.snapshot, drain)

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from hacore.admin.api import change_checks, machine_checks, store_checks
 from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.node_queries import ask_peers, query_devices
-from hacore.admin.api.status_reader import StatusReader, diagnose_outage
+from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import connect_store, is_keyless_witness
+from hacore.admin.api.store_outage import diagnose_outage
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode, join_texts
 from hacore.admin.explain.conditions import find_conditions

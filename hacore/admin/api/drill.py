@@ -15,8 +15,8 @@ from hacore.admin.api import control, goals
 from hacore.admin.api.arguments import get_managed
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import Controller, read_view
+from hacore.admin.api.etcd_view import find_quorum_warnings
 from hacore.admin.api.goals import Obstacles
-from hacore.admin.api.status_reader import find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
 from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.cluster_view import ClusterView

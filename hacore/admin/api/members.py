@@ -18,10 +18,9 @@ from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.generation import generation_of, is_missing
 from hacore.core.documents.rules import describe_rule, keep_nodes
 from hacore.core.documents.schema import Settings, node_names_of
-from hacore.core.documents.shape import etcd_urls_of
+from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration, machine_of
-from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.machine_requests import RemoveEtcdMember
 from hacore.core.membership.shape_changes import remove_voter
 from hacore.core.protocol.locks import agent_lock_key

@@ -10,9 +10,10 @@ from msgspec import Struct
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from hacore.admin.api.node_queries import ask_peers, find_failing_devices
-from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, build_status, diagnose_outage
+from hacore.admin.api.node_queries import ask_peers
+from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, build_status
 from hacore.admin.api.store_access import Report
+from hacore.admin.api.store_outage import diagnose_outage, find_failing_devices
 from hacore.admin.explain.codes import Condition
 from hacore.admin.explain.problems import ClusterProblem
 from hacore.admin.explain.state_metrics import Samples, list_state_samples

@@ -13,8 +13,6 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.admin.api.store_access import read
-from hacore.admin.explain.codes import Condition
-from hacore.admin.explain.node_conditions import describe_failing_device
 from hacore.core.documents.schema import FenceDevice, Settings, dump, settings_of
 from hacore.core.errors import HacoreError, NotFoundError
 from hacore.core.protocol.locks import heartbeat_key
@@ -25,7 +23,6 @@ from hacore.linux.tasks import map_in_parallel
 from hacore.linux.unix_socket import Message, SocketClient, connect
 from hacore.node.config.directory import timing_of
 from hacore.node.config.machine import Config, ConfigError, load_config, state_path
-from hacore.node.reports.device_problems import read_problems
 from hacore.node.runtime.lease_messages import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory, ping_peers
 from hacore.node.stores import Store
 
@@ -36,16 +33,6 @@ class PeerStatus(Struct, frozen=True):
     port: int
     addresses: list[str]
     extended_by: list[str]
-
-
-def find_failing_devices(directory: Path) -> list[Condition]:
-    """Return the fence devices that have failed the last query of this machine's daemons. This needs no store."""
-    config = load_config(directory)
-    problems = read_problems(state_path(directory, config.node)) if config.node else {}
-    return [
-        describe_failing_device(name.partition("@")[0], config.node, error, is_pair=config.is_pair)
-        for name, error in problems.items()
-    ]
 
 
 def ask_peers(directory: Path, snapshot: Snapshot | None = None) -> dict[str, PeerStatus]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from hacore.admin.explain.wording import describe_entry
-from hacore.core.documents.notices import Message
+from hacore.core.documents.notices import Notification
 from hacore.core.errors import NotFoundError, OperationFailedError
 from hacore.node.config.machine import URLS_FILE
 from hacore.node.history.cluster_history import ClusterHistory, Entry, shorten
@@ -26,7 +26,7 @@ def describe_events(events: Iterable[str]) -> Iterator[str]:
         yield describe_entry(ClusterHistory(), Entry(0.0, event["node"], event["event"], 0, services, node, about))
 
 
-def send_notification(directory: Path, message: Message) -> str:
+def send_notification(directory: Path, message: Notification) -> str:
     """Send the message to all recipients in the directory's URLS_FILE. Needs ``hacore[notify]``.
 
     Returns the errors of the recipients that could not be notified; "" if all were. Raises OSError if the file cannot

@@ -19,8 +19,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hacore.admin.api.notifications import send_notification
-from hacore.admin.api.status_reader import StatusReader, build_status, diagnose_outage
+from hacore.admin.api.status_reader import StatusReader, build_status
 from hacore.admin.api.store_access import open_as_operator
+from hacore.admin.api.store_outage import diagnose_outage
 from hacore.admin.explain.problem_changes import (
     LONG_DELAY_S,
     ChangeTimer,
@@ -30,7 +31,7 @@ from hacore.admin.explain.problem_changes import (
     record_changes,
 )
 from hacore.admin.explain.problems import CLUSTER_SOURCE
-from hacore.core.documents.notices import NOTICES, Message, Notice, Notices
+from hacore.core.documents.notices import NOTICES, Notice, Notices, Notification
 from hacore.core.documents.schema import SETTINGS, dump, read_if_valid, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import HacoreError, StoreError, StoreUnavailableError
@@ -163,7 +164,7 @@ class ProblemWatch:
             self._failing_since_s = inf
             self._write(store, replace(self._notices, outbox=rest))
 
-    def _try_sending(self, message: Message) -> bool:
+    def _try_sending(self, message: Notification) -> bool:
         """Return whether any recipient has the message. A repetition for the others would flood that one."""
         if self._clock() < self._retry_s:
             return False

@@ -10,7 +10,6 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
-from urllib.parse import urlsplit
 
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
@@ -18,10 +17,7 @@ from msgspec.structs import replace
 from hacore.admin.api.node_queries import (
     ClusterNotRunningError,
     LocalClusterError,
-    PeerStatus,
     ask_peers,
-    find_failing_devices,
-    find_peers,
     read_power,
     wake_crm,
 )
@@ -36,17 +32,13 @@ from hacore.admin.explain.cluster_view import (
     SecondCopy,
     ServiceStatus,
 )
-from hacore.admin.explain.codes import Condition, Severity, WarningCode
+from hacore.admin.explain.codes import Condition, Severity
 from hacore.admin.explain.conditions import find_conditions
-from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.explain.every_node_status import EveryNodeStatus, list_every_node
-from hacore.admin.explain.outage import explain_outage
 from hacore.admin.explain.problems import ClusterProblem, check_redundancy, find_problems
-from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.explain.summary import Summary, summarize
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, NodeState, ServiceState, find_node_state, find_service_state
-from hacore.admin.machine.etcd_health import probe_endpoints
 from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, read_health, serve_client
 from hacore.core.documents.decoders import prepare_decoders
 from hacore.core.documents.schema import SETTINGS, Command, Disarm, Refusal, timing_or_default
@@ -55,14 +47,13 @@ from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.core.protocol.requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.linux.peer_socket import find_addresses
 from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
-from hacore.node.config.machine import Config, ConfigError, load_config, state_path
+from hacore.node.config.machine import ConfigError, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.runtime.generation_watch import explain_outdated
 from hacore.node.runtime.lease_messages import MONITOR_DIRECTORY, PeerDirectory
 from hacore.node.stores import Store, StoreError
-from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import count_etcd_votes
 
 
@@ -141,60 +132,6 @@ def build_status(view: ClusterView) -> ClusterStatus:
     )
 
 
-class StoreOutage(Struct, frozen=True):
-    """What this machine finds out while the store does not answer."""
-
-    peers: dict[str, PeerStatus]
-    warnings: list[Condition]
-    """What is wrong with etcd's members and with the fence devices."""
-    problem: ClusterProblem
-
-
-def diagnose_outage(directory: Path) -> StoreOutage:
-    """Ask the nodes and etcd's members directly. Raises ConfigError."""
-    from hacore.node.runtime.generation_watch import explain_outdated  # a drain imports this module, too
-
-    config = load_config(directory)
-    peers = ask_peers(directory)
-    answering = [node for node, peer in peers.items() if peer.addresses and node != config.node]
-    health = EtcdHealth([], {})
-    if reason := explain_outdated(directory):  # the usual advice would be to recover this machine
-        found = [WarningCode.MACHINE_OUTDATED("", *reason)]
-    else:
-        with suppress(StoreError), closing(open_as_operator(directory)) as store:
-            if isinstance(store, EtcdStore):
-                health = probe_endpoints(store.gateway, partial(_name_machine, config, find_peers(directory, config)))
-        running = [config.node or THIS_MACHINE, *answering]
-        found = [*find_etcd_conditions(health, (), running, is_pair=config.is_pair), *find_failing_devices(directory)]
-    return StoreOutage(peers, found, explain_outage(found, health.members, answering, is_pair=config.is_pair))
-
-
-THIS_MACHINE = "on this machine"
-"""Stands for the name of an etcd member on a machine that is no node."""
-
-
-def _name_machine(config: Config, peers: PeerDirectory, url: str) -> str:
-    """Return the machine of an endpoint. Only the store has the name of a witness, so its address stands for it."""
-    place = urlsplit(url)
-    host = place.hostname or ""
-    if host in find_addresses():
-        return config.node or THIS_MACHINE
-    if host.partition(".")[0] in peers.listeners:
-        return host.partition(".")[0]
-    return peers.index_addresses().get(host, place.netloc)
-
-
-def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[Condition, ...]:
-    """Ask etcd's members, and return a warning if the store would be lost with the machine of ``node``."""
-    return tuple(warn_of_quorum(view_with_etcd_members(store, snapshot), node))
-
-
-def view_with_etcd_members(store: Store | None, snapshot: Snapshot) -> ClusterView:
-    """Return a view of these documents, with the present answers of etcd's members."""
-    health = read_health(store) if store else None
-    return ClusterView(snapshot, time_of_day_s(), etcd=health, addresses=PeerDirectory.of(snapshot).index_addresses())
-
-
 FIRST_PAUSE_S = 0.01
 """The pause between reads begins with this, and doubles up to POLL_INTERVAL_S."""
 POLL_INTERVAL_S = 0.1
@@ -219,8 +156,6 @@ class StatusReader:
 
     def read_view(self, *, with_power: bool = True) -> ClusterView:
         """Return the documents, and what the peers and etcd's members report. Raises StoreError."""
-        from hacore.node.runtime.generation_watch import explain_outdated
-
         local = self._read_power() if with_power else LocalPower({})
         unchecked, has_master = self._watch_master() if local else (read_unchecked(self.store), False)
         own_node = load_config(self._directory).node

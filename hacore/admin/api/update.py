@@ -24,7 +24,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from hacore.admin.api.status_reader import find_quorum_warnings
+from hacore.admin.api.etcd_view import find_quorum_warnings
 from hacore.admin.api.store_access import Report, connect_store, describe_service, read
 from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.progress import read_schema_level

@@ -37,7 +37,7 @@ def why(
 
     Exit codes: 0 explained; 1 the name is unknown, or the store cannot be read.
     """
-    from hacore.admin.api.status_reader import diagnose_outage
+    from hacore.admin.api.store_outage import diagnose_outage
 
     try:
         answer = read_cluster().why(subject)

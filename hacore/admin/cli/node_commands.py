@@ -157,7 +157,7 @@ def notify(
     """
     from hacore.admin.api.notifications import describe_events, send_notification
     from hacore.admin.cli.results import Change
-    from hacore.core.documents.notices import Message
+    from hacore.core.documents.notices import Notification
     from hacore.node.config.machine import URLS_FILE
 
     # Without an option, this is the line in hacore.toml that release 0.3.0 has needed. It must send nothing twice.
@@ -168,7 +168,7 @@ def notify(
         lines = list(describe_events(sys.stdin))
     if lines:
         more = f" (and {len(lines) - 1} more)" if lines[1:] else ""
-        message = Message("info", f"hacore on {socket.gethostname()}: {lines[0]}{more}", "\n".join(lines))
+        message = Notification("info", f"hacore on {socket.gethostname()}: {lines[0]}{more}", "\n".join(lines))
         with needs_extra("notify"):
             if failures := send_notification(directory, message):
                 raise click.ClickException(f"not all recipients were reached: {failures}")

@@ -8,12 +8,12 @@ import time
 from contextlib import closing, suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 import click
 from msgspec.structs import asdict
 
-from hacore.admin.api.status_reader import StatusReader, build_status, connect_reader, diagnose_outage
+from hacore.admin.api.status_reader import StatusReader, build_status, connect_reader
 from hacore.admin.cli.completion import OptionalService
 from hacore.admin.cli.json_output import is_json, set_answer, without_json
 from hacore.admin.cli.options import EXISTING_FILE, Directory, as_type, needs_extra, open_listener
@@ -33,6 +33,9 @@ from hacore.core.errors import HacoreError, NotFoundError
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history
 from hacore.node.stores import StoreError
+
+if TYPE_CHECKING:
+    from hacore.admin.api.store_outage import StoreOutage
 
 REFRESH_INTERVAL_S = 1.0
 
@@ -137,8 +140,14 @@ def _check(directory: Path, sid: str | None) -> int:
     return PLUGIN_LEVELS.index(level)
 
 
+def _diagnose_outage(directory: Path) -> StoreOutage:
+    from hacore.admin.api.store_outage import diagnose_outage
+
+    return diagnose_outage(directory)
+
+
 def _print_outage(directory: Path) -> None:
-    outage = diagnose_outage(directory)
+    outage = _diagnose_outage(directory)
     if not (outage.peers or outage.warnings):
         return
     if is_json():
@@ -154,7 +163,7 @@ def _watch(directory: Path, reader: StatusReader, sid: str | None, verbose: bool
             try:
                 text = _build_text(reader, sid, verbose)
             except StoreError as problem:  # the next attempt may succeed
-                text = f"{format_outage(diagnose_outage(directory))}\n\n{wrap(str(problem))}"
+                text = f"{format_outage(_diagnose_outage(directory))}\n\n{wrap(str(problem))}"
             click.clear()
             click.echo(text)
             time.sleep(REFRESH_INTERVAL_S)

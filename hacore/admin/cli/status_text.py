@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 import click
 
-from hacore.admin.api.status_reader import ClusterStatus, StoreOutage, build_status
+from hacore.admin.api.status_reader import ClusterStatus, build_status
 from hacore.admin.cli.output import format_fields, format_paragraph, format_problems, format_table, wrap
 from hacore.admin.explain.cluster_view import (
     ClusterView,
@@ -29,6 +30,9 @@ from hacore.core.documents.rules import NodeCheck, describe_effect, list_named_s
 from hacore.core.documents.schema import RESOURCES, dump
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
 from hacore.node.history.cluster_history import ClusterHistory
+
+if TYPE_CHECKING:
+    from hacore.admin.api.store_outage import StoreOutage
 
 PLUGIN_LEVELS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
 """By exit code."""

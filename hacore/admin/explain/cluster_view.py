@@ -575,7 +575,6 @@ class ClusterView(Struct, frozen=True, dict=True):
             replica_wait = checks.explain_replica_wait(sid, manager)
             evidence = self.evidence.get(sid)
             report = (None, {}) if WHOLE in _select_absent(parts) else (outcome, parts)
-            move_problem = record.move_problem or f"the start on {record.failed_target} has not succeeded"
             services[sid] = ServiceStatus(
                 state=record.state or None,
                 node=record.node,
@@ -600,7 +599,7 @@ class ClusterView(Struct, frozen=True, dict=True):
                 outcome=lrm.results.get(record.request_id),
                 comment=mask_secrets(resource.comment) if resource else "",
                 returns_to=returns.get(sid),
-                failed_move=move_problem if sid in returns and record.failed_target else None,
+                failed_move=_explain_failed_move(record) if sid in returns else None,
                 start_order=waits.get(sid),
                 wait=self.get_wait(sid),
                 busy=lrm.busy.get(sid),
@@ -865,6 +864,12 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
 
 _DOWN_STATES = {state: state for state in (WAITING, STOPPING, FAILED, STUCK)} | {UNOBSERVED: "unknown"}
 """The state that is shown for each state that a node reports of a part that does not work."""
+
+
+def _explain_failed_move(record: ServiceRecord) -> str | None:
+    if not record.failed_target:
+        return None
+    return record.move_problem or f"the start on {record.failed_target} has not succeeded"
 
 
 def _select_absent(parts: Mapping[str, Health]) -> dict[str, Health]:

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Conditions, WarningCode, format_age
 from hacore.core.documents.schema import PAIR_SIZE, join_names, node_names_of
-from hacore.core.documents.shape import etcd_urls_of
+from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.evidence.etcd_verdicts import (
     EtcdMemberVerdict,
     has_leader,
@@ -16,7 +16,6 @@ from hacore.core.evidence.etcd_verdicts import (
     judge_etcd_member,
 )
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
-from hacore.core.membership.etcd_member import find_host
 
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
@@ -171,10 +170,11 @@ def _check_learners(view: ClusterView, health: EtcdHealth) -> Conditions:
     for url, name in health.learners.items():
         address = find_host(url)
         if address not in entered:
+            machine = name or address
             yield WarningCode.NODE_WITHOUT_VOTE(
-                name or address,
-                f"the join of {name or address} has not finished, so it has no vote in etcd",
-                f"repeat its `hacore node invite` or `join`, or undo that with `hacore node remove {name or address}`",
+                machine,
+                f"the join of {machine} has not finished, so it has no vote in etcd",
+                f"repeat its `hacore node invite` or `join`, or undo that with `hacore node remove {machine}`",
                 cause="its etcd member has started" if name else "its etcd member has never started",
             )
 

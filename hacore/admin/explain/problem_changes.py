@@ -25,7 +25,7 @@ from hacore.admin.explain.problems import (
     name_service_source,
 )
 from hacore.admin.explain.vocabulary import ServiceState, find_service_state
-from hacore.core.documents.notices import Message, Notice, NoticeLevel
+from hacore.core.documents.notices import Notice, NoticeLevel, Notification
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.node.history.cluster_history import FAILOVERS, ClusterHistory
 
@@ -43,7 +43,7 @@ _LEVELS: tuple[NoticeLevel, ...] = ("critical", "warning", "resolved")
 _SETTLED_STATES = frozenset({ServiceState.RUNNING, ServiceState.STOPPED, ServiceState.UNMANAGED})
 
 
-class Change(Struct, frozen=True):
+class ProblemChange(Struct, frozen=True):
     """How a problem differs from what was last reported of it."""
 
     notice: Notice
@@ -54,15 +54,17 @@ class Change(Struct, frozen=True):
     lines: Sequence[str] = ()
 
 
-def describe_beginning(problem: ClusterProblem) -> Change:
+def describe_beginning(problem: ClusterProblem) -> ProblemChange:
     """Return the change for a problem of which nothing else is known, as without the store."""
     notice = Notice(_get_level(problem), problem.headline)
-    return Change(notice, True, LONG_DELAY_S, f"{problem.level.upper()}: {problem.headline}", _list_details(problem))
+    return ProblemChange(
+        notice, True, LONG_DELAY_S, f"{problem.level.upper()}: {problem.headline}", _list_details(problem)
+    )
 
 
 def find_changes(
     view: ClusterView, problems: Sequence[ClusterProblem], history: ClusterHistory, notices: Mapping[str, Notice]
-) -> dict[str, Change]:
+) -> dict[str, ProblemChange]:
     """Return the changes that have not been reported, by the id of the problem."""
     present = {problem.id: problem for problem in reversed(problems)}
     comparison = _Comparison(view, present, history)
@@ -83,7 +85,7 @@ class _Comparison:
         self._states = {sid: find_service_state(view, sid) for sid in view.services}
         self._nodes = {name_machine_source(node): node for node in view.nodes}
 
-    def compare(self, problem: ClusterProblem, old: Notice | None) -> Change | None:
+    def compare(self, problem: ClusterProblem, old: Notice | None) -> ProblemChange | None:
         """Return what is new about a present problem."""
         absence, recovered = self._find_failover(problem.id)
         earlier = old.services if old and old.level != "resolved" else []
@@ -100,17 +102,17 @@ class _Comparison:
         new = replace(new, improved_at_s=self._view.time_of_day_s, is_flapping=old.is_flapping)
         delay_s = SHORT_DELAY_S if is_new_failover else _find_calm_s(old)
         title = join_texts("; ", *self._describe_services(services), problem.headline)
-        return Change(new, False, delay_s, f"{_label(new, old)}: {title}", _list_details(problem))
+        return ProblemChange(new, False, delay_s, f"{_label(new, old)}: {title}", _list_details(problem))
 
-    def find_end(self, id_: str, old: Notice) -> Change | None:
+    def find_end(self, id_: str, old: Notice) -> ProblemChange | None:
         """Return the end of a problem that is no longer listed; None if that does not show its end."""
         if not self._may_have_improved(id_, old.services):
             return None
         new = Notice("resolved", old.headline, improved_at_s=self._view.time_of_day_s)
         title = join_texts("; ", old.headline, *self._describe_services(old.services, prefix="now "))
-        return Change(new, False, _find_calm_s(old), f"{_label(new, old)}: {title}")
+        return ProblemChange(new, False, _find_calm_s(old), f"{_label(new, old)}: {title}")
 
-    def _describe_worsening(self, problem: ClusterProblem, new: Notice, old: Notice | None) -> Change:
+    def _describe_worsening(self, problem: ClusterProblem, new: Notice, old: Notice | None) -> ProblemChange:
         is_urgent = problem.id != CLUSTER_SOURCE and (new.level == "critical" or bool(new.services))
         lines = _list_details(problem)
         if old and (_has_just_improved(old, self._view.time_of_day_s) or old.is_flapping):
@@ -118,7 +120,9 @@ class _Comparison:
             lines.append(f"  This keeps returning, so its end is reported after {format_age(FLAPPING_DELAY_S)}.")
         unnamed = [sid for sid in new.services if sid not in problem.headline.split()]
         title = join_texts("; ", problem.headline, *self._describe_services(unnamed))
-        return Change(new, True, SHORT_DELAY_S if is_urgent else LONG_DELAY_S, f"{new.level.upper()}: {title}", lines)
+        return ProblemChange(
+            new, True, SHORT_DELAY_S if is_urgent else LONG_DELAY_S, f"{new.level.upper()}: {title}", lines
+        )
 
     def _find_failover(self, id_: str) -> tuple[int, list[str]]:
         """Return the revision of a node's last heartbeat, and the services that were recovered from it since."""
@@ -189,7 +193,7 @@ class ChangeTimer:
     def __init__(self) -> None:
         self._since_s: dict[tuple[str, bool], float] = {}
 
-    def select_due(self, changes: Mapping[str, Change], now_s: float) -> dict[str, Change]:
+    def select_due(self, changes: Mapping[str, ProblemChange], now_s: float) -> dict[str, ProblemChange]:
         """Return the changes for the next message. These wait a little for others that will soon be due."""
         keys = {id_: (id_, change.is_worse) for id_, change in changes.items()}
         self._since_s = {key: self._since_s.get(key, now_s) for key in keys.values()}
@@ -203,7 +207,7 @@ class ChangeTimer:
 
 
 def record_changes(
-    notices: Mapping[str, Notice], changes: Mapping[str, Change], time_of_day_s: float
+    notices: Mapping[str, Notice], changes: Mapping[str, ProblemChange], time_of_day_s: float
 ) -> dict[str, Notice]:
     """Return the notices after these changes. A problem that has ended is kept only while it could be flapping."""
     updated = {**notices, **{id_: change.notice for id_, change in changes.items()}}
@@ -214,7 +218,7 @@ def record_changes(
     }
 
 
-def compose_message(changes: Collection[Change], node: str, time_of_day_s: float) -> Message:
+def compose_message(changes: Collection[ProblemChange], node: str, time_of_day_s: float) -> Notification:
     """Return one message for all changes. The worst one gives it its title."""
     ranked = sorted(changes, key=lambda change: (_LEVELS.index(change.notice.level), not change.notice.services))
     first, *others = ranked
@@ -222,4 +226,4 @@ def compose_message(changes: Collection[Change], node: str, time_of_day_s: float
     paragraphs = ["\n".join([change.title, *change.lines]) for change in ranked[:MAX_PARAGRAPHS]]
     when = datetime.fromtimestamp(time_of_day_s, UTC).astimezone().strftime("%Y-%m-%d %H:%M:%S %Z")
     paragraphs.append(f"Reported by hacore on {node} at {when}. `hacore status` shows all present problems.")
-    return Message(first.notice.level, f"{first.title}{more}", "\n\n".join(paragraphs))
+    return Notification(first.notice.level, f"{first.title}{more}", "\n\n".join(paragraphs))

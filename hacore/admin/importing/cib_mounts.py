@@ -49,7 +49,8 @@ def name_mount_unit(directory: str) -> str:
         return "".join(f"\\x{byte:02x}" for byte in match[0].encode())
 
     escaped = re.sub(r"^\.|[^A-Za-z0-9:_./]", escape, directory.strip("/"))
-    return f"{escaped.replace('/', '-') or '-'}.mount"
+    stem = escaped.replace("/", "-") or "-"
+    return f"{stem}.mount"
 
 
 def _list_options(primitive: Primitive) -> list[str]:

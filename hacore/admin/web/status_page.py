@@ -23,8 +23,9 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from hacore.admin.api.history import HistoryEntry, report_history
-from hacore.admin.api.status_reader import ClusterMonitor, StatusReader, diagnose_outage
+from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
 from hacore.admin.api.store_access import has_cluster
+from hacore.admin.api.store_outage import diagnose_outage
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.why import Answer, explain

@@ -145,6 +145,7 @@ _STATUS_PARTS = (
 _LRM_PARTS = (
     "results/*",
     "versions/*",
+    "check_versions/*",
     "exits/*",
     "problems/*",
     "busy",

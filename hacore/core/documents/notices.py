@@ -26,7 +26,7 @@ class Notice(Struct, frozen=True, omit_defaults=True):
     """For a lost node whose failover was reported as complete: the revision of its last heartbeat."""
 
 
-class Message(Struct, frozen=True):
+class Notification(Struct, frozen=True):
     """One notification."""
 
     level: NoticeLevel | Literal["info"]
@@ -44,5 +44,5 @@ class Notices(Struct, frozen=True, omit_defaults=True):
     nodes: list[str] = []
     """The nodes that have had recipients."""
     by_problem: dict[str, Notice] = {}
-    outbox: list[Message] = []
+    outbox: list[Notification] = []
     """The messages that no recipient has accepted yet, the oldest first."""

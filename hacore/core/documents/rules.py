@@ -226,7 +226,8 @@ def keep_nodes(rules: Rules, nodes: Collection[str]) -> dict[str, Rule]:
 def describe_rule(rule: Rule) -> str:
     """Describe a rule in one line, such as ``vm:1 prefers node1; vm:2 prefers node1``."""
     if isinstance(rule, NodeCheck):
-        return f"checked on {', '.join(rule.nodes) or 'every node'}"
+        nodes = ", ".join(rule.nodes) or "every node"
+        return f"checked on {nodes}"
     sids = rule.resources[:-1] if isinstance(rule, ResourceAffinity) else rule.resources
     return "; ".join(f"{sid} {describe_effect(sid, rule)}" for sid in sids)
 

@@ -19,6 +19,7 @@ its barrier. The earlier ones are covered by the barrier of the read with which 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 
 from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, node_names_of, read_if_valid
@@ -71,3 +72,9 @@ def record_withdrawal(snapshot: Snapshot, node: str) -> dict[str, JSON]:
     """Return the writes that list the node as withdrawn, if that is due. They depend on the revision of PAIR_KEY."""
     withdrawn = withdrawn_of(snapshot)
     return {} if withdrawn is None or node in withdrawn else {PAIR_KEY: {WITHDRAWN: [*withdrawn, node]}}
+
+
+def find_host(url: str) -> str:
+    """Return the address or the name in a URL; "" if it has none."""
+    found = re.search(r"//(\[.*\]|[^:/]*)", url)
+    return found[1].strip("[]").lower() if found else ""

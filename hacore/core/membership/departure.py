@@ -13,12 +13,13 @@ from typing import Any
 
 from hacore.core.daemons.takeover import CheckVote, Takeover
 from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, node_names_of
+from hacore.core.documents.shape import find_host
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.manager.node_lifecycle import may_run_services
 from hacore.core.membership import etcd_member
-from hacore.core.membership.etcd_member import CURRENT_FILE, DATA_DIRECTORY, OUTDATED_DIRECTORY, find_host
+from hacore.core.membership.etcd_member import CURRENT_FILE, DATA_DIRECTORY, OUTDATED_DIRECTORY
 from hacore.core.membership.machine_requests import (
     AskEtcdMembers,
     CallStore,

@@ -14,6 +14,7 @@ from msgspec import DecodeError, json
 from msgspec.structs import replace
 
 from hacore.core.documents.generation import GENERATION_KEY, generation_of
+from hacore.core.documents.shape import find_host
 from hacore.core.errors import StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.machine_requests import (
@@ -130,12 +131,6 @@ EnvironmentFile=-{DECISION_FILE}
 
 def format_url(address: str, port: int) -> str:
     return f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"
-
-
-def find_host(url: str) -> str:
-    """Return the address or the name in a URL; "" if it has none."""
-    found = re.search(r"//(\[.*\]|[^:/]*)", url)
-    return found[1].strip("[]").lower() if found else ""
 
 
 def is_etcd_configured() -> RequestGenerator[bool]:

@@ -14,6 +14,7 @@ from contextlib import suppress
 from hacore.core.daemons.takeover import Takeover, distrust_replicas
 from hacore.core.documents.generation import choose_generation
 from hacore.core.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS
+from hacore.core.documents.shape import find_host
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member, generations
@@ -186,9 +187,7 @@ def _refuse_answers(etcd_addresses: Iterable[str], members: Sequence[EtcdMember]
     """Raise RefusedError if an etcd member or a CRM answers on another machine. ``members``: as this one lists them."""
     listening = yield from FindListening(sorted({*etcd_addresses}))
     if listening and members:
-        yield from _refuse_survivors(
-            listening, {etcd_member.find_host(listed.peer_url): listed.name for listed in members}
-        )
+        yield from _refuse_survivors(listening, {find_host(listed.peer_url): listed.name for listed in members})
     if found := [*(f"etcd at {host}" for host in listening), *(yield from PingNodes())]:
         raise RefusedError(f"{found[0]} still answers; switch that machine off, or see `hacore doctor`")
 
@@ -236,7 +235,7 @@ def restore_store(
     joined = []
     if is_repeated and (yield from etcd_member.has_etcd_data()):
         joined = yield from AskEtcdMembers((yield from etcd_member.read_own_address()))
-    yield from _refuse_answers({*old_addresses} - {etcd_member.find_host(member.peer_url) for member in joined})
+    yield from _refuse_answers({*old_addresses} - {find_host(member.peer_url) for member in joined})
     voters = yield from CreateStore()
     yield from write_documents(documents, command)
     # After an interruption, the store has the generation of the earlier attempt.

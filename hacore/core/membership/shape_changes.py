@@ -16,6 +16,7 @@ from hacore.core.documents.shape import (
     WITHDRAWN,
     endpoints_of,
     etcd_urls_of,
+    find_host,
     has_shape_of_pair,
     permits_takeover,
     withdrawn_of,
@@ -24,7 +25,7 @@ from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member
-from hacore.core.membership.etcd_member import find_host, format_url
+from hacore.core.membership.etcd_member import format_url
 from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
     PEER_PORT,

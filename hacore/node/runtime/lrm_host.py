@@ -103,19 +103,7 @@ class LrmHost(DaemonHost[Lrm]):
         checks = self.checks = CheckRunner(node, self.wake)
         self.cleanup = BackgroundTask(self._delete_old_logs, "cleanup")
         self.disk = DiskCollector(home)
-        collectors: list[Collector[Any]] = [
-            self.disk,
-            BootStarterCollector(home),
-            DeviceCollector(home),
-            DiskNameCollector(),
-            LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
-            self.replicas,
-            PrerequisiteCollector(home),
-            SpaceCollector(home),
-            *list_plain_collectors(directory, home, self.config),
-        ]
-        if not self.config.is_local:  # the nodes of a local cluster never boot, and have no network
-            collectors += AutostartCollector(home), NetworkCollector(home)
+        collectors = self._list_collectors(directory, timing.monitor_s)
         self.publishers = [ReportPublisher(collector, self.connect_as_node) for collector in collectors]
         self._nodes_revision = 0
         self.handlers |= self.peers.handlers
@@ -137,6 +125,23 @@ class LrmHost(DaemonHost[Lrm]):
             RunCheck: checks.prepare,
             CollectCheckResults: checks.collect_results,
         }
+
+    def _list_collectors(self, directory: Path, monitor_s: float) -> list[Collector[Any]]:
+        home = self.home
+        collectors: list[Collector[Any]] = [
+            self.disk,
+            BootStarterCollector(home),
+            DeviceCollector(home),
+            DiskNameCollector(),
+            LoadCollector(home, monitor_s, shares_machine=self.config.is_local),
+            self.replicas,
+            PrerequisiteCollector(home),
+            SpaceCollector(home),
+            *list_plain_collectors(directory, home, self.config),
+        ]
+        if not self.config.is_local:  # the nodes of a local cluster never boot, and have no network
+            collectors += AutostartCollector(home), NetworkCollector(home)
+        return collectors
 
     def _require_current(self, parts: Iterable[Part]) -> None:
         starting = list(parts)

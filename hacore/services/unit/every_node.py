@@ -39,7 +39,8 @@ def _explain_inactive(unit: str) -> str:
     output = ""
     with suppress(ServiceError, OSError):
         output = " ".join(known_secrets.mask(read_journal_end(unit, unit)).split())
-    return f"{unit} has failed: {output[-MAX_REASON_LENGTH:] or properties['Result']}"
+    cause = output[-MAX_REASON_LENGTH:] or properties["Result"]
+    return f"{unit} has failed: {cause}"
 
 
 def is_started_at_boot(unit: str) -> bool:

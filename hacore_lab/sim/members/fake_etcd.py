@@ -15,8 +15,9 @@ from typing import TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.shape import find_host
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.membership.etcd_member import find_host, format_url
+from hacore.core.membership.etcd_member import format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.requests import Document, Facility
 from hacore_lab.sim.cluster_state import MemoryStore

@@ -13,6 +13,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from hacore.core.documents.schema import PAIR_KEY, node_names_of
+from hacore.core.documents.shape import find_host
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.membership.etcd_member import (
@@ -21,7 +22,6 @@ from hacore.core.membership.etcd_member import (
     DATA_PARENT,
     SETTINGS_FILE,
     UNIT_FILE,
-    find_host,
     find_member,
 )
 from hacore.core.membership.generation_guards import NoticeReceiver

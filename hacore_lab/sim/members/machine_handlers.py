@@ -15,10 +15,11 @@ from typing import Any, TypeAlias, TypeVar
 from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import QueryPeerPower
+from hacore.core.documents.shape import find_host
 from hacore.core.errors import HacoreError, OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerFinding, PowerHistory, explain_doubtful_switch
-from hacore.core.membership.etcd_member import FORCED_PORT, find_host, find_member, format_url
+from hacore.core.membership.etcd_member import FORCED_PORT, find_member, format_url
 from hacore.core.membership.generation_guards import RunLocked
 from hacore.core.membership.machine_requests import (
     AddLearner,

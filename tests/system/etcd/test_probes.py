@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.api.status_reader import diagnose_outage
+from hacore.admin.api.store_outage import diagnose_outage
 from hacore.admin.machine.etcd_health import probe_endpoints
 from hacore.core.evidence.etcd_verdicts import EtcdMemberVerdict, judge_etcd_member
 from hacore.node.config.machine import open_store

@@ -40,10 +40,9 @@ from hacore.core.documents.schema import (
     resources_of,
     settings_of,
 )
-from hacore.core.documents.shape import etcd_urls_of
+from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
 from hacore.core.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
-from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.machine_requests import PingNodes
 from hacore.core.membership.recovery import SAVED_KEYS, CreateStore, restore_store, select_documents
 from hacore.core.protocol.requests import Document, Handlers, Snapshot

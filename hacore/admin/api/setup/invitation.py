@@ -25,9 +25,10 @@ from hacore.admin.machine.credentials import (
     rotate_credentials,
 )
 from hacore.core.documents.schema import check_node, node_names_of
+from hacore.core.documents.shape import find_host
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError, StoreError
-from hacore.core.membership.etcd_member import find_host, read_own_address, read_setting
+from hacore.core.membership.etcd_member import read_own_address, read_setting
 from hacore.core.membership.shape_changes import VoteOffer
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import read_documents, read_node_names

@@ -29,9 +29,9 @@ from hacore.admin.machine.credentials import (
 )
 from hacore.admin.machine.etcd_setup import change_passwords, list_users
 from hacore.core.documents.schema import SECRET_KEY, check_node
-from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of
+from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, find_host
 from hacore.core.errors import ArgumentError, HacoreError, NotFoundError, OperationFailedError, RefusedError, StoreError
-from hacore.core.membership.etcd_member import SETTINGS_FILE, find_host, format_url
+from hacore.core.membership.etcd_member import SETTINGS_FILE, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.linux.clock import now_s

@@ -123,7 +123,7 @@ def test_nodes_without_the_store_report_that_once_unless_they_are_cut_off_from_e
         for method in ("read", "transact"):
             outage.setattr(SqliteStore, method, lambda *_: Unavailable("no leader"))
         peers = {node: PeerStatus(1, ["10.0.0.1"] * (node in answering), []) for node in NODES}
-        outage.setattr("hacore.admin.api.status_reader.ask_peers", lambda *_: peers)
+        outage.setattr("hacore.admin.api.store_outage.ask_peers", lambda *_: peers)
         site.run(25)
         assert site.posts == []
         site.run(300)

@@ -150,7 +150,7 @@ def test_only_edited_services_are_restarted(cluster: FakeCluster, edit: Edit) ->
 def test_fence_devices_never_swap_their_passwords(stored: str, edited: str, passwords: str) -> None:
     def make_tables(hosts: str, mask: str = "") -> JSON:
         devices = [{"parameters": {"ip": host, "password": mask or host.upper()}} for host in hosts]
-        return {"services": {}, "rules": {}, "fence_devices": {"node1": devices}}
+        return {"services": {}, "rules": {}, "every_node": {}, "fence_devices": {"node1": devices}}
 
     merged = merge_tables(make_tables(stored, "***"), make_tables(edited, "***"), make_tables(stored))
     assert [device["parameters"]["password"] for device in merged["fence_devices"]["node1"]] == passwords.split()

@@ -23,6 +23,7 @@ VALUES: dict[str, JSON] = {
     "--ip-last": True,
     **{option: ["node2"] for option in ("--prefer", "--only-on", "--avoid", "--never-on")},
     **{option: ["proc:db"] for option in ("--requires", "--after", "--together", "--apart")},
+    "--needs": ["up"],
     "--holds": ["container:web"],
     "--stop-timeout": "7s",
     "--health-command": "true",
@@ -31,6 +32,7 @@ VALUES: dict[str, JSON] = {
     **dict.fromkeys(("--health-interval", "--health-timeout", "--health-start-period"), "7s"),
     "--health-retries": 7,
 }
+EVERY_NODE = '[every_node.up]\nunit = "up.service"\n'
 BASE: dict[str, JSON] = {"--node": "node1", "--command": "exec web", "--ip": "192.0.2.7/24"}
 GROUP = "group:g --node node1 --members proc:a --set a.command=a", 'members = ["proc:a"]\na.command = "a"'
 OTHER_FORMS = {
@@ -69,6 +71,7 @@ def test_key_has_the_effect_of_the_option(cluster: FakeCluster, option: str) -> 
     sid = arguments.split()[0]
     cluster.mark_updated()
     cluster.configure("proc:db")
+    cluster.apply(EVERY_NODE)
     cluster.run_ok(f"add {arguments}")
     by_option = cluster.resources[sid], cluster.value(RULES) or {}
     assert not cluster.apply(cluster.run_ok("export --secrets")).changed
@@ -76,5 +79,5 @@ def test_key_has_the_effect_of_the_option(cluster: FakeCluster, option: str) -> 
     cluster.configure("proc:db")
     cluster.put(RULES, {})
     node = "" if table.startswith("node") else 'node = "node1"\n'
-    cluster.apply(f'[services."{sid}"]\n{node}{table}')
+    cluster.apply(f'{EVERY_NODE}[services."{sid}"]\n{node}{table}')
     assert (cluster.resources[sid], cluster.value(RULES)) == by_option

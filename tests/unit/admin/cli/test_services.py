@@ -102,7 +102,7 @@ def test_usage_errors(populated_cluster: FakeCluster, words: str) -> None:
         (
             "ocf",
             "agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7",
-            "parameters.ip=192.0.2.7/24",
+            "parameters.ip=192.0.2.7 --set parameters.cidr_netmask=24",
             "parameters.ip=192.0.2.8",
         ),
         (

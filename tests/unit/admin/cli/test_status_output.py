@@ -212,7 +212,7 @@ def test_status(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.
                 transcript.run(line)
         monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
         peers = {"node1": PeerStatus(9, ["10.0.0.1"], ["node2"]), "node2": PeerStatus(9, [], [])}
-        monkeypatch.setattr(status_reader, "ask_peers", lambda _: peers)
+        monkeypatch.setattr("hacore.admin.api.store_outage.ask_peers", lambda _: peers)
         transcript.note("the store does not answer")
         transcript.run("status")
         transcript.run("status --check")

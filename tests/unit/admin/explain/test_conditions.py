@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore import Cluster
-from hacore.admin.api import doctor, metrics, status_reader, store_checks
+from hacore.admin.api import doctor, metrics, store_checks
 from hacore.admin.api.goals import check_goal, reach_states
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
@@ -260,7 +260,7 @@ def test_requests_have_their_advice(cluster: FakeCluster, monkeypatch: pytest.Mo
     cluster.write(**Example(make_rule("node-affinity", nodes={"node1": 0})).build_documents())
     (cluster.directory / "hacore.toml").write_text(f'node = "node1"\nstate = "{cluster.directory}"\n')
     monkeypatch.setattr(ProcessDriver, "check_recovery", lambda *_: "its disk is local")
-    monkeypatch.setattr(status_reader, "read_health", lambda _: make_etcd())
+    monkeypatch.setattr("hacore.admin.api.etcd_view.read_health", lambda _: make_etcd())
     monkeypatch.setattr(store_checks, "PmxcfsBackend", SqliteBackend)
     monkeypatch.setattr(store_checks, "read_timeouts", Mock(side_effect=CorosyncError("corosync does not run")))
     with Cluster.open(cluster.directory) as api:

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from hacore.admin.api import status_reader
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.codes import WarningCode
@@ -111,7 +110,7 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
     result = cluster.run("status --json")
     codes = [warning["code"] for warning in json.loads(result.stdout)["warnings"]]
     assert (result.exit_code, codes) == (1, ["etcd_member_down", "etcd_no_majority"])
-    monkeypatch.setattr(status_reader, "ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})
+    monkeypatch.setattr("hacore.admin.api.store_outage.ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})
     text = cluster.run("status").stdout
     assert "off, and only then run `hacore cluster recover`" in text
     assert ("takes over by itself" in text, "do not stop any node" in text) == (is_pair, not is_pair)
@@ -134,7 +133,7 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
 def test_plan_counts_on_a_takeover_only_if_one_is_possible(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, example: Example, voters: int, cause: str
 ) -> None:
-    monkeypatch.setattr(status_reader, "read_health", lambda _: observe(*["has_leader"] * voters))
+    monkeypatch.setattr("hacore.admin.api.etcd_view.read_health", lambda _: observe(*["has_leader"] * voters))
     view = replace(example, documents={**example.documents, **LAST_TO_RUN}).build_view()
     plan = Planner(view.snapshot, cluster.store).node_down("node1")
     assert cause in "".join(plan.warnings)

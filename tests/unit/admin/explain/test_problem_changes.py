@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.problem_changes import ChangeTimer, compose_message, find_changes, record_changes
-from hacore.core.documents.notices import Message, Notice
+from hacore.core.documents.notices import Notice, Notification
 from hacore.core.protocol.requests import Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from tests.support.condition_examples import EXAMPLES, NODE1_LOST, NOW_S, WEB, Example, in_state
 from tests.unit.admin.cli.fake_cluster import NODES, make_report
-from tests.unit.admin.explain.test_problems import DEAD, FAILED_JOB, LOST_DISK
+from tests.unit.admin.explain.problem_examples import DEAD, FAILED_JOB, LOST_DISK
 
 HOUR_S = 3600
 HEALTHY = Example()
@@ -27,7 +27,7 @@ DOWN = "CRITICAL: node1 is being fenced; proc:web is possibly down"
 RUNS_AGAIN = "WARNING (was CRITICAL): proc:web is running on node2; node1 is offline"
 
 
-def list_messages(steps: Sequence[tuple[Example, int]]) -> list[Message]:
+def list_messages(steps: Sequence[tuple[Example, int]]) -> list[Notification]:
     timer = ChangeTimer()
     notices: dict[str, Notice] = {}
     messages = []

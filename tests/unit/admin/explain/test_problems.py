@@ -6,23 +6,21 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from hacore.admin.api import status_reader
 from hacore.admin.api.node_queries import PeerStatus
-from hacore.admin.api.status_reader import build_status, diagnose_outage
+from hacore.admin.api.status_reader import build_status
+from hacore.admin.api.store_outage import diagnose_outage
 from hacore.admin.cli.status_text import judge_for_plugin
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
 from hacore.admin.machine import etcd_health
-from hacore.core.documents.schema import PAIR_KEY, RESOURCES, dump
+from hacore.core.documents.schema import PAIR_KEY, RESOURCES
 from hacore.core.documents.shape import ETCD_KEY
-from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
-from hacore.core.protocol.reasons import Cause, Reason
+from hacore.core.evidence.observations import EtcdContact
 from hacore.core.protocol.requests import Votes
 from hacore.node.runtime.lease_messages import Listener, PeerDirectory
 from tests.support.condition_examples import (
     EXAMPLES,
-    NO_DISK,
     NODE1_LOST,
     NOW_S,
     ONLY_ON_NODE1,
@@ -36,31 +34,21 @@ from tests.support.condition_examples import (
     lose_network,
     make_rule,
     with_copy,
-    with_members,
 )
 from tests.support.etcd.stand_in import write_store_config
 from tests.unit.admin.cli.conftest import cluster
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, resource
+from tests.unit.admin.explain.problem_examples import ADDRESSES, DEAD, FAILED_JOB, GONE, LOST_DISK, SLOW, UP, probe
 
 __all__ = ["cluster"]
 
 CRITICAL, WARNING = ProblemLevel
 DB = "proc:db"
-ADDRESSES = {f"10.0.0.{number}": node for number, node in enumerate(NODES, 1)}
 
 
 def list_problems(example: Example) -> list[ClusterProblem]:
     view = example.build_view()
     return build_status(replace(view, votes=Votes(3, dict.fromkeys(filter(view.is_online, NODES), 1)))).problems
-
-
-def probe(*contacts: EtcdContact) -> dict[str, object]:
-    """Return the fields of a view in which the members on the nodes have answered like this."""
-    members = [
-        EtcdMemberHealth(f"m-{node}", f"https://{address}:2379", "" if it is UP else "timed out", it)
-        for (address, node), it in zip(ADDRESSES.items(), contacts, strict=False)
-    ]
-    return {"etcd": EtcdHealth(members, {}, endpoint_count=3), "addresses": ADDRESSES}
 
 
 def with_dependent(example: Example, record: dict[str, object]) -> Example:
@@ -78,33 +66,8 @@ def with_dependent(example: Example, record: dict[str, object]) -> Example:
     )
 
 
-UP, GONE, SLOW = EtcdContact.HAS_LEADER, EtcdContact.NO_CONNECTION, EtcdContact.STALLED
-DEAD = probe(GONE, UP, UP)
 MOVED = {"node": "node2", "running": False}
 WAITING = {"node": "node2", "request_id": "7", "running": False}
-DISK_FAILURE = Reason(Cause.FAILED, "proc:a", "the disk UUID=0b1c has failed")
-BUSY = {"reason": "/srv is still mounted", "at_s": NOW_S, "is_cleanup": True}
-LOST_DISK = replace(
-    with_members(
-        lrm={
-            "results": {"1": "unknown"},
-            "problems": {WEB: BUSY},
-            "health": {
-                "1": {
-                    "proc:a": {"state": "failed", "reason": DISK_FAILURE.text, "detail": dump(DISK_FAILURE)},
-                    "proc:b": {"state": "stuck", "reason": BUSY["reason"]},
-                }
-            },
-        }
-    ),
-    documents={"prerequisites/node2": {WEB: NO_DISK}},
-)
-FAILED_JOB = {
-    f"timer/{WEB}": {
-        **{"job": "web.service", "holder": "node1", "stamp_s": 1, "next_run_at_s": 2},
-        "last_run": {"began_at_s": 1, "node": "node1", "result": "exit-code"},
-    }
-}
 CAUSES = {
     "a machine stops answering": (Example(nodes=NODE1_LOST, view=DEAD), "machine/node1", CRITICAL),
     "it is fenced": (in_state("fence", nodes={"node1": "fence"}, view=DEAD), "machine/node1", CRITICAL),
@@ -234,7 +197,7 @@ def test_outage_of_the_store_is_one_problem(
     by_name = dict(zip(NODES, contacts, strict=True))
     monkeypatch.setattr(etcd_health._MemberProbe, "observe", lambda it, _: it._report(by_name[it.name], "timed out"))
     peers = {node: PeerStatus(9, ["10.0.1.1"] * answering.count(node), []) for node in NODES}
-    monkeypatch.setattr(status_reader, "ask_peers", lambda _: peers)
+    monkeypatch.setattr("hacore.admin.api.store_outage.ask_peers", lambda _: peers)
     outage = diagnose_outage(tmp_path)
     assert (cause in outage.problem.cause, advice in outage.problem.remedy) == (True, True)
     assert "http" not in str(outage.problem)

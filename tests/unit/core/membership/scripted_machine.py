@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from hacore.core.daemons.takeover import PairSettings, QueryPeerPower
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, FenceDevice, dump
-from hacore.core.documents.shape import ETCD_KEY
+from hacore.core.documents.shape import ETCD_KEY, find_host
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerFinding
 from hacore.core.membership import etcd_member
 from hacore.core.membership import machine_requests as requests
-from hacore.core.membership.etcd_member import find_host, format_url
+from hacore.core.membership.etcd_member import format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.requests import (
     Clock,

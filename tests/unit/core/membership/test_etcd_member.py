@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.documents.generation import GENERATION_KEY, Generation
+from hacore.core.documents.shape import find_host
 from hacore.core.errors import StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member
@@ -42,7 +43,7 @@ PUT_ASIDE = "RenamePath hacore hacore.old1"
 )
 def test_address_is_found_in_its_url(address: str, url: str) -> None:
     assert etcd_member.format_url(address, 2379) == url
-    assert etcd_member.find_host(url.upper()) == address
+    assert find_host(url.upper()) == address
 
 
 def test_settings_of_the_package_are_not_taken_for_those_of_hacore(machine: ScriptedMachine) -> None:

@@ -33,7 +33,6 @@ COMMANDS = (
     "cluster rule apart proc:web proc:db --apart",
     "set proc:web --prefer node1",
     "set proc:web --prefer node2,node1",
-    f"cluster rule up proc:web --check-command 'mysqladmin -p{SECRET} ping'",
     "cluster set scheduler=static timing.monitor_interval=20s",
     "move proc:web node2 --no-wait",
     "node drain node3 --no-wait",
@@ -51,6 +50,8 @@ def test_changes_are_recorded_without_secrets(
     monkeypatch.setattr(socket, "gethostname", lambda: "node1")
     monkeypatch.setattr(history_store, "_find_login_user", lambda: "ann")
     monkeypatch.setattr(history_store, "time_of_day_s", count(1_798_000_000, 60).__next__)
+    populated_cluster.mark_updated()
+    populated_cluster.apply(f'[every_node.up]\nhealth.command = "mysqladmin -p{SECRET} ping"')
     for command in COMMANDS:
         populated_cluster.run_ok(command)
     assert SECRET not in str(read_snapshot(populated_cluster.store, HISTORY))

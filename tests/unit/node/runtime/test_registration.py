@@ -161,5 +161,5 @@ def test_refusal_of_an_old_node_names_the_release_in_between(store: Store, tmp_p
     transcript = Transcript(tmp_path)
     transcript.run_refused("cluster resume", "0.3.0")
     transcript.run("status")
-    assert "alpha has last run hacore 0.2.0." in transcript.lines
+    assert any("alpha has last run hacore 0.2.0" in line for line in transcript.lines)
     transcript.run_refused("cluster document machine/alpha --delete", "")

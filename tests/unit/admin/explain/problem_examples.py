@@ -1,0 +1,52 @@
+"""Situations with one cause, for the tests of problems and of their notifications."""
+
+from msgspec.structs import replace
+
+from hacore.core.documents.schema import dump
+from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
+from hacore.core.protocol.reasons import Cause, Reason
+from tests.support.condition_examples import (
+    NO_DISK,
+    NOW_S,
+    WEB,
+    with_members,
+)
+from tests.unit.admin.cli.fake_cluster import NODES
+
+ADDRESSES = {f"10.0.0.{number}": node for number, node in enumerate(NODES, 1)}
+UP, GONE, SLOW = EtcdContact.HAS_LEADER, EtcdContact.NO_CONNECTION, EtcdContact.STALLED
+
+
+def probe(*contacts: EtcdContact) -> dict[str, object]:
+    """Return the fields of a view in which the members on the nodes have answered like this."""
+    members = [
+        EtcdMemberHealth(f"m-{node}", f"https://{address}:2379", "" if it is UP else "timed out", it)
+        for (address, node), it in zip(ADDRESSES.items(), contacts, strict=False)
+    ]
+    return {"etcd": EtcdHealth(members, {}, endpoint_count=3), "addresses": ADDRESSES}
+
+
+DEAD = probe(GONE, UP, UP)
+DISK_FAILURE = Reason(Cause.FAILED, "proc:a", "the disk UUID=0b1c has failed")
+BUSY = {"reason": "/srv is still mounted", "at_s": NOW_S, "is_cleanup": True}
+LOST_DISK = replace(
+    with_members(
+        lrm={
+            "results": {"1": "unknown"},
+            "problems": {WEB: BUSY},
+            "health": {
+                "1": {
+                    "proc:a": {"state": "failed", "reason": DISK_FAILURE.text, "detail": dump(DISK_FAILURE)},
+                    "proc:b": {"state": "stuck", "reason": BUSY["reason"]},
+                }
+            },
+        }
+    ),
+    documents={"prerequisites/node2": {WEB: NO_DISK}},
+)
+FAILED_JOB = {
+    f"timer/{WEB}": {
+        **{"job": "web.service", "holder": "node1", "stamp_s": 1, "next_run_at_s": 2},
+        "last_run": {"began_at_s": 1, "node": "node1", "result": "exit-code"},
+    }
+}
