@@ -40,7 +40,6 @@ from hacore.admin.explain.summary import Summary, summarize
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, NodeState, ServiceState, find_node_state, find_service_state
 from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, read_health, serve_client
-from hacore.core.documents.decoders import prepare_decoders
 from hacore.core.documents.schema import SETTINGS, Command, Disarm, Refusal, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
@@ -222,6 +221,7 @@ A = TypeVar("A")
 
 def run_relay(directory: Path, listener: socket.socket) -> NoReturn:
     """Read the store for each monitor that connects to ``listener``."""
+    from hacore.core.documents.decoders import prepare_decoders
 
     def load_peers() -> PeerDirectory:
         return PeerDirectory.load(state_path(directory, load_config(directory).node) / MONITOR_DIRECTORY)

@@ -19,13 +19,13 @@ import msgspec
 
 from hacore.core.errors import StoreError, StoreUnavailableError
 from hacore.core.protocol.requests import EmitEvent, Request
+from hacore.linux.background_writer import MAX_QUEUED
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import Task
 from hacore.node.history.cluster_history import FAILOVERS, MAX_BYTES, Entry
 from hacore.node.history.history_store import append
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.history.reset_record import SAVED_EVENTS, get_entry_path, save_entry
-from hacore.node.reports.background_writer import MAX_QUEUED
 from hacore.node.stores import Store
 
 MAX_PENDING = 1000

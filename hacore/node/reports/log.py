@@ -19,11 +19,11 @@ from typing import Any
 
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import EmitEvent, Unavailable
+from hacore.linux.background_writer import MAX_QUEUED, BackgroundWriter
 from hacore.linux.clock import now_s
 from hacore.linux.priority import ordinary_priority_prefix
 from hacore.linux.tasks import drain
 from hacore.node.history.event_types import INFO, format_event, severity
-from hacore.node.reports.background_writer import MAX_QUEUED, BackgroundWriter
 
 COMMAND_TIMEOUT_S = 30.0
 """How long the command may take. After that its process group is killed."""

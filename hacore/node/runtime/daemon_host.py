@@ -30,6 +30,7 @@ from hacore.core.protocol.requests import (
     WallClock,
     run_requests,
 )
+from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.file_access import make_private_directory
@@ -40,7 +41,6 @@ from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, open_store, read_timing, state_path
 from hacore.node.history.event_types import WARNING
 from hacore.node.history.observer import DaemonObserver
-from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.reports.history_writer import HistoryWriter
 from hacore.node.reports.log import Log, Notifier, StoreHealth
 from hacore.node.reports.task_failures import TaskFailurePublisher

@@ -39,12 +39,12 @@ from hacore.core.protocol.requests import (
     SendAgreement,
     Snapshot,
 )
+from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
 from hacore.linux.peer_socket import Endpoint, PeerKeys, PeerMessage, PeerSocket, find_addresses
 from hacore.linux.tasks import BackgroundTask, Task
 from hacore.node.config.machine import Config
-from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.stores import StoreError
 
 if TYPE_CHECKING:

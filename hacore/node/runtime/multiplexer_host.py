@@ -2,7 +2,7 @@
 
 If it stops feeding the watchdog, the machine is reset. So its loop waits only for clients and the hardware: not for a
 CPU or memory (:mod:`hacore.linux.priority`), not for the disk of its trace (:mod:`hacore.node.trace.writer`), and
-not for the reader of its output (:mod:`hacore.node.reports.background_writer`).
+not for the reader of its output (:mod:`hacore.linux.background_writer`).
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from hacore.core.protocol.requests import (
     ShortenTimeout,
     run_requests,
 )
+from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.file_access import make_private_directory
@@ -43,7 +44,6 @@ from hacore.linux.procfs import die_with_parent
 from hacore.node.config.machine import WatchdogDevice, load_watchdog, read_timing, state_path
 from hacore.node.history.event_types import ERROR, INFO, WARNING
 from hacore.node.history.reset_record import make_reset_entry, save_entry
-from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.reports.log import Log
 from hacore.node.runtime.spare_process import wait_until_needed
 from hacore.node.trace.format import is_routine

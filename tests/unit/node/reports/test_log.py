@@ -12,7 +12,7 @@ from tests.support.processes import run_command
 
 LOG_EVENT_SOURCE = """
 from hacore.core.protocol.requests import EmitEvent
-from hacore.node.reports.background_writer import BackgroundWriter
+from hacore.linux.background_writer import BackgroundWriter
 from hacore.node.reports.log import Log
 background = BackgroundWriter()
 Log("crm", background).log_event(EmitEvent("node_state", {"node": "beta", "from": "unknown", "to": "fence"}))
