@@ -180,7 +180,7 @@ def _refuse_powered(own_node: str) -> RequestGenerator[None]:
 
 def _refuse_others(members: list[EtcdMember]) -> RequestGenerator[None]:
     urls = [*(yield from LoadConfig()).endpoints, *(member.peer_url for member in members)]
-    yield from _refuse_answers(map(etcd_member.find_host, urls), members)
+    yield from _refuse_answers(map(find_host, urls), members)
 
 
 def _refuse_answers(etcd_addresses: Iterable[str], members: Sequence[EtcdMember] = ()) -> RequestGenerator[None]:

@@ -22,7 +22,7 @@ from hacore.core.daemons.takeover import (
 from hacore.core.documents.generation import GENERATION_KEY, raise_generation
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, dump, node_names_of, settings_of
-from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, permits_takeover, record_withdrawal
+from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, find_host, permits_takeover, record_withdrawal
 from hacore.core.documents.validation import DocumentFilter, leave_out_invalid
 from hacore.core.errors import HacoreError, RefusedError, StoreError
 from hacore.core.evidence.reset import PowerFinding, find_power_off_limit_s
@@ -98,7 +98,7 @@ def _find_peer_address() -> RequestGenerator[str]:
     """Return the address of the peer's member; "" if this machine has taken it, and the peer has not joined again."""
     config = yield from LoadConfig()
     address = yield from etcd_member.read_own_address()
-    return next((host for host in map(etcd_member.find_host, config.endpoints) if host != address), "")
+    return next((host for host in map(find_host, config.endpoints) if host != address), "")
 
 
 def read_note() -> RequestGenerator[PairSettings | None]:

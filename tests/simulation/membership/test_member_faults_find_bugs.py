@@ -53,8 +53,8 @@ BUGS = {
     "no power-off if the last query said off": Bug(
         takeover_steps,
         "TakeoverSteps._switch_peer_off",
-        "yield from SwitchOff",
-        "yield from () if self._takeover.power == {'off'} else SwitchOff",
+        "self._finding = yield",
+        "if self._takeover.power != {'off'}: self._finding = yield",
         "power_loss",
         "pause",
     ),

@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 
 from hacore.core.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
+from hacore.linux import background_writer
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import SurvivingRecord, own_command
@@ -25,7 +26,6 @@ from hacore.linux.systemd_status import SystemdNotifier
 from hacore.node.config.machine import TIMING_VARIABLE
 from hacore.node.history.cluster_history import RESET_EVENT
 from hacore.node.history.reset_record import get_entry_path
-from hacore.node.reports import background_writer
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.needs import needs, needs_fuse
