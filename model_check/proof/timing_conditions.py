@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import cache
+from itertools import chain
 from typing import TypeAlias
 
 import z3
@@ -208,11 +209,18 @@ def explain(protocol: WeakenedProtocol, with_example: bool = True) -> Explanatio
     """Run the script of a weakened protocol. Raises LookupError if it does not end in the expected violation."""
     model = protocol.with_time().model()
     run, single = SymbolicRun(model, protocol.script), model.invariants["SingleOwner"] & model.invariants["NoLateWrite"]
-    if not run.impossible_step and (run.holds(single) or run.holds(model.invariants[protocol.broken_property])):
+    if not run.impossible_step and (run.holds(single) or not _breaks_its_property(protocol, run)):
         raise LookupError(f"the script of {protocol.name} does not break {protocol.broken_property} with two writers")
     condition = timing_condition(run)
     example = find_example(run) if with_example and condition != IMPOSSIBLE else None
     return Explanation(protocol, condition, timing_condition(run, model.premises), _on_own_tables(protocol), example)
+
+
+def _breaks_its_property(protocol: WeakenedProtocol, run: SymbolicRun) -> bool:
+    """Whether the property fails after some step. One about recovery holds again once the recovery is over."""
+    model, lines = run.model, protocol.script
+    shorter = (SymbolicRun(model, lines[:length]) for length in reversed(range(len(lines))))
+    return not all(it.holds(model.invariants[protocol.broken_property]) for it in chain([run], shorter))
 
 
 _build_own_model = cache(build_cluster_model)

@@ -184,8 +184,9 @@ class Workload(FaultActions):
 
     def _require_check(self) -> str:
         """Let two services need a node check. The checks of all such rules fail on one node, for good."""
-        rule = self._set_rule(lambda sids: NodeCheck(sids, CheckOfNode("true", interval_s=2, timeout_s=1)))
         failing = self._pick_node()
+        only_on = self.rng.choice([[], sorted({failing, self._pick_node(), self._pick_node()})])
+        rule = self._set_rule(lambda sids: NodeCheck(sids, CheckOfNode("true", interval_s=2, timeout_s=1), only_on))
         for name, id_ in product(self.nodes, RULE_IDS):
             self.services.check_outcomes[name, id_] = "failed" if name == failing else "passed"
         return f"checks fail on {failing}; {rule}"

@@ -3,12 +3,12 @@
 from typing import Any
 
 from hacore.core.documents.schema import PAIR_KEY
-from hacore.core.membership.etcd_member import OUTDATED_FILE
+from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY, OUTDATED_FILE
 from hacore.core.membership.generation_guards import RECORD_TIMEOUT_S
 from hacore.core.protocol.requests import Facility
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
-from tests.simulation.daemons.simulated_machines import SERVICES, Machines
+from tests.simulation.daemons.simulated_machines import SERVICES, TIMING, Machines, Pair
 
 
 class Room(Machines):
@@ -139,3 +139,23 @@ def rejoin_removed_node_as_witness() -> None:
     room.power_off("n1")
     room.wait_for_services("n2")
     assert not room.read(PAIR_KEY)
+
+
+def recover_from_old_copy(*, is_learner: bool) -> None:
+    """The survivor of a pair dies while the other machine rejoins. Only an operator may use that one's old copy."""
+    pair = Pair()
+    machine = pair.sim.nodes["n2"]
+    pair.shut_down("n2", "reboot")
+    pair.wait_until(120, lambda: pair.boot_numbers() == [1, 2])
+    while OUTDATED_DIRECTORY not in machine.disk or (is_learner and not machine.open_data):
+        pair.run(0.01)
+    pair.power_off("n1")
+    pair.assert_never(120, lambda: bool(machine.running))
+
+    recovery = pair.sim.recover("n2")
+    pair.wait_until(200, lambda: not recovery.process.alive)
+    assert recovery.has_succeeded, recovery.error
+    assert "the operator accepts the old copy" in pair.sim.format_log()
+    pair.wait_until(TIMING.reboot_s + 60, lambda: pair.is_running(*pair.sids))
+    pair.boot("n1")
+    pair.wait_for_rejoin()

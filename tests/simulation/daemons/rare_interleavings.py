@@ -373,6 +373,20 @@ def add_a_service_on_a_node_that_was_off(**options: Any) -> None:
     assert cluster.service_state("ct:4") == "new"
 
 
+def confirm_off_before_all_have_searched(**options: Any) -> None:
+    """A new service is configured on a node that is off, and runs on another one, which has not yet reported."""
+    cluster = CheckedCluster("ct:1", **options)
+    cluster.power_off("n3")
+    cluster.run(15)
+    cluster.start_by_hand("ct:4", "n2")
+    cluster.pause("n2", "lrm", 4)
+    cluster.configure("ct:4", Resource("n3"))
+    cluster.run(1)
+    cluster.confirm_off("n3")
+    cluster.run(2)
+    assert cluster.service_state("ct:4") == "new"
+
+
 def release_late_after_a_kill(**options: Any) -> None:
     """A node kills its service in a network outage. The release of its lock is delayed until the service runs again."""
     cluster = CheckedCluster("ct:1", if_isolated="kill", **options)

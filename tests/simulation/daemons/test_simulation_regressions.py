@@ -9,12 +9,14 @@ import pytest
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import STATUS, CrashLoop, Resource, dump
 from hacore.core.protocol.requests import Transact
+from hacore_lab.sim.cluster_state import name_part
+from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Deferral, SimProcess
 from hacore_lab.sim.part_faults import ANY
 from hacore_lab.sim.simulator import Simulator
-from tests.simulation.daemons.rare_interleavings import CheckedCluster
+from tests.simulation.daemons.rare_interleavings import CheckedCluster, add_a_service_on_a_node_that_was_off
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -249,15 +251,24 @@ def test_crash_loop_does_not_pause_the_move_of_a_service_that_a_check_keeps_down
 def test_group_that_is_repaired_before_it_has_ever_been_ready_has_a_warning() -> None:
     cluster = SimulatedCluster("group:1")
     sid = "group:1"
-    cluster.inject(ANY, sid, "monitor", "times_out", "ocf:disk")
+    cluster.change(sid, member_health={"server": {**QUICK_CHECK, "start_period_s": 1000}})
+    cluster.services.never_healthy.add(("n2", name_part(sid, "unit:server")))
     cluster.power_off("n1")
+    cluster.wait_until(120, lambda: "unit:server" in cluster.services.running_parts("n2", sid))
+    cluster.run(5)
+    cluster.crash(sid, "unit:server")
+    cluster.run(15)
+    assert "crashed during its start" in str(list_warnings(TruthChecker(cluster.sim).read_view(), sid))
 
-    def is_warned() -> bool:
-        return any(
-            "crashed during its start" in it.text for it in list_warnings(TruthChecker(cluster.sim).read_view(), sid)
-        )
 
-    assert any(cluster.sim.run(10) or is_warned() for _ in range(40))
+@pytest.mark.thorough
+def test_group_whose_monitor_times_out_during_its_start_has_a_warning() -> None:
+    """It was down without any warning (seed 1307)."""
+    cluster = SimulatedCluster("group:1")
+    cluster.inject(ANY, "group:1", "monitor", "times_out", "ocf:disk")
+    cluster.power_off("n1")
+    cluster.run(150)
+    assert "could not be started on n2" in str(list_warnings(TruthChecker(cluster.sim).read_view(), "group:1"))
 
 
 @pytest.mark.thorough
@@ -272,3 +283,7 @@ def test_spare_worker_goes_to_the_service_that_has_crashed_after_the_slow_ones()
     cluster.run(2 * cluster.timing.monitor_s)
     cluster.crash("ct:1")
     cluster.wait_for_running("ct:1", within_s=25)
+
+
+def test_old_confirmation_releases_no_service_that_is_added_later() -> None:
+    add_a_service_on_a_node_that_was_off()

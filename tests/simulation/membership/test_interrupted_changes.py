@@ -2,7 +2,8 @@
 
 import pytest
 
-from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY, REJOIN_FILE
+from hacore.core.membership.etcd_member import REJOIN_FILE
+from tests.simulation.daemons.generation_scenarios import recover_from_old_copy
 from tests.simulation.daemons.simulated_machines import TIMING, Pair, Trio
 from tests.simulation.tracing import untraced
 
@@ -33,22 +34,7 @@ def test_machine_departs_after_an_invitation_has_failed() -> None:
 def test_only_an_operator_uses_the_old_copy_after_the_survivor_has_died_during_the_rejoin(
     moment: str,
 ) -> None:
-    pair = Pair()
-    machine = pair.sim.nodes["n2"]
-    pair.shut_down("n2", "reboot")
-    pair.wait_until(120, lambda: pair.boot_numbers() == [1, 2])
-    while OUTDATED_DIRECTORY not in machine.disk or (moment == "as a learner" and not machine.open_data):
-        pair.run(0.01)
-    pair.power_off("n1")
-    pair.assert_never(120, lambda: bool(machine.running))
-
-    recovery = pair.sim.recover("n2")
-    pair.wait_until(200, lambda: not recovery.process.alive)
-    assert recovery.has_succeeded, recovery.error
-    assert "the operator accepts the old copy" in pair.sim.format_log()
-    pair.wait_until(TIMING.reboot_s + 60, lambda: pair.is_running(*pair.sids))
-    pair.boot("n1")
-    pair.wait_for_rejoin()
+    recover_from_old_copy(is_learner=moment == "as a learner")
 
 
 def test_finished_rejoin_leaves_no_permission_to_use_the_old_copy() -> None:

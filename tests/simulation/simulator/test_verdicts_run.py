@@ -103,6 +103,7 @@ def run_each_step() -> None:
         simulation.crash = None
         simulation.run()
     generation_scenarios.resume_older_store()
+    generation_scenarios.recover_from_old_copy(is_learner=False)
     generation_scenarios.reload_node_near_older_store()
     generation_scenarios.rejoin_removed_node_as_witness()
 

@@ -271,7 +271,7 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
         reboot_without_return,
         20.0,
         "vm:2",
-        "vm:2 was stopped for a reboot of n2. Next: it starts elsewhere if n2 does not return",
+        "vm:2 was stopped for a reboot of n2. Next: the services of n2 start elsewhere if it does not return",
     ),
     "arming": (give_command("disarm-ha freeze"), 10.0, "vm:2", "The cluster is paused ... run `hacore cluster resume`"),
     "a repair": (lambda sim: sim.write(RESOURCES, "damaged"), 3.0, "vm:2", "The document resources is invalid"),
