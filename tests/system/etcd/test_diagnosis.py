@@ -3,6 +3,7 @@
 import time
 from contextlib import closing
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -32,6 +33,11 @@ def directory(cluster: EtcdCluster, tmp_path: Path) -> Path:
     return tmp_path
 
 
+def name_member(url: str) -> str:
+    """Without the store, a member on an unknown machine is named by its address."""
+    return urlsplit(url).netloc
+
+
 def expect(directory: Path, *keys: tuple[WarningCode, str]) -> str:
     """Wait until `status` has exactly these warnings, and `doctor` their codes. Return the texts."""
     seen: dict[tuple[WarningCode, str], Condition] = {}
@@ -56,7 +62,7 @@ def test_dead_members_lead_to_replace_and_then_to_recover(cluster: EtcdCluster, 
     assert ("`hacore node join --replace`" in text, "hacore cluster recover" in text) == (True, False)
 
     cluster.net.unplug(1)
-    text = expect(directory, NO_MAJORITY, *((DOWN, url) for url in cluster.urls))
+    text = expect(directory, NO_MAJORITY, *((DOWN, name_member(url)) for url in cluster.urls))
     assert ("hacore cluster recover" in text, "--replace" in text, "MTU" in text) == (True, False, False)
 
 
@@ -65,15 +71,15 @@ def test_member_that_starts_without_a_quorum_has_no_mtu_problem(cluster: EtcdClu
     for member in cluster.members:
         member.kill()
     cluster.members[0].start()
-    wait_for("its port", lambda: "refused" not in list_warnings(directory)[DOWN, cluster.urls[0]].cause)
-    assert "MTU" not in expect(directory, NO_MAJORITY, *((DOWN, url) for url in cluster.urls))
+    wait_for("its port", lambda: "refused" not in list_warnings(directory)[DOWN, name_member(cluster.urls[0])].cause)
+    assert "MTU" not in expect(directory, NO_MAJORITY, *((DOWN, name_member(url)) for url in cluster.urls))
 
 
 @needs_namespaces
 def test_stopped_processes_are_no_lost_majority(cluster: EtcdCluster, directory: Path) -> None:
     for member in cluster.members[1:]:
         member.pause()
-    text = expect(directory, *((DOWN, url) for url in cluster.urls))
+    text = expect(directory, *((DOWN, name_member(url)) for url in cluster.urls))
     assert (quote("accepts connections") in text, "MTU" in text, "hacore cluster recover" in text) == (
         True,
         False,
@@ -87,7 +93,7 @@ def test_lost_large_packets_explain_an_outage(cluster: EtcdCluster, directory: P
         store.transact({}, {"large": "x" * 5000})
     for number in range(3):
         cluster.net.drop_large_answers(number)
-    text = expect(directory, *((WarningCode.ETCD_PACKETS_LOST, url) for url in cluster.urls))
+    text = expect(directory, *((WarningCode.ETCD_PACKETS_LOST, name_member(url)) for url in cluster.urls))
     assert ("MTU" in text, "--replace" in text, "hacore cluster recover" in text) == (True, False, False)
 
 
@@ -104,9 +110,9 @@ def test_wrong_clock_explains_an_outage(tmp_path: Path, monkeypatch: pytest.Monk
     write_certificates(tmp_path, member=30)
     with one_tls_member(tmp_path) as member:
         write_store_config(tmp_path, [member.url], TLS_FILES)
-        assert "not yet valid" in expect(tmp_path, (WarningCode.ETCD_CERTIFICATE_REJECTED, member.url))
+        assert "not yet valid" in expect(tmp_path, (WarningCode.ETCD_CERTIFICATE_REJECTED, name_member(member.url)))
         monkeypatch.setattr(etcd_health, "time_of_day_s", lambda: time.time() - 30 * 86400)
-        text = expect(tmp_path, (WarningCode.ETCD_CLOCK_DIFFERS, member.url))
+        text = expect(tmp_path, (WarningCode.ETCD_CLOCK_DIFFERS, name_member(member.url)))
     assert ("30 days " + quote("ahead") in text, "--rotate" in text, "hacore cluster recover" in text) == (
         True,
         False,
@@ -118,4 +124,4 @@ def test_member_that_rejects_the_date_of_the_client_is_not_called_down(tmp_path:
     write_certificates(tmp_path, client=30)
     with one_tls_member(tmp_path, "--client-cert-auth", f"--trusted-ca-file={tmp_path}/ca.pem") as member:
         write_store_config(tmp_path, [member.url], TLS_FILES)
-        assert "timedatectl" in expect(tmp_path, (WarningCode.ETCD_CERTIFICATE_REJECTED, member.url))
+        assert "timedatectl" in expect(tmp_path, (WarningCode.ETCD_CERTIFICATE_REJECTED, name_member(member.url)))
