@@ -167,6 +167,9 @@ class WrittenRules:
         for id_, avoidance in self.select(NodeAvoidance, companions).items():
             if avoidance.strict and node in avoidance.nodes:
                 yield id_
+        for id_, entry in self.select(NodeCheck, companions).items():
+            if entry.nodes and node not in entry.nodes:
+                yield id_
         records = [pair for status in placements for pair in status.services.items()]
         rivals = self.find_rivals(sid)
         is_broken = {

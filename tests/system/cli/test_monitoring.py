@@ -16,7 +16,7 @@ from tests.support.clusters.process_cluster import ROOT
 from tests.support.condition_examples import EXAMPLES
 from tests.support.needs import needs
 from tests.support.processes import run_captured
-from tests.unit.admin.cli.fake_cluster import FakeCluster, make_report
+from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_report
 
 ALERTS = ROOT / "packaging/monitoring/alerts.yml"
 DASHBOARD = ALERTS.with_name("dashboard.json")
@@ -50,7 +50,7 @@ def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
     populated_cluster.put(RESOURCES, {"proc:web": populated_cluster.value(RESOURCES)["proc:web"]})
     populated_cluster.write(**make_report("node1", "1"))
     services = {"proc:web": {"state": "started", "node": "node1", "request_id": "1", "running": True}}
-    populated_cluster.put(STATUS, {"master": "node2", "nodes": {"node1": "online"}, "services": services})
+    populated_cluster.put(STATUS, {"master": "node2", "nodes": ONLINE, "services": services})
     populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 1, 3, 9.0).to_document())
     with populated_cluster.renew_manager_lock():
         samples = populated_cluster.operator.metrics()
