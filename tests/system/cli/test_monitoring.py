@@ -10,13 +10,14 @@ import pytest
 from hacore.admin.api import metrics
 from hacore.admin.api.metrics import METRICS
 from hacore.admin.api.status_reader import build_status
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT
 from hacore.core.documents.schema import RESOURCES, STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.condition_examples import EXAMPLES
 from tests.support.needs import needs
 from tests.support.processes import run_captured
-from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_report
+from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_check_report, make_report
 
 ALERTS = ROOT / "packaging/monitoring/alerts.yml"
 DASHBOARD = ALERTS.with_name("dashboard.json")
@@ -49,6 +50,8 @@ def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
     """The series of `hacore cluster metrics` for a healthy cluster."""
     populated_cluster.put(RESOURCES, {"proc:web": populated_cluster.value(RESOURCES)["proc:web"]})
     populated_cluster.write(**make_report("node1", "1"))
+    for node in ("node2", "node3"):
+        populated_cluster.put(PREREQUISITES_REPORT.key(node), make_check_report(populated_cluster.value(RESOURCES)))
     services = {"proc:web": {"state": "started", "node": "node1", "request_id": "1", "running": True}}
     populated_cluster.put(STATUS, {"master": "node2", "nodes": ONLINE, "services": services})
     populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 1, 3, 9.0).to_document())
