@@ -179,7 +179,8 @@ class Controller(StoreConnection):
     def choose_target(self, sid: str) -> str:
         """Return the best other node for ``move``, by the rules, the standbys' readiness and the load.
 
-        Raises RefusedError if the service is unmanaged, or if each other node is excluded, offline or not ready.
+        Raises RefusedError if the service is unmanaged, or if each other node is excluded, offline or not ready; and
+        if the service would return from that node.
         """
         view = read_view(self)
         get_managed(view.snapshot, sid)
@@ -189,6 +190,8 @@ class Controller(StoreConnection):
         if not node:
             cause = "; ".join(reasons) or "no other node is online"
             raise RefusedError(f"no node is ready for {sid}: {cause}; see `hacore status {sid}`, or name a node")
+        for warning in warn_of_return(plan_command(view.snapshot, MigrateService(sid, node)), sid, node):
+            raise RefusedError(warning.text)
         return node
 
     def cancel_move(self, sid: str) -> Operation:

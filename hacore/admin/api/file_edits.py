@@ -22,7 +22,7 @@ from hacore.admin.api.configuration import Configuration, Draft, read_valid
 from hacore.admin.api.control import follow
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import FileText, Mistakes, format_key, render_entries
-from hacore.admin.api.file_words import NEEDS, drop_empty_tables, drop_own_rules, mask_entry
+from hacore.admin.api.file_words import NEEDS, drop_empty_tables, drop_own_rules, mask_entry, select_every_node
 from hacore.admin.api.service_edits import CHECK_TIMEOUT_S, allow_another_stop
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
@@ -251,6 +251,7 @@ def _conclude_file(cluster: StoreConnection, file: ClusterFile, draft: Draft) ->
         awaited.append(goals.use_timing)
     moved = _list_moved(draft) if draft.rules != draft.old.rules else []
     awaited.append(partial(goals.begin_moves, draft.before, moved))
+    awaited.append(partial(goals.pass_node_checks, [*select_every_node(file.rules)]))
     draft.warnings += tuple(warn_of_other_nodes(file.nodes, draft.nodes))
     warn_of_services(draft, file.services)
     applied = conclude(cluster, draft, [*file.services, *moved], *awaited, checked=file.services)

@@ -22,6 +22,8 @@ from hacore.core.documents.node_reports import collect_reports, find_last_reason
 from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.schema import (
     CHECK_VERSION_LEVEL,
+    EVERY_NODE_LEVEL,
+    RULES,
     UNREADABLE,
     LrmStatus,
     Resource,
@@ -267,6 +269,24 @@ def _has_old_results(before: ClusterView, sid: str, view: ClusterView) -> bool:
     earlier = before.resources.get(sid, resource)
     is_changed = (earlier.health, earlier.member_health) != (resource.health, resource.member_health)
     return is_changed and view.time_of_day_s < before.time_of_day_s + view.timing.monitor_s + view.timing.overdue_s
+
+
+def pass_node_checks(names: Iterable[str], view: ClusterView) -> Obstacles:
+    """Wait until these entries of every_node work on some node, in their present form. Fails if they work on none."""
+    if view.manager.disarm:
+        return
+    nodes = [it for it in view.manager.online_nodes() if read_schema_level(view.snapshot, it) >= EVERY_NODE_LEVEL]
+    for name in view.rules.checks.keys() & {*names}:
+        reports = view.state.placement.checks.by_check[name]
+        expected = [*filter(view.rules.checks[name].is_expected_on, nodes)]
+        current = {it: reports[it] for it in expected if it in reports}
+        current = {node: it for node, it in current.items() if it.rules_revision >= view.snapshot[RULES].revision}
+        if not expected or any(report.state == "passing" for report in current.values()):
+            continue
+        if len(current) == len(expected) and all(report.state != "pending" for report in current.values()):
+            failure = current[expected[0]].describe(name, expected[0])
+            raise OperationFailedError(f"{name} works on no node: {failure}. {STILL_REQUESTED}")
+        yield f"waiting until {name} works on a node"
 
 
 def begin_moves(before: ClusterView, sids: Iterable[str], view: ClusterView) -> Obstacles:

@@ -189,7 +189,8 @@ class ProblemWatch:
     def _report_outage(self) -> None:
         outage = diagnose_outage(self._directory)
         # An earlier node either lacks the store, too, or has it and is among those that report this node.
-        earlier = (node for node in self._notices.nodes or outage.peers if node < self._node)
+        # After a boot without the store, no node is known to have recipients, so each one reports.
+        earlier = (node for node in self._notices.nodes if node < self._node)
         if any(node in outage.peers and outage.peers[node].addresses for node in earlier):
             return
         problem = outage.problem

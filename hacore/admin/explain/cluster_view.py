@@ -824,8 +824,11 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     def describe_stuck(self, sid: str, text: str, cause: Reason | None) -> Condition:
         """Return the condition of a service whose stop has failed, and is repeated."""
-        remedy = self.advise_fencing(self.manager.services[sid].node, "to recover it elsewhere")
-        return describe_failure(sid, f"{text}, and may still run", cause, "the stop is retried", remedy)
+        node, problem = self.manager.services[sid].node, f"{text}, and may still run"
+        if node in self.manager.list_evacuated():  # an operator's fencing would end the healthy services
+            return describe_failure(sid, problem, cause, describe_evacuation(node))
+        remedy = self.advise_fencing(node, "to recover it elsewhere")
+        return describe_failure(sid, problem, cause, "the stop is retried", remedy)
 
     @cached_property
     def lrms(self) -> dict[str, LrmStatus]:
@@ -864,6 +867,11 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
 
 _DOWN_STATES = {state: state for state in (WAITING, STOPPING, FAILED, STUCK)} | {UNOBSERVED: "unknown"}
 """The state that is shown for each state that a node reports of a part that does not work."""
+
+
+def describe_evacuation(node: str) -> str:
+    """Return the next step for a node on which a failed service cannot be stopped."""
+    return f"{node} is fenced when its healthy services have left"
 
 
 def _explain_failed_move(record: ServiceRecord) -> str | None:

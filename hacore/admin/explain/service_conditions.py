@@ -8,7 +8,14 @@ from math import inf
 
 from msgspec.structs import replace
 
-from hacore.admin.explain.cluster_view import ClusterView, ReplicaStatus, SecondCopy, ServiceStatus, describe_failure
+from hacore.admin.explain.cluster_view import (
+    ClusterView,
+    ReplicaStatus,
+    SecondCopy,
+    ServiceStatus,
+    describe_evacuation,
+    describe_failure,
+)
 from hacore.admin.explain.codes import (
     OFFLINE_STATES,
     Condition,
@@ -152,7 +159,7 @@ def _check_evacuation(view: ClusterView, sid: str, node: str) -> Conditions:
         text = f"{sid} cannot be stopped, but {node} is not fenced"
         yield WarningCode.SERVICE_PROBLEM(sid, text, view.advise_fencing(node, "to recover it now"), stuck.obstacle)
     else:
-        outlook = f"{node} is fenced when its healthy services have left"
+        outlook = describe_evacuation(node)
         yield WarningCode.SERVICE_PROBLEM(sid, f"{sid} has failed, and cannot be stopped on {node}", outlook=outlook)
 
 
@@ -318,6 +325,9 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
         yield WarningCode.SERVICE_UNPROCESSED(sid, f"{sid} has not been taken up by the cluster yet")
     elif state == "new" and _is_unavailable(view, node):
         yield _describe_absent_node(view, sid, service)
+        # The advised confirmation releases it only when the other nodes have searched for it.
+        if any(_is_unavailable(view, other) for other, report in service.found.items() if not report):
+            yield from _check_other_nodes(sid, service, None)
 
 
 def _is_unavailable(view: ClusterView, node: str) -> bool:

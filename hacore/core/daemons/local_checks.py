@@ -76,6 +76,10 @@ class LocalCheck:
 
     def record(self, result: CheckResult, now_s: float, revision: int) -> None:
         """Update the report. ``revision``, that of the last read, becomes the id of a new failure."""
+        self._judge(result, now_s, revision)
+        self.report = replace(self.report, rules_revision=self.questions.rules_revision)
+
+    def _judge(self, result: CheckResult, now_s: float, revision: int) -> None:
         self.is_running = False
         if self.is_regular or result.outcome == "passed":
             self.counter.record(result, now_s)

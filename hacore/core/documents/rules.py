@@ -251,7 +251,8 @@ def describe_effect(sid: str, rule: Rule) -> str:
             verb = "requires" if rule.restart else "starts after"
             limit = "" if rule.restart or rule.strict else f", or after {rule.timeout_s:g} s"
             return f"{verb} {', '.join(rule.after)}{limit}"
-    return "needs a node that passes a check"
+    places = ", ".join(rule.nodes) or "every node"
+    return f"needs a daemon that runs on {places}"
 
 
 def _check_resources(sids: list[str]) -> None:

@@ -660,6 +660,8 @@ class CheckReport(Struct, frozen=True, omit_defaults=True):
     """The services that were not found running, and whose start waits for the check."""
     is_local: bool = False
     """Whether the cause certainly lies in this node, so that no other node need confirm that."""
+    rules_revision: int = 0
+    """The revision of the rules when the last run began. It shows which definition the result is about."""
 
     def describe(self, name: str, node: str) -> str:
         """Describe a check that does not pass."""

@@ -25,7 +25,9 @@ from hacore.core.documents.node_reports import (
     BOOT_STARTERS_REPORT,
     COPIES_REPORT,
     COPY_WARNING_S,
+    PREREQUISITES_REPORT,
     Autostart,
+    Lack,
 )
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
@@ -38,6 +40,7 @@ from hacore.core.documents.schema import (
     resources_of,
     status_of,
 )
+from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import NO_HOLDS, HoldsReport, Snapshot
 
 FENCED_STATES = frozenset({"fence", "recovery"})
@@ -146,6 +149,10 @@ def has_other_starter(snapshot: Snapshot, resources: Mapping[str, Resource], nod
     """
     lrm = lrm_of(snapshot, node)
     suspects = {*BOOT_STARTERS_REPORT.read(snapshot, node)}
+    lacks = {sid: it for sid, it in PREREQUISITES_REPORT.read(snapshot, node).items() if isinstance(it, Lack)}
+    for sid, refusal in (*lacks.items(), *lrm.problems.items()):
+        if refusal.detail and refusal.detail.code is Cause.OTHER_STARTER:
+            suspects.add(sid)
     for sid, copy in COPIES_REPORT.read(snapshot, node).items():
         if copy.may_run or at_s - copy.at_s < COPY_WARNING_S:
             suspects.add(sid)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import count
 
 from msgspec import DecodeError, json
 from msgspec.structs import replace
@@ -49,7 +48,7 @@ DATA_PARENT = "/var/lib/etcd"
 DATA_DIRECTORY = f"{DATA_PARENT}/hacore"
 OUTDATED_DIRECTORY = f"{DATA_DIRECTORY}.outdated"
 REJOIN_FILE = f"{DATA_DIRECTORY}.rejoining"
-"""Exists from before a rejoin puts the data into OUTDATED_DIRECTORY until the new member is current."""
+"""Names the directory into which a rejoin puts the data, from before that until the new member is current."""
 
 HEADING = "# The etcd member of a hacore cluster. hacore does not change this file once the member has started.\n"
 SETTINGS = """\
@@ -322,32 +321,50 @@ def _clear_outdated_mark() -> RequestGenerator[None]:
     yield from SyncDirectory(ETCD_DIRECTORY)
 
 
-def put_data_aside(*, is_disposable: bool = False) -> RequestGenerator[str]:
-    """Stop the member, rename its data, and return the new name. Disposable data is kept until the next departure."""
+def put_data_aside() -> RequestGenerator[str]:
+    """Stop the member, rename its data, and return the new name."""
+    aside = yield from _choose_free_name()
+    yield from _move_data(aside)
+    return aside
+
+
+def begin_rejoin(*, is_disposable: bool) -> RequestGenerator[None]:
+    """Put the data aside, and note where, for `recover`. Disposable data is kept only until the next departure."""
+    if (yield from find_old_copy()):  # the data is that of a learner, and must not replace the copy
+        yield from put_data_aside()
+        return
+    aside = OUTDATED_DIRECTORY if is_disposable else (yield from _choose_free_name())
+    yield from RemovePath(aside)
+    yield from write_durably(REJOIN_FILE, aside)
+    yield from _move_data(aside)
+
+
+def _choose_free_name() -> RequestGenerator[str]:
+    number = 1
+    while (yield from HasPath(_name_old_data(number))):
+        number += 1
+    return _name_old_data(number)
+
+
+def _name_old_data(number: int) -> str:
+    return f"{DATA_DIRECTORY}.old{number}"
+
+
+def _move_data(aside: str) -> RequestGenerator[None]:
     yield from RemovePath(CURRENT_FILE)
     yield from stop_unit("etcd", STOP_TIMEOUT_S)
     yield from clear_decision()  # first, because a forced start without data could create an empty cluster
     yield from RemovePath(HOLD_FILE)
-    # In a repeated rejoin, the data is that of a learner, and must not replace the copy.
-    if is_disposable and not (yield from has_unfinished_rejoin()):
-        aside = OUTDATED_DIRECTORY
-        yield from RemovePath(aside)
-        yield from write_durably(REJOIN_FILE, "")
-    else:
-        for number in count(1):
-            aside = f"{DATA_DIRECTORY}.old{number}"
-            if not (yield from HasPath(aside)):
-                break
     yield from RenamePath(DATA_DIRECTORY, aside)
     yield from SyncDirectory(DATA_PARENT)
-    return aside
 
 
-def has_unfinished_rejoin() -> RequestGenerator[bool]:
-    """Whether the last data of a voting member may be that in OUTDATED_DIRECTORY."""
-    if not (yield from HasPath(OUTDATED_DIRECTORY)):
-        return False
-    return (yield from HasPath(REJOIN_FILE)) or not (yield from has_etcd_data())
+def find_old_copy() -> RequestGenerator[str]:
+    """Return the directory that an unfinished rejoin has put aside; "" if there is none, or if that is in doubt."""
+    aside = yield from ReadFile(REJOIN_FILE)
+    if not (aside or (yield from has_etcd_data()) or (yield from HasPath(_name_old_data(1)))):
+        aside = OUTDATED_DIRECTORY  # release 0.3.0 leaves no note
+    return aside if aside and (yield from HasPath(aside)) else ""
 
 
 def finish_rejoin() -> RequestGenerator[None]:
@@ -356,12 +373,12 @@ def finish_rejoin() -> RequestGenerator[None]:
         yield from SyncDirectory(DATA_PARENT)
 
 
-def restore_old_copy() -> RequestGenerator[None]:
+def restore_old_copy(aside: str) -> RequestGenerator[None]:
     """Undo an unfinished rejoin. The member is stopped afterwards."""
     yield from stop_unit("etcd", STOP_TIMEOUT_S)
     if (yield from HasPath(DATA_DIRECTORY)):
         yield from put_data_aside()
-    yield from RenamePath(OUTDATED_DIRECTORY, DATA_DIRECTORY)
+    yield from RenamePath(aside, DATA_DIRECTORY)
     yield from SyncDirectory(DATA_PARENT)
     yield from finish_rejoin()
 

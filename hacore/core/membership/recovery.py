@@ -49,8 +49,8 @@ def recover_etcd_member(takeover: Takeover) -> RequestGenerator[None]:
     Raises RefusedError before anything is changed, if another machine answers or is on. Raises OperationFailedError.
     """
     address = yield from etcd_member.read_own_address()
-    if address and (yield from etcd_member.has_unfinished_rejoin()):
-        yield from _return_to_old_copy(address)
+    if address and (aside := (yield from etcd_member.find_old_copy())):
+        yield from _return_to_old_copy(address, aside)
     if not (address and (yield from etcd_member.has_etcd_data())):
         raise RefusedError(f"this machine has no data of an etcd member that hacore has set up; {ELSEWHERE_ADVICE}")
     config = yield from LoadConfig()
@@ -85,10 +85,12 @@ def recover_etcd_member(takeover: Takeover) -> RequestGenerator[None]:
 
 
 class ConfirmOldCopy(MachineRequest[None], frozen=True):
-    """Warn the operator that the data in OUTDATED_DIRECTORY will be used. Raises an error unless that is accepted."""
+    """Warn the operator that the data in this directory will be used. Raises an error unless that is accepted."""
+
+    directory: str
 
 
-def _return_to_old_copy(address: str) -> RequestGenerator[None]:
+def _return_to_old_copy(address: str, aside: str) -> RequestGenerator[None]:
     """Put the data from before the rejoin back, unless the new member has got its vote. Raises RefusedError."""
     if (yield from HasPath(etcd_member.DECISION_FILE)):
         return
@@ -98,8 +100,8 @@ def _return_to_old_copy(address: str) -> RequestGenerator[None]:
             return
     yield from _refuse_others([])
     yield from _refuse_powered((yield from LoadConfig()).node)
-    yield from ConfirmOldCopy()
-    yield from etcd_member.restore_old_copy()
+    yield from ConfirmOldCopy(aside)
+    yield from etcd_member.restore_old_copy(aside)
 
 
 def change_address(address: str) -> RequestGenerator[None]:

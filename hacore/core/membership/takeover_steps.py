@@ -330,7 +330,7 @@ class TakeoverSteps:
         has_data = yield from HasPath(etcd_member.DATA_DIRECTORY)
         if has_data and not etcd_member.find_member((yield from ListEtcdMembers(endpoints)), self._address):
             # A store of an older generation may have writes that the peer lacks.
-            yield from etcd_member.put_data_aside(is_disposable=not (yield from HasPath(etcd_member.OUTDATED_FILE)))
+            yield from etcd_member.begin_rejoin(is_disposable=not (yield from HasPath(etcd_member.OUTDATED_FILE)))
         yield from etcd_member.add_learner(endpoints, self._node, self._address)
         yield from self._require_place()  # from now on, the learner keeps the others from becoming a pair
         yield from PromoteLearner(endpoints, etcd_member.format_url(self._address, PEER_PORT))

@@ -192,7 +192,8 @@ class Starters(Struct, frozen=True):
         if self.commands:
             steps.append(f"on {place}, run `{' && '.join(self.commands)}`")
         advice = "; ".join(steps)
-        return Reason(Cause.OTHER, sid, f"only hacore may start it, but {'; '.join(self.found)}", advice=advice)
+        text = f"only hacore may start it, but {'; '.join(self.found)}"
+        return Reason(Cause.OTHER_STARTER, sid, text, advice=advice)
 
 
 class ServiceLoss(Enum):

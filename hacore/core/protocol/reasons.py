@@ -56,6 +56,8 @@ class Cause(StrEnum):
     """A start, stop or move of the subject has failed, and is tried again after a pause."""
     STOP_PAUSE = "stop_pause"
     """The subject could not be stopped, and is left alone during a pause."""
+    OTHER_STARTER = "other_starter"
+    """Something else than hacore may start the subject."""
     SECOND_COPY = "second_copy"
     """A second copy of the subject is being stopped."""
     AWAITS_SEARCH = "awaits_search"

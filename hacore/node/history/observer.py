@@ -224,7 +224,8 @@ def _list_placement_reasons(sid: str, source: str, target: str, snapshot: Snapsh
                 return
     for name, rule in rules_of(snapshot).items():
         named = [it for it in companions if it in rule.resources]
-        if named and not (rule.disable or isinstance(rule, StartOrder | NodeCheck)):
+        is_neutral = isinstance(rule, StartOrder) or (isinstance(rule, NodeCheck) and rule.is_expected_on(source))
+        if named and not (rule.disable or is_neutral):
             yield Reason(Cause.RULE, name, f"{named[0]} {describe_effect(named[0], rule)} (rule {name})")
 
 

@@ -216,3 +216,13 @@ def test_second_node_with_the_fault_is_not_fenced() -> None:
     cluster.run(2 * WATCH_S)
     assert cluster.list_event_nodes("evacuation_started") == ["n1"]
     assert "n1 has had the same fault" in cluster.read_warnings()
+
+
+def test_status_does_not_advise_fencing_while_healthy_services_leave() -> None:
+    cluster = StuckCluster()
+    cluster.inject("n1", NEIGHBOR, "stop", "times_out")
+    cluster.get_stuck()
+    cluster.wait_for_evacuation()
+    problems = cluster.read_status().problems
+    assert "n1 is fenced when its healthy services have left" in [problem.outlook for problem in problems]
+    assert not any("node fence" in problem.remedy for problem in problems)

@@ -5,10 +5,11 @@ from collections.abc import Callable
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
-from hacore.core.documents.node_reports import AUTOSTART_REPORT, BOOT_STARTERS_REPORT, COPIES_REPORT, Autostart
+from hacore.core.documents.node_reports import AUTOSTART_REPORT, BOOT_STARTERS_REPORT, COPIES_REPORT, Autostart, Lack
 from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.documents.schema import NEW_CLUSTER_SETTINGS, RULES, CopyReport, Resource, dump
 from hacore.core.manager.power_steps import POWER_ON_INTERVAL_S
+from hacore.core.operations.driver import Starters
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, PowerOn
 from hacore_lab.sim.node_links import MAX_LATE_S, fencing_setting
@@ -211,3 +212,21 @@ def test_power_on_does_not_end_a_shutdown_of_the_cluster() -> None:
     cluster.assert_stays_off("paused or shut down")
     cluster.give_command("resume-cluster")
     cluster.wait_for_return()
+
+
+def test_machine_stays_off_if_it_is_no_standby_because_of_another_starter() -> None:
+    cluster = FencedCluster()
+    other = next(sid for sid in cluster.sids if sid != cluster.sid)
+    refusal = Starters(("its container has the restart policy always",)).explain(other)
+    cluster.services.lacks[cluster.victim, other] = Lack(str(refusal), is_per_node=True, detail=refusal)
+    cluster.run(25)
+    cluster.lose_victim()
+    cluster.assert_stays_off("another starter")
+
+
+def test_lost_node_is_switched_off_for_a_frozen_service_that_should_stop() -> None:
+    cluster = FencedCluster()
+    cluster.interrupt_update(cluster.victim)
+    cluster.cut(cluster.victim)
+    cluster.request(cluster.sid, "stopped")
+    cluster.wait_until(cluster.timing.reboot_s + 120, lambda: not cluster.find_nodes(cluster.sid))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from hacore.core.documents.schema import Resource
 from hacore.core.membership.etcd_member import REJOIN_FILE
 from tests.simulation.daemons.generation_scenarios import recover_from_old_copy
 from tests.simulation.daemons.simulated_machines import TIMING, Pair, Trio
@@ -44,3 +45,32 @@ def test_finished_rejoin_leaves_no_permission_to_use_the_old_copy() -> None:
     pair.wait_for_rejoin()
     pair.run(3)
     assert REJOIN_FILE not in pair.sim.nodes["n2"].disk
+
+
+@pytest.mark.parametrize("is_learner", [False, True])
+def test_recover_uses_the_copy_of_the_last_rejoin_also_after_a_change_of_the_generation(*, is_learner: bool) -> None:
+    pair = Pair()
+    machine = pair.sim.nodes["n2"]
+
+    def recover(name: str) -> None:
+        recovery = pair.sim.recover(name)
+        pair.wait_until(300, lambda: not recovery.process.alive)
+        assert recovery.has_succeeded, recovery.error
+        pair.run(10)
+
+    pair.shut_down("n2", "reboot")
+    pair.wait_until(120, lambda: pair.boot_numbers() == [1, 2])
+    pair.wait_for_rejoin()
+    pair.configure("ct:9", Resource("n1"))
+    pair.wait_for_running("ct:9", within_s=60)
+    pair.power_off("n1", "n2")
+    pair.boot("n1")
+    pair.run(5)
+    recover("n1")
+    pair.boot("n2")
+    while not any(".old" in path for path in machine.disk) or (is_learner and not machine.open_data):
+        pair.run(0.01)
+    pair.power_off("n1")
+    pair.run(20)
+    recover("n2")
+    assert "ct:9" in pair.resources

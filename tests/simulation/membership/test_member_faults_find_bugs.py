@@ -83,7 +83,7 @@ BUGS = {
     "a working member counts as failed": Bug(
         takeover_steps, "TakeoverSteps._check_member", "is_answering = bool(", "is_answering = not bool(", "full_disk"
     ),
-    "old data rejoins": skip(takeover_steps, "TakeoverSteps._rejoin", "etcd_member.put_data_aside", "power_loss"),
+    "old data rejoins": skip(takeover_steps, "TakeoverSteps._rejoin", "etcd_member.begin_rejoin", "power_loss"),
     "a learner is never promoted": skip(takeover_steps, "TakeoverSteps._rejoin", "PromoteLearner", "power_loss"),
     "recover leaves the services running": Bug(
         recovery, "_RecoverySteps.__init__", 'control_unit("stop", "hacore")', "iter(())", "lost_majority", nodes=3

@@ -1,6 +1,7 @@
 """Notifications about problems, and the command that gets each event as a JSON line. Daemons wait for neither."""
 
 import json
+import subprocess
 from contextlib import closing
 from pathlib import Path
 
@@ -8,11 +9,13 @@ import pytest
 
 from hacore.core.documents.notices import NOTICES
 from hacore.core.protocol.requests import EmitEvent
+from hacore.linux.own_process import own_command
 from hacore.node.config.machine import CONFIG_NAME, URLS_FILE
 from hacore.node.reports import log
 from hacore.node.reports.log import Notifier
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 from tests.support.etcd.member import free_port
+from tests.support.etcd.stand_in import write_store_config
 from tests.support.waiting import ends_within, wait_until
 from tests.support.web_hook import collect_posts
 
@@ -95,3 +98,17 @@ def test_file_alone_reports_the_loss_of_the_sender_and_its_return(tmp_path: Path
         count = len(cluster.find_processes())
         (cluster.directory / URLS_FILE).unlink()
         cluster.wait_for("the end of the processes", lambda: len(cluster.find_processes()) <= count - 3)
+
+
+@pytest.mark.slow
+def test_node_that_boots_without_the_store_reports_that(tmp_path: Path) -> None:
+    port = free_port()
+    write_store_config(tmp_path, [f"http://127.0.0.1:{free_port()}"])
+    (tmp_path / URLS_FILE).write_text(f"json://127.0.0.1:{port}/\n")
+    command = own_command(tmp_path, "daemon", "node", "node1")
+    with collect_posts("127.0.0.1", port) as posts, subprocess.Popen(command) as node:
+        try:
+            wait_until(lambda: posts, 100)
+        finally:
+            node.kill()
+    assert json.loads(posts[0])["title"].startswith("CRITICAL: ")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 from hacore.admin.api.setup import (
@@ -18,7 +19,7 @@ from hacore.admin.machine.credentials import create_credentials, install_archive
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.schema import commands_of, status_of
 from hacore.core.errors import OperationFailedError, RefusedError
-from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY, format_url, read_own_address, read_setting
+from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from
 from hacore.core.membership.recovery import ELSEWHERE_ADVICE, ConfirmOldCopy, change_address, recover_etcd_member
@@ -68,7 +69,7 @@ def recover_store(
             archive = create_credentials(directory, addresses, with_authority=True).read_archive(name)
             install_archive(directory, archive, with_etcd=True)
             run_steps(directory, change_address(address))
-        handlers = PeerDevices().handlers | {ConfirmOldCopy: lambda _: _ask_for_old_copy(confirm_old_copy)}
+        handlers = PeerDevices().handlers | {ConfirmOldCopy: partial(_ask_for_old_copy, confirm_old_copy)}
         run_steps(directory, recover_etcd_member(Takeover()), report, handlers)
     _announce_address(directory, name, address)
     settle_shape(directory, report)
@@ -78,8 +79,9 @@ def recover_store(
     return finish_patiently(lambda: summarise(directory, [name]))
 
 
-def _ask_for_old_copy(confirm: Report | None) -> None:
-    written_s = max((path.stat().st_mtime for path in Path(OUTDATED_DIRECTORY).glob("member/wal/*.wal")), default=0)
+def _ask_for_old_copy(confirm: Report | None, request: ConfirmOldCopy) -> None:
+    copy = Path(request.directory)
+    written_s = max((path.stat().st_mtime for path in copy.glob("member/wal/*.wal")), default=0)
     if not written_s:
         raise RefusedError(f"this machine's etcd member has no usable data; {ELSEWHERE_ADVICE}")
     warning = (

@@ -7,11 +7,11 @@ from itertools import count
 import pytest
 
 from hacore.admin.cli.control_commands import MoveChange
-from hacore.core.documents.node_reports import PREREQUISITES_REPORT
+from hacore.core.documents.node_reports import CHECKS_REPORT, PREREQUISITES_REPORT
 from hacore.core.documents.schema import RULES, STATUS
 from hacore.core.protocol.requests import WHOLE, Health, Problem
 from tests.support.json_answers import decode_answer
-from tests.unit.admin.cli.fake_cluster import FakeCluster, run_hacore
+from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, run_hacore
 
 WEB = '[services."proc:web"]\ncommand = "web"\nnode = "node1"\n'
 DB = '[services."proc:db"]\ncommand = "db"\nnode = "node2"\n'
@@ -190,3 +190,32 @@ def test_move_chooses_no_node_that_is_not_ready(cluster: FakeCluster) -> None:
     refusal = cluster.run_refused("move proc:web")
     assert "there is no user web" in refusal
     assert "the start on node3 may fail" in refusal
+
+
+def test_move_without_a_node_makes_no_round_trip(cluster: FakeCluster) -> None:
+    deploy(cluster, WEB)
+    cluster.run_ok("set proc:web --prefer node1 --no-wait")
+    assert "--no-failback" in cluster.run_refused("move proc:web")
+
+
+@pytest.mark.parametrize(("state", "exit_code"), [("passing", 0), ("failing", 1), ("unknown", 1)])
+def test_result_of_a_new_node_check_decides(cluster: FakeCluster, state: str, exit_code: int) -> None:
+    cluster.mark_updated()
+    cluster.apply('[every_node.up]\nhealth.tcp = "a:80"')
+    rounds = count(1)
+    old = {"state": "passing", "rules_revision": cluster.snapshot()[RULES].revision}
+
+    def report() -> None:
+        number = next(rounds)
+        new = {"state": state, "reason": REFUSED.reason, "rules_revision": cluster.snapshot()[RULES].revision}
+        for node in NODES:
+            cluster.put(CHECKS_REPORT.key(node), {"up": new if number > LATE_ROUNDS else old})
+        cluster.run_round()
+        cluster.put_manager_lock("node1", 1, number, 1.0)
+
+    report()
+    with cluster.replace_sleep(report):
+        cluster.run_expecting(
+            exit_code, "apply --timeout 600", cluster.write_file('[every_node.up]\nhealth.tcp = "a:81"')
+        )
+    assert next(rounds) > LATE_ROUNDS

@@ -191,7 +191,7 @@ def test_data_is_put_aside_after_the_note_and_the_decision_and_replaces_no_other
 
 def test_disposable_data_replaces_the_last_copy(machine: ScriptedMachine) -> None:
     machine.files[f"{OUTDATED_DIRECTORY}/member/wal"] = "older"
-    machine.run(etcd_member.put_data_aside(is_disposable=True))
+    machine.run(etcd_member.begin_rejoin(is_disposable=True))
     assert machine.files[f"{OUTDATED_DIRECTORY}/member/wal"] == "old"
 
 
