@@ -16,6 +16,8 @@ from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
 
+import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api.notifications import send_notification
@@ -37,8 +39,8 @@ from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import HacoreError, StoreError, StoreUnavailableError
 from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
-from hacore.linux.clock import now_s, time_of_day_s
-from hacore.node.config.machine import URLS_FILE
+from hacore.linux.clock import boot_id, now_s, time_of_day_s
+from hacore.node.config.machine import URLS_FILE, state_path
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history
 from hacore.node.stores import Store
@@ -54,6 +56,23 @@ RETRY_S = 15.0
 HANDOVER_S = 60.0
 """After failing this long, the sender lets another node try. A quicker change would keep restarting the delays."""
 MAX_OUTBOX = 20
+BOOT_OUTAGE_FILE = "boot-outage.json"
+
+
+class _BootOutage(Struct, frozen=True):
+    """What a node remembers between its attempts to start without the store."""
+
+    boot: str
+    since_s: float
+    notice: Notice | None = None
+
+
+def _read_boot_outage(path: Path) -> _BootOutage | None:
+    with suppress(OSError, msgspec.DecodeError):
+        outage = msgspec.json.decode(path.read_bytes(), type=_BootOutage)
+        if outage.boot == boot_id():
+            return outage
+    return None
 
 
 class _OvertakenError(Exception):
@@ -67,6 +86,7 @@ class ProblemWatch:
         self._directory = directory
         self._node = node
         self._clock = clock
+        self._boot_outage_path = state_path(directory, node) / BOOT_OUTAGE_FILE
         self._reader: StatusReader | None = None
         self._notices = Notices()
         """As last read or written, at ``_revision``."""
@@ -93,6 +113,27 @@ class ProblemWatch:
             is_due = self._clock() >= max(self._outage_since_s + LONG_DELAY_S, self._retry_s)
             if is_due and not self._outage_notice:
                 self._report_outage()
+
+    def record_failed_start(self) -> None:
+        """Report if the store has kept the node from starting for long. Each attempt is a new process.
+
+        Raises OSError and ConfigError.
+        """
+        old = _read_boot_outage(self._boot_outage_path)
+        if old and (old.notice or self._clock() < old.since_s + LONG_DELAY_S):
+            return
+        if old:
+            self._report_outage()
+        self._boot_outage_path.parent.mkdir(parents=True, exist_ok=True)
+        new = _BootOutage(boot_id(), self._clock(), self._outage_notice)
+        self._boot_outage_path.write_bytes(msgspec.json.encode(new))
+
+    def adopt_boot_outage(self) -> None:
+        """Take over what the failed starts have reported, so that its end is reported, too."""
+        if outage := _read_boot_outage(self._boot_outage_path):
+            self._outage_notice = outage.notice
+            with suppress(OSError):
+                self._boot_outage_path.unlink()
 
     def close(self) -> None:
         """Close the connection to the store. The next step opens another one."""
@@ -205,6 +246,7 @@ class ProblemWatch:
 def watch_problems(directory: Path, node: str, wait: Callable[[float], bool]) -> None:
     """Notify until the recipients are removed, or until ``wait``, which gets seconds, returns true."""
     with closing(ProblemWatch(directory, node)) as watch:
+        watch.adopt_boot_outage()
         while (directory / URLS_FILE).exists():
             began_s = time.process_time()
             watch.step()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import socket
 import sys
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Literal
 
@@ -16,6 +16,7 @@ import click
 from hacore.admin.cli.json_output import is_json, set_answer, without_json
 from hacore.admin.cli.options import Directory, Yes, needs_extra
 from hacore.admin.cli.parameters import command, option
+from hacore.core.errors import StoreError
 from hacore.linux.own_process import list_passed_sockets
 
 
@@ -98,6 +99,9 @@ def _run_node(directory: Path, name: str | None, lock: int | None, *, check: boo
     if lock is None:
         try:
             node_names = read_node_names(directory)
+        except StoreError:
+            _notify_of_failed_start(directory, name)
+            raise
         finally:  # a machine that is outdated must record that even if it has no store, or is no node any more
             explain_wait()
         if name not in node_names:
@@ -105,6 +109,16 @@ def _run_node(directory: Path, name: str | None, lock: int | None, *, check: boo
         # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
         print_warnings(check_corosync(directory))
     JoiningSupervisor(directory, name, is_reload=lock is not None, explain_wait=explain_wait).run(lock)
+
+
+def _notify_of_failed_start(directory: Path, name: str) -> None:
+    from hacore.node.config.machine import URLS_FILE
+
+    if (directory / URLS_FILE).exists():
+        from hacore.admin.api.problem_watch import ProblemWatch
+
+        with suppress(OSError, ImportError):  # the store's error matters more
+            ProblemWatch(directory, name).record_failed_start()
 
 
 def _run_relay(directory: Path) -> None:

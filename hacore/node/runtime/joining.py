@@ -36,7 +36,6 @@ from hacore.linux.file_locks import ProcessLock
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_documents, require_readable_timing
 from hacore.node.config.machine import TIMING_VARIABLE, ConfigError, load_config, load_watchdog, open_store, state_path
 from hacore.node.reports.softdog_fallback import provide_watchdog
-from hacore.node.runtime.notify_process import NotifyProcess
 from hacore.node.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
 from hacore.node.stores import Store, StoreError
 
@@ -123,7 +122,6 @@ class JoiningSupervisor(NodeSupervisor):
         super().__init__(directory, node, state_path(directory, node))
         self._is_reload, self._reported_problem = is_reload, ""
         self.may_leave_services, self._explain_wait = is_reload, explain_wait
-        self._notify_process = NotifyProcess(directory, node)
 
     @cached_property
     def _registration(self) -> Registration:
@@ -157,7 +155,6 @@ class JoiningSupervisor(NodeSupervisor):
         if problem != self._reported_problem:
             self._reported_problem = problem
             print(problem, file=sys.stderr)
-        self._notify_process.keep_running()  # the store may not return without an operator
         self.start_at_s = dict.fromkeys(DAEMONS, now_s() + RESTART_INTERVAL_S)
 
     def _finish_joining(self, snapshot: Snapshot, lock: ProcessLock) -> None:

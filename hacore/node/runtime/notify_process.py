@@ -19,7 +19,7 @@ FAILURE_PAUSE_S = 60.0
 
 
 class NotifyProcess:
-    """The process ends with its input, which its parent holds open until it ends or executes another program."""
+    """The process ends with its input, which only the CRM holds open."""
 
     def __init__(self, directory: Path, node: str) -> None:
         self._directory = directory

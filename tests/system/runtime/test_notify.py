@@ -1,7 +1,6 @@
 """Notifications about problems, and the command that gets each event as a JSON line. Daemons wait for neither."""
 
 import json
-import subprocess
 from contextlib import closing
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from hacore.node.reports.log import Notifier
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 from tests.support.etcd.member import free_port
 from tests.support.etcd.stand_in import write_store_config
+from tests.support.processes import run_captured
 from tests.support.waiting import ends_within, wait_until
 from tests.support.web_hook import collect_posts
 
@@ -106,9 +106,12 @@ def test_node_that_boots_without_the_store_reports_that(tmp_path: Path) -> None:
     write_store_config(tmp_path, [f"http://127.0.0.1:{free_port()}"])
     (tmp_path / URLS_FILE).write_text(f"json://127.0.0.1:{port}/\n")
     command = own_command(tmp_path, "daemon", "node", "node1")
-    with collect_posts("127.0.0.1", port) as posts, subprocess.Popen(command) as node:
-        try:
-            wait_until(lambda: posts, 100)
-        finally:
-            node.kill()
-    assert json.loads(posts[0])["title"].startswith("CRITICAL: ")
+
+    def try_to_start() -> bool:
+        assert "does not answer" in run_captured(command).stderr  # systemd repeats that
+        return bool(posts)
+
+    with collect_posts("127.0.0.1", port) as posts:
+        wait_until(try_to_start, 100)
+        try_to_start()
+    assert [json.loads(post)["type"] for post in posts] == ["failure"]

@@ -130,3 +130,18 @@ def test_nodes_without_the_store_report_that_once_unless_they_are_cut_off_from_e
     site.run(60)
     assert site.list_messages() == [*(("failure", node) for node in reporters), ("success", "node1")]
     assert json.loads(site.posts[0])["title"] == "CRITICAL: the store does not answer this machine"
+
+
+def test_outage_at_boot_is_reported_once_by_the_failed_starts_and_its_end_later(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as outage:
+        outage.setattr(SqliteStore, "read", lambda *_: Unavailable("no leader"))
+        outage.setattr("hacore.admin.api.store_outage.ask_peers", lambda *_: {})
+        for second in range(0, 100, STEP_S):
+            site.now_s = second
+            assert bool(site.posts) == (site.now_s > problem_watch.LONG_DELAY_S)
+            ProblemWatch(site.cluster.directory, "node1", lambda: site.now_s).record_failed_start()
+    site.watches["node1"].adopt_boot_outage()
+    site.run(60)
+    assert site.list_messages() == [("failure", "node1"), ("success", "node1")]

@@ -167,9 +167,9 @@ def choose_node(cluster: FakeCluster) -> str:
     [
         ("", "node2"),
         (DB, "node3"),
-        (f'prefer = ["node1", "node2"]\n{DB}', "node2"),
+        (f'failback = false\nprefer = ["node1", "node2"]\n{DB}', "node2"),
         ('never_on = ["node2"]', "node3"),
-        (f'prefer = ["node1", "node2"]\napart = ["proc:db"]\n{DB}', "node3"),
+        (f'failback = false\nprefer = ["node1", "node2"]\napart = ["proc:db"]\n{DB}', "node3"),
     ],
 )
 def test_move_follows_rules_and_load(cluster: FakeCluster, rest: str, node: str) -> None:
