@@ -426,6 +426,11 @@ class _RuleIndex:
         self.separations = {id_: rule for id_, rule in self.affinities.items() if id_ not in self.positive}
         self.negative = {id_: rule for id_, rule in self.separations.items() if rule.strict}
         self.avoidances = select_rules(rules, NodeAvoidance)
+        self.bans = {id_: rule for id_, rule in self.avoidances.items() if rule.strict}
+        """The strict avoidances, and one for each entry of every_node that some nodes lack."""
+        for id_, entry in select_rules(rules, NodeCheck).items():
+            if entry.resources and entry.nodes and (others := nodes.difference(entry.nodes)):
+                self.bans[id_] = NodeAvoidance(entry.resources, sorted(others))
         self.together = _merge_companions([rule.resources for rule in self.positive.values()])
         """Has only the tables of companions."""
         self.leader_of = self.together.leader_of
@@ -452,11 +457,6 @@ class _RuleIndex:
         orders = select_rules(self.rules, StartOrder)
         checks = select_rules(self.rules, NodeCheck)
         limited = {id_: rule for id_, rule in checks.items() if rule.nodes}
-        bans = [rule for rule in self.avoidances.values() if rule.strict]
-        for rule in limited.values():
-            others = self.nodes.difference(rule.nodes)
-            if rule.resources and others:
-                bans.append(NodeAvoidance(rule.resources, sorted(others)))
         strict = {id_: rule for id_, rule in (self.node_rules | self.avoidances).items() if rule.strict}
         apart = [
             (companion, other)
@@ -481,7 +481,7 @@ class _RuleIndex:
             ),
             infeasible=infeasible,
             unwanted_nodes=self._index_avoided(self.avoidances.values()),
-            forbidden_nodes=self._index_avoided(bans),
+            forbidden_nodes=self._index_avoided(self.bans.values()),
             checks=checks,
             needed_checks=self.index_by_leader(checks),
             unwanted_neighbors=group_pairs((leader_of(sid), leader_of(other)) for sid, other in spread),
@@ -548,12 +548,11 @@ def _find_too_few_nodes(rules: _RuleIndex) -> Conflicts:
 
 
 def _find_all_nodes_avoided(rules: _RuleIndex) -> Conflicts:
-    for leader, avoidances in rules.index_by_leader(rules.avoidances).items():
-        strict = [id_ for id_ in avoidances if rules.avoidances[id_].strict]
+    for leader, strict in rules.index_by_leader(rules.bans).items():
         located = rules.find_node_rules(rules.together.companions(leader))
         limiting = [id_ for id_ in located if rules.node_rules[id_].strict]
         allowed = rules.nodes.intersection(*(rules.node_rules[id_].nodes for id_ in limiting))
-        if allowed and not allowed.difference(*(rules.avoidances[id_].nodes for id_ in strict)):
+        if allowed and not allowed.difference(*(rules.bans[id_].nodes for id_ in strict)):
             yield strict + limiting, f"no node is left for {leader}: {', '.join(strict + limiting)}"
 
 

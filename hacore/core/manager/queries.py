@@ -135,14 +135,16 @@ def _describe_held_start(view: RoundState, sid: str) -> str:
         return ""
     placement = view.placement
     record = view.records[sid]
-    if record.state == "recovery":
+    is_misplaced = not all(view.rules.checks[name].is_expected_on(record.node) for name in view.rules.checks_of(sid))
+    is_homeless = record.state == "recovery" or (is_misplaced and record.state == "started" and not record.running)
+    if is_homeless:
         failure = get_reason(placement.find_rejections(sid, placement.online), NODE_CHECK)
     else:
         failure = get_reason(placement.find_rejections(sid, [record.node], without=(STRICT_RULE,)), NODE_CHECK)
     if not failure:
         return ""
     is_held = any(sid in report.held for report in placement.checks.of_service(sid, record.node).values())
-    if record.state == "recovery" or (record.state == "started" and is_held):
+    if is_homeless or (record.state == "started" and is_held):
         return f"{sid} starts when a node passes its checks: {failure}; {NODE_CHECK.advice}"
     if record.running and view.lrm(record.node).versions.get(sid, 0) < placement.resource(sid).restart_version:
         return f"{sid} is restarted when {record.node} passes its checks: {failure}; {NODE_CHECK.advice}"

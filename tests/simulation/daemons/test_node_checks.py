@@ -317,3 +317,13 @@ def test_service_leaves_only_before_an_update_that_may_stop_the_unit(has_command
         cluster.wait_for_app("n3")
     else:
         cluster.assert_left_alone(30)
+
+
+def test_service_that_is_down_on_a_node_without_its_unit_has_a_warning() -> None:
+    cluster = CheckedCluster()
+    cluster.fail(*NODES, fault="stopped")
+    cluster.run(10)
+    watch_unit(cluster, "n2")
+    cluster.crash(APP)
+    cluster.run(20)
+    assert "gateway fails on n2" in cluster.list_warnings("no_suitable_node")[0]

@@ -11,6 +11,7 @@ from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.problem_watch import ProblemWatch
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
+from hacore.admin.explain.problem_changes import LONG_DELAY_S
 from hacore.core.documents.notices import NOTICES
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import Unavailable
@@ -140,7 +141,7 @@ def test_outage_at_boot_is_reported_once_by_the_failed_starts_and_its_end_later(
         outage.setattr("hacore.admin.api.store_outage.ask_peers", lambda *_: {})
         for second in range(0, 100, STEP_S):
             site.now_s = second
-            assert bool(site.posts) == (site.now_s > problem_watch.LONG_DELAY_S)
+            assert bool(site.posts) == (site.now_s > LONG_DELAY_S)
             ProblemWatch(site.cluster.directory, "node1", lambda: site.now_s).record_failed_start()
     site.watches["node1"].adopt_boot_outage()
     site.run(60)

@@ -61,6 +61,7 @@ def test_stored_rule_of_release_0_3_is_exported_as_an_entry(cluster: FakeCluster
         ('[every_node.haproxy]\ncomment = "empty"\n', "give it a unit"),
         (PROXY.replace(".service", " *"), "a name such as haproxy.service"),
         (PROXY + 'only_on = ["node9"]\n', "node9"),
+        (f'{PROXY}only_on = ["node1"]\n{WEB}{NEEDS}only_on = ["node2"]\n', "no node is left for proc:web"),
         (PROXY + '[services."unit:haproxy"]\n', "cannot run both on every node, and on one node"),
     ],
 )
