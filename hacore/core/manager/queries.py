@@ -126,8 +126,20 @@ def choose_move_target(placement: Placement, sid: str, record: ServiceRecord) ->
 def describe_held_starts(view: RoundState) -> dict[str, str]:
     """Return for each service that a check or its data keeps from starting or restarting why."""
     explain_wait = view.placement.checks.explain_replica_wait
-    texts = {sid: explain_wait(sid, view.status) or _describe_held_start(view, sid) for sid in view.records}
+    texts = {
+        sid: explain_wait(sid, view.status) or _describe_absent_need(view, sid) or _describe_held_start(view, sid)
+        for sid in view.records
+    }
     return {sid: text for sid, text in texts.items() if text}
+
+
+def _describe_absent_need(view: RoundState, sid: str) -> str:
+    record = view.records[sid]
+    absent = [name for name in view.rules.checks_of(sid) if not view.rules.checks[name].is_expected_on(record.node)]
+    if not absent or record.state != "started" or record.running:
+        return ""
+    nodes = " or ".join(view.rules.checks[absent[0]].nodes)
+    return f"{sid} needs {absent[0]}, so it starts when {nodes} can take it; see `hacore status {sid}`"
 
 
 def _describe_held_start(view: RoundState, sid: str) -> str:
@@ -135,16 +147,14 @@ def _describe_held_start(view: RoundState, sid: str) -> str:
         return ""
     placement = view.placement
     record = view.records[sid]
-    is_misplaced = not all(view.rules.checks[name].is_expected_on(record.node) for name in view.rules.checks_of(sid))
-    is_homeless = record.state == "recovery" or (is_misplaced and record.state == "started" and not record.running)
-    if is_homeless:
+    if record.state == "recovery":
         failure = get_reason(placement.find_rejections(sid, placement.online), NODE_CHECK)
     else:
         failure = get_reason(placement.find_rejections(sid, [record.node], without=(STRICT_RULE,)), NODE_CHECK)
     if not failure:
         return ""
     is_held = any(sid in report.held for report in placement.checks.of_service(sid, record.node).values())
-    if is_homeless or (record.state == "started" and is_held):
+    if record.state == "recovery" or (record.state == "started" and is_held):
         return f"{sid} starts when a node passes its checks: {failure}; {NODE_CHECK.advice}"
     if record.running and view.lrm(record.node).versions.get(sid, 0) < placement.resource(sid).restart_version:
         return f"{sid} is restarted when {record.node} passes its checks: {failure}; {NODE_CHECK.advice}"

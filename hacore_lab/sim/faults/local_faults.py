@@ -409,8 +409,10 @@ class LocalFaultRun(FaultRun):
         checker.watch(end_s - sim.now)
         # A reset ends healthy services, too. Whether it was justified is counted elsewhere.
         reset = {sid for node, (id_, sids) in boots.items() if node.boot_id != id_ or not node.powered for sid in sids}
+        # The same holds for the moves that precede a fencing.
+        leaving = {sid for stuck in checker.read_view().manager.stuck.values() for sid in stuck.leaving}
         for (sid, part), count in faults.count_needless_stops().items():
-            if sid not in {crashed, *reset} and count > stops.get((sid, part), count):
+            if sid not in {crashed, *reset, *leaving} and count > stops.get((sid, part), count):
                 checker.fail(CALM, f"{part} of {sid} is healthy, but was stopped for another's fault")
         faults.check_return()
         checker.check_availability()

@@ -326,4 +326,4 @@ def test_service_that_is_down_on_a_node_without_its_unit_has_a_warning() -> None
     watch_unit(cluster, "n2")
     cluster.crash(APP)
     cluster.run(20)
-    assert "gateway fails on n2" in cluster.list_warnings("no_suitable_node")[0]
+    assert "starts when n2 can take it" in cluster.list_warnings("no_suitable_node")[0]
