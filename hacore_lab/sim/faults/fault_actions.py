@@ -39,7 +39,8 @@ def _can_hold(sid: str) -> bool:
     return sid.startswith(("ct:", "group:")) and sid not in EXTRA_SIDS
 
 
-def _misspell(sid: str) -> str:
+def misspell(sid: str) -> str:
+    """Return a hold of the service that never exists."""
     return f"container:typo-{sid.partition(':')[2]}"
 
 
@@ -140,8 +141,8 @@ class FaultActions(RealState):
                 node.has_watchdog = True
                 node.repair()
         for sid, resource in self.resources.items():
-            if _misspell(sid) in resource.holds:
-                resource.holds.remove(_misspell(sid))
+            if misspell(sid) in resource.holds:
+                resource.holds.remove(misspell(sid))
                 self.configure(sid, resource)
         for sid in [*services.leaking]:
             self.sim.end_leak(sid)
@@ -272,9 +273,9 @@ class FaultActions(RealState):
         sid = self._pick_sid()
         if not _can_hold(sid):
             return ""
-        self._declare(sid, _misspell(sid))
+        self._declare(sid, misspell(sid))
         self.has_lasting_faults = True
-        return f"{sid} declares {_misspell(sid)}, which does not exist"
+        return f"{sid} declares {misspell(sid)}, which does not exist"
 
     def _disable_node(self, inject: Callable[[str], str]) -> str:
         """Inject a lasting fault, unless it would hit the last healthy node."""

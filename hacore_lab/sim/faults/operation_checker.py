@@ -81,6 +81,7 @@ from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.observer import MasterTransaction
 from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.faults.disturbance_counter import DisturbanceCounter
+from hacore_lab.sim.faults.fault_actions import misspell
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.operators import Operator
@@ -421,7 +422,9 @@ class OperationChecker(TruthChecker):
         wanted = {it for it in companions & view.resources.keys() if view.resources[it].state == "started"}
         claimants = occupants | _find_claimants(view, sid)
         has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, claimants - wanted, wanted)
-        can_run = all(self.can_run(name, it) for it in wanted)
+        # A hold that was never seen keeps a companion on its node, and its own warning says so.
+        bound = {view.services[it].node for it in wanted - {sid} if misspell(it) in view.resources[it].holds}
+        can_run = bound <= {name} and all(self.can_run(name, it) for it in wanted)
         return self.is_healthy(node) and has_data and can_run and is_allowed and passes_checks and has_place
 
     def _can_bring_data(self, view: ClusterView, sid: str, node: str) -> bool:

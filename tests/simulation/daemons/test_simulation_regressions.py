@@ -6,9 +6,9 @@ from functools import partial
 
 import pytest
 
-from hacore.core.documents.rules import CheckOfNode, NodeCheck
+from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity
 from hacore.core.documents.schema import STATUS, CrashLoop, Resource, dump
-from hacore.core.protocol.requests import Transact
+from hacore.core.protocol.requests import Stop, Transact
 from hacore_lab.sim.cluster_state import name_part
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
@@ -287,3 +287,17 @@ def test_spare_worker_goes_to_the_service_that_has_crashed_after_the_slow_ones()
 
 def test_old_confirmation_releases_no_service_that_is_added_later() -> None:
     add_a_service_on_a_node_that_was_off()
+
+
+@pytest.mark.thorough
+def test_companion_that_follows_a_crash_loop_drives_no_service_away() -> None:
+    """A healthy service left each node to which the pair came (seed 488)."""
+    cluster = SimulatedCluster("ct:1", "ct:2", "ct:3", "ct:4")
+    apart = ResourceAffinity(["ct:1", "ct:2", "ct:3"], "negative", strict=False)
+    cluster.set_rules(apart=apart, pair=ResourceAffinity(["ct:1", "ct:4"], "positive"))
+    cluster.run(20)
+    cluster.record_calls(Stop)
+    cluster.services.faults.crash_loops[ANY, "ct:1", ANY] = 3
+    cluster.crash("ct:1")
+    cluster.run(150)
+    assert {call.sid for call in cluster.calls} == {"ct:1", "ct:4"}

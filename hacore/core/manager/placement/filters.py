@@ -435,6 +435,8 @@ class Placement(Struct, dict=True):
 
     def _find_destination(self, leader: str) -> str:
         """Return the node on which companions are, or to which one is moving. A failing one drives no service away."""
+        if not self.crashing.isdisjoint(self.rules.companions(leader)):  # the others follow it from node to node
+            return ""
         occupants = map(self.get_occupancy, self.rules.companions(leader))
         routes = [
             occupant.nodes
