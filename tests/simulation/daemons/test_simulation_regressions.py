@@ -292,7 +292,8 @@ def test_old_confirmation_releases_no_service_that_is_added_later() -> None:
 @pytest.mark.thorough
 def test_companion_that_follows_a_crash_loop_drives_no_service_away() -> None:
     """A healthy service left each node to which the pair came (seed 488)."""
-    cluster = SimulatedCluster("ct:1", "ct:2", "ct:3", "ct:4")
+    cluster = SimulatedCluster("ct:1", "ct:2", "ct:3")
+    cluster.add("ct:4")
     apart = ResourceAffinity(["ct:1", "ct:2", "ct:3"], "negative", strict=False)
     cluster.set_rules(apart=apart, pair=ResourceAffinity(["ct:1", "ct:4"], "positive"))
     cluster.run(20)
