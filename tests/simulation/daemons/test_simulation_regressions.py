@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity
+from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, StartOrder
 from hacore.core.documents.schema import STATUS, CrashLoop, Resource, dump
 from hacore.core.protocol.requests import Stop, Transact
 from hacore_lab.sim.cluster_state import name_part
@@ -295,7 +295,8 @@ def test_companion_that_follows_a_crash_loop_drives_no_service_away() -> None:
     cluster = SimulatedCluster("ct:1", "ct:2", "ct:3")
     cluster.add("ct:4")
     apart = ResourceAffinity(["ct:1", "ct:2", "ct:3"], "negative", strict=False)
-    cluster.set_rules(apart=apart, pair=ResourceAffinity(["ct:1", "ct:4"], "positive"))
+    order = StartOrder(["ct:1"], ["ct:4"], strict=True, restart=True)
+    cluster.set_rules(apart=apart, order=order, pair=ResourceAffinity(["ct:1", "ct:4"], "positive"))
     cluster.run(20)
     cluster.record_calls(Stop)
     cluster.services.faults.crash_loops[ANY, "ct:1", ANY] = 3

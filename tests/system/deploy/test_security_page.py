@@ -98,7 +98,7 @@ def test_no_command_ends_in_a_traceback_without_root(cluster: DeployedCluster) -
     for user in ("nobody", "reader"):
         for line in COMMAND_LINES:  # as after `su`, in a directory that the user cannot enter
             script = f"cd /root; runuser -u {user} -- timeout 120 hacore {line} < /dev/null 2>&1; echo exit code $?"
-            outputs[user, line] = cluster.run_ok("beta", script)
+            outputs[user, line] = cluster.run_ok("beta", f"set +e; {script}")
             print(f"{user}$ hacore {line}\n{outputs[user, line][-600:]}")
     assert [key for key, output in outputs.items() if "Traceback" in output or "exit code 124" in output] == []
     assert outputs["reader", "status"].endswith("exit code 0\n")

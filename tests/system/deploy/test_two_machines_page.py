@@ -157,8 +157,8 @@ def test_failed_invitation_is_reported_and_can_be_removed(pair: Site) -> None:
     alpha = pair.cluster.operate("alpha")
     invite = "hacore node invite gamma 10.0.0.3 --witness --no-wait > /dev/null"
     pair.cluster.run_ok("alpha", invite)
-    assert has_condition(alpha.list_warnings(), WarningCode.NODE_WITHOUT_VOTE, "10.0.0.3")
-    alpha.remove_node("gamma")
+    (warning,) = (it for it in alpha.list_warnings() if it.code is WarningCode.NODE_WITHOUT_VOTE)
+    alpha.remove_node(warning.subject)
     assert not alpha.warnings(WarningCode.NODE_WITHOUT_VOTE)
 
     pair.cluster.run_ok("alpha", invite)
