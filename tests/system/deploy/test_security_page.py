@@ -91,7 +91,8 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
 def test_no_command_ends_in_a_traceback_without_root(cluster: DeployedCluster) -> None:
     cluster.run_on_all(INSTALL)
     cluster.run_annotated(WITH_WITNESS)
-    cluster.operate("alpha").add("proc:app", node="alpha", command="echo SERVED; exec sleep 9999", timeout=60)
+    command = "echo SER''VED; exec sleep 9999"  # the status shows the command, so only its output has the word
+    cluster.operate("alpha").add("proc:app", node="alpha", command=command, timeout=60)
     assert "SERVED" in cluster.operate("beta").logs("proc:app")
     cluster.run_ok("beta", "useradd -G hacore reader")
     outputs = {}
