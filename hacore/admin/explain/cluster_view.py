@@ -824,7 +824,8 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     def describe_stuck(self, sid: str, text: str, cause: Reason | None) -> Condition:
         """Return the condition of a service whose stop has failed, and is repeated."""
-        node, problem = self.manager.services[sid].node, f"{text}, and may still run"
+        node = self.manager.services[sid].node
+        problem = f"{text}, and may still run"
         if node in self.manager.list_evacuated():  # an operator's fencing would end the healthy services
             return describe_failure(sid, problem, cause, describe_evacuation(node))
         remedy = self.advise_fencing(node, "to recover it elsewhere")

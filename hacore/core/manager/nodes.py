@@ -101,7 +101,8 @@ def _is_power_off_needed(round_state: RoundState, node: str) -> bool:
     may_be_booting = has_booted or node in round_state.observations.lost
     if not may_be_booting or round_state.status.get_power_state(node) == "commanded":
         return True
-    if not has_booted and any(it.node == node and it.needs_power_off for it in round_state.records.values()):
+    records = round_state.records.values()
+    if not has_booted and any(record.node == node and record.needs_power_off for record in records):
         return True  # its unguarded services may still run, also those that should stop
     return any(
         round_state.resources[sid].state == "started"
