@@ -104,7 +104,7 @@ def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tm
     broken = cluster.directory / CONFIG_NAME
     operator = operate_with(cluster, cwd=tmp_path)
     try:
-        with expect_error(ErrorKind.INCOMPLETE, quote("does not run (") + "hacore: ", quote("unknown key nod")):
+        with expect_error(ErrorKind.INCOMPLETE, quote("does not run (") + "hacore: ", quote("unknown key ") + "nod"):
             operator.update_node("node3", "sh", "-c", f"echo 'nod = 1' > {broken}")
     finally:
         broken.unlink(missing_ok=True)
