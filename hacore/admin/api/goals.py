@@ -32,6 +32,7 @@ from hacore.core.documents.schema import (
     lrm_key,
 )
 from hacore.core.errors import OperationFailedError
+from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.locks import heartbeat_key
@@ -275,16 +276,18 @@ def pass_node_checks(names: Iterable[str], view: ClusterView) -> Obstacles:
     """Wait until these entries of every_node work on some node, in their present form. Fails if they work on none."""
     if view.manager.disarm:
         return
-    nodes = [it for it in view.manager.online_nodes() if read_schema_level(view.snapshot, it) >= EVERY_NODE_LEVEL]
-    for name in view.rules.checks.keys() & {*names}:
-        reports = view.state.placement.checks.by_check[name]
-        expected = [*filter(view.rules.checks[name].is_expected_on, nodes)]
-        current = {it: reports[it] for it in expected if it in reports}
-        current = {node: it for node, it in current.items() if it.rules_revision >= view.snapshot[RULES].revision}
-        if not expected or any(report.state == "passing" for report in current.values()):
+    online = view.manager.online_nodes()
+    updated = [node for node in online if read_schema_level(view.snapshot, node) >= EVERY_NODE_LEVEL]
+    revision = view.snapshot[RULES].revision
+    for name in sorted(view.rules.checks.keys() & {*names}):
+        by_node = view.state.placement.checks.by_check[name]
+        expected = [node for node in updated if view.rules.checks[name].is_expected_on(node)]
+        reports = [by_node.get(node, NO_REPORT) for node in expected]
+        states = {report.state if report.rules_revision >= revision else "pending" for report in reports}
+        if not expected or "passing" in states:
             continue
-        if len(current) == len(expected) and all(report.state != "pending" for report in current.values()):
-            failure = current[expected[0]].describe(name, expected[0])
+        if "pending" not in states:
+            failure = reports[0].describe(name, expected[0])
             raise OperationFailedError(f"{name} works on no node: {failure}. {STILL_REQUESTED}")
         yield f"waiting until {name} works on a node"
 
