@@ -88,14 +88,20 @@ def test_pinned_service_does_not_keep_the_others_from_moving() -> None:
     cluster.assert_no_harm()
 
 
-@pytest.mark.parametrize("nodes", [2, 3])
-@pytest.mark.parametrize("gap_s", [0, 0.5, 1.2])
-def test_no_service_moves_if_all_machines_reboot_at_once(nodes: int, gap_s: float) -> None:
+def reboot_all(nodes: int, gap_s: float) -> NewCluster:
+    """Return a cluster whose machines have all gone down for a reboot, one after the other."""
     cluster = NewCluster(nodes)
     for name in cluster.nodes:
         cluster.shut_down(name, "reboot")
         cluster.run(gap_s)
     cluster.wait_until(TIMING.lock_ttl_s, lambda: not any(node.powered for node in cluster.nodes.values()))
+    return cluster
+
+
+@pytest.mark.parametrize("nodes", [2, 3])
+@pytest.mark.parametrize("gap_s", [0, 0.5, 1.2])
+def test_no_service_moves_if_all_machines_reboot_at_once(nodes: int, gap_s: float) -> None:
+    cluster = reboot_all(nodes, gap_s)
     cluster.wait_for_rejoin()
     for sid, node in SERVICES.items():
         assert cluster.list_nodes(Start | Stop, sid) == [node, node]
@@ -105,11 +111,7 @@ def test_no_service_moves_if_all_machines_reboot_at_once(nodes: int, gap_s: floa
 @pytest.mark.parametrize("nodes", [2, 3])
 @pytest.mark.parametrize("gap_s", [3.5, 6])
 def test_services_return_after_reboots_that_overlap(nodes: int, gap_s: float) -> None:
-    cluster = NewCluster(nodes)
-    for name in cluster.nodes:
-        cluster.shut_down(name, "reboot")
-        cluster.run(gap_s)
-    cluster.wait_until(TIMING.lock_ttl_s, lambda: not any(node.powered for node in cluster.nodes.values()))
+    cluster = reboot_all(nodes, gap_s)
     assert "n1" not in cluster.list_nodes(Start, *SERVICES)
     cluster.wait_for_rejoin()
     cluster.assert_no_harm()
