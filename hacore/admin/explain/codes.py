@@ -385,7 +385,7 @@ class Condition(Struct, frozen=True):
     failure: Reason | None = None
     """The report of the service's node from which the cause is taken, if there is one."""
     event: str = ""
-    """Set if `hacore node dismiss` can end the condition. It tells this occurrence from a later one."""
+    """Set if `hacore node dismiss` can end the condition. It distinguishes this occurrence from a later one."""
 
     def __post_init__(self) -> None:
         force_setattr(self, "text", join_texts("; ", self.reason, self.outlook, self.remedy))

@@ -1,6 +1,6 @@
 """The recovery of a failed service that cannot be stopped: move the healthy services off its node, then fence the node.
 
-Each decision judges anew whether that remedy applies, so it ends as soon as a stop succeeds or an obstacle appears. It
+Each decision checks again whether that remedy applies, so it ends as soon as a stop succeeds or an obstacle appears. It
 begins only if it can be completed: the rule for remedies permits the fencing, each healthy service has a node to go to,
 and a ready standby is then left for a failed one. ``Status.stuck`` has the verdict, for operators and the next master.
 

@@ -137,7 +137,7 @@ class LocalFaults(FaultInjector):
         self.configure(NEIGHBOR, Resource(self.home))
 
     def _add_pinned_neighbor(self) -> None:
-        """Add a service that cannot leave, and one whose move would therefore be in vain."""
+        """Add a service that cannot leave, and one whose move would therefore be useless."""
         self._add_neighbor()
         self.configure(PINNED, Resource(self.home))
         self._write(RULES, dump({"local": NodeAffinity([PINNED], {self.home: 1}, strict=True)}))

@@ -122,7 +122,7 @@ BUGS = {
         "Calm",
         "stuck_beside_others",
     ),
-    "an evacuation begins in vain": (
+    "a useless evacuation begins": (
         evacuation._try_placement,
         "if obstacle and sid",
         "if False and sid",

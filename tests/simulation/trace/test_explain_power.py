@@ -1,4 +1,4 @@
-"""`why` names the node that has cut a machine's power, and tells whether the machine was switched on again."""
+"""`why` names the node that has cut a machine's power, and shows whether the machine was switched on again."""
 
 from pathlib import Path
 
@@ -38,7 +38,7 @@ def heal(sim: Simulator) -> None:
     ],
     ids=["switched on", "device fails", "fenced by an operator", "off already"],
 )
-def test_why_tells_who_has_cut_the_power(tmp_path: Path, fault: Action, phrases: list[str]) -> None:
+def test_why_shows_who_has_cut_the_power(tmp_path: Path, fault: Action, phrases: list[str]) -> None:
     simulate(tmp_path, combine(add_devices, 2, fault), 40)
     text = ask(tmp_path, "n2").text
     assert [phrase for phrase in phrases if phrase not in text] == []

@@ -39,7 +39,7 @@ def test_watchdog_is_missing_on_the_idle_node_to_which_a_failover_goes(lab: Lab)
 
 
 def test_watchdog_is_missing_after_a_reboot(lab: Lab) -> None:
-    """The service waits for its node. One that has moved would return in vain: see the limits in maintenance.md."""
+    """The service waits for its node. One that has moved would return and fail over: see maintenance.md."""
     lab.start(Service("proc:db", "node3"))
     lab.operator.set_settings({"shutdown_policy": "conditional"})
     lab.shut_down("node3", for_reboot=True)
