@@ -1,9 +1,10 @@
+# docs/contributing/make-targets.md describes each target. `make` lists those with a comment after ##.
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults-short faults test lint types tests test-models test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed soak diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults-short faults test lint types test-quick test-models test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -11,8 +12,9 @@ ETCD_TESTS := tests/system/etcd tests/system/cluster tests/system/stores/test_st
 SHORT := not slow and not vm
 PIP_QUIETLY := -qq --disable-pip-version-check
 
-help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+help:
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-7s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@echo "The other targets are in docs/contributing/make-targets.md."
 
 setup: .venv/stamp ## Create .venv, or bring it up to date
 	@:
@@ -22,80 +24,80 @@ run: .venv/run-stamp ## Check the protocol quickly, draw the diagrams, show a fa
 	@echo "Drawing the diagrams ..." && $(BIN)/hacore protocol diagram
 	@echo "Starting a local cluster ..." && $(BIN)/hacore local demo
 
-check-quick: setup ## Prove the protocol, and explore its small configurations
+check-quick: setup
 	@$(BIN)/hacore protocol check --quick $(CHECK_OPTIONS)
 
-check: setup mutants ## Check the protocol, and the upgrade from the last release, in some minutes
+check: setup mutants ## Check the protocol in full, in some minutes
 	@$(BIN)/hacore protocol check $(CHECK_OPTIONS)
 	@$(BIN)/hacore protocol check --quick --upgrade $$(ls -v spec/releases/*.json | tail -n 1) $(CHECK_OPTIONS)
 	@$(BIN)/python -m tools.checked_inputs model --write
 
-check-changed: setup ## The same, unless it has already passed on these tables, models and solvers
+check-changed: setup
 	@$(BIN)/python -m tools.checked_inputs model || $(MAKE) check
 
-check-long: setup ## Check the protocol in all configurations, which takes much longer
+check-long: setup
 	@$(BIN)/hacore protocol check --long
 
-confirm-proof: setup ## Export all obligations of the proof to build/proof, and check them with cvc5
+confirm-proof: setup
 	@rm -rf build/proof
 	@$(BIN)/hacore protocol prove --quiet --no-cache --smtlib build/proof
 	@$(BIN)/python tools/confirm_proof.py build/proof
 
-mutants: setup ## Check that each wrong protocol in the catalogue violates its property
+mutants: setup
 	@$(BIN)/hacore protocol mutants
 
-code-mutants: setup ## Check that the tests catch the mutants of the safety code; MODULES=leases selects some
+code-mutants: setup
 	@PYTHONHASHSEED=0 $(BIN)/python -m tools.mutation $(MODULES)
 
-table-edits: setup ## Check that no edit of the tables passes the check and is unsafe in a simulation; EDITS=worker selects some
+table-edits: setup
 	@$(BIN)/python -m tools.table_edits $(EDITS)
 
-faults-short: setup ## Simulate 60 clusters with random faults, three hours each
+faults-short: setup
 	@$(BIN)/hacore sim faults --seeds 60 --minutes 180
 
-faults: setup ## Simulate 500 clusters with random faults, a day each
+faults: setup
 	@$(BIN)/hacore sim faults --seeds 500 --minutes 1440
 
 # The failover mostly waits, so the linters begin meanwhile, at a priority that leaves its deadlines alone.
-test: setup ## Check style and types, fail over once, and run the quick tests
-	@nice -n 19 $(MAKE) lint types & $(MAKE) test-failover tests; tested=$$?; wait $$! && exit $$tested
+test: setup ## Check style and types, run the quick tests, fail over once
+	@nice -n 19 $(MAKE) lint types & $(MAKE) test-failover test-quick; tested=$$?; wait $$! && exit $$tested
 
-lint: setup ## Check style, formatting and imports; count the lines that are not simulated
+lint: setup
 	@$(BIN)/ruff check
 	@$(BIN)/ruff format --check
 	@$(BIN)/lint-imports --no-logo --no-cache
 	@$(BIN)/python -m tools.trusted_base
 
 # No --num-workers: mypy 2.4 gives its workers 3 s to start, and fails with an internal error on a busy machine.
-types: setup ## Check types
+types: setup
 	@$(BIN)/mypy
 
 QUICK := -n 2 -m "not thorough and $(SHORT) and not timed" --no-trace-check
 MODEL_TESTS := tests/simulation tests/model_check
 
-tests: setup ## Run the quick tests of single parts
+test-quick: setup
 	@$(PYTEST) $(QUICK) $(addprefix --ignore ,tests/system $(MODEL_TESTS))
 
-test-models: setup ## Run the quick simulations and model checks; test-thorough also checks their traces
+test-models: setup
 	@$(PYTEST) $(QUICK) $(MODEL_TESTS)
 
-test-membership: setup ## Simulate pairs, departures, generations and the faults of etcd's members, in about a minute
+test-membership: setup
 	@$(PYTEST) -n 2 -m "$(SHORT)" tests/simulation/membership
 	@$(BIN)/python -m tools.checked_inputs membership --write
 
-test-changed: setup ## The same, unless it has already passed on this code
+test-changed: setup
 	@$(BIN)/python -m tools.checked_inputs membership || $(MAKE) test-membership
 
-test-failover: setup ## Fail over once, with real processes
+test-failover: setup
 	@$(PYTEST) tests/test_failover.py
 
-test-basic: setup ## Test a real failover, outage and stop of each basic service type
+test-basic: setup
 	@$(PYTEST) tests/system -m basic
 
-test-thorough: setup ## Run the quick tests, and the simulations and model checks that take seconds each
+test-thorough: setup
 	@$(PYTEST) -n 2 --ignore tests/system -m "$(SHORT) and not timed"
 
-test-system: setup ## Test real processes, stores, agents and clusters; tests with real deadlines run alone
+test-system: setup
 	@$(PYTEST) -n 4 tests/system -m "$(SHORT) and not timed"; parallel=$$?; \
 	$(PYTEST) -m "$(SHORT) and timed" && exit $$parallel
 
@@ -103,82 +105,82 @@ LONG := -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeo
 TLC_TESTS := tests/system/model_check
 SITE_TESTS := tests/system/sites
 
-test-long: long-models long-system ## Run the tests that take minutes, and random tests with new examples
+test-long: long-models long-system
 
-long-models: setup ## The part of test-long that only computes: simulations and model checks
+long-models: setup
 	@$(PYTEST) -n 2 $(LONG) --ignore tests/system; simulated=$$?; \
 	$(PYTEST) $(LONG) $(TLC_TESTS) && exit $$simulated
 
-long-system: setup ## The part of test-long with real processes; tests with real deadlines run first
+long-system: setup
 	@$(PYTEST) -m "slow and timed" --timeout 3600; timed=$$?; \
 	$(PYTEST) -n 3 $(LONG) tests/system --ignore $(TLC_TESTS) --ignore $(SITE_TESTS) && exit $$timed
 
-coverage: setup ## Measure which lines and branches the quick and thorough tests run: build/coverage/
+coverage: setup
 	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed" --timeout 900 --cov --cov-report term --cov-report html
 
-test-deploy: setup ## Follow docs/howto/deploy.md and docs/howto/proxmox.md on machines of namespaces
+test-deploy: setup
 	@$(BIN)/pytest -m slow --timeout 1800 tests/system/deploy --ignore tests/system/deploy/test_upgrade_etcd_page.py
 
-test-guides: setup ## Follow the guides for virtual addresses, PostgreSQL, NFS and a web server, with faults
+test-guides: setup
 	@$(BIN)/pytest -m slow tests/system/guides
 
-test-engines: setup ## Test services of Docker, Podman and libvirt, with faults
+test-engines: setup
 	@$(BIN)/pytest -n 2 -m slow tests/system/engines
 
-test-packages: setup ## Run Debian's server packages as units, with faults
+test-packages: setup
 	@$(BIN)/pytest -m slow tests/system/packages
 
-test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgrade between them; needs Go
+test-etcd: setup
 	@tools/build-etcd.sh
 	@status=0; for etcd in system 3.5 3.6 3.7; do \
 		echo "etcd: $$etcd"; \
 		HACORE_TEST_ETCD=$$etcd $(BIN)/pytest -q $(ETCD_TESTS) || status=1; \
 	done; $(BIN)/pytest -q -m slow tests/system/deploy/test_upgrade_etcd_page.py && exit $$status
 
-test-vm: setup ## Test watchdogs, late writes and DRBD in virtual machines: see docs/watchdog.md
+test-vm: setup
 	@$(BIN)/pytest -m vm --timeout 3600
 
 JOBS := 2
-sites: setup ## Measure real sites at their clients, as root; CELLS=pair-reboot selects cells: see docs/sites.md
+sites: setup
 	@$(BIN)/pytest -v -n $(JOBS) --dist loadscope --no-loadscope-reorder -m slow $(SITE_TESTS) $(if $(CELLS),-k "$(CELLS)")
 
-deb: ## Build the package for Debian 12 and 13 into dist/; needs debhelper and python3-venv
+deb: ## Build the package for Debian 12 and 13 into dist/
 	@tools/build-deb.sh
 
-benchmark: setup ## Measure tolerance, failover and idle cost beside Pacemaker, as root; OPTIONS=--help shows more
+benchmark: setup
 	@$(BIN)/python -m benchmarks.pacemaker $(OPTIONS)
 
-benchmark-speed: setup ## The same for planned operations and memory, also beside an older build
+benchmark-speed: setup
 	@$(BIN)/python -m benchmarks.pacemaker.speed $(OPTIONS)
 
-soak: setup ## Check for two hours, or MINUTES, that no process and no directory keeps growing; as root
+soak: setup
 	@$(BIN)/python -m benchmarks.soak $(MINUTES)
 
-diagrams: setup ## Draw the tables into diagrams/, and the counterexample of the docs
+diagrams: setup
 	@$(BIN)/hacore protocol diagram
 	@$(BIN)/hacore protocol check --quick --only explore --tables docs/examples/no_fencing.py --svg docs/counterexample.svg \
 		> /dev/null; test $$? = 12
 
-pages: setup ## Generate the reference and the other pages that are derived from the code
+pages: setup
 	@$(BIN)/python -m tools.pages.reference
 	@$(BIN)/python -m tools.pages.pve_deviations
 
-docs: pages ## Build all pages as a searchable website
+docs: pages ## Build the documentation as a website: build/docs/index.html
 	@$(BIN)/sphinx-build -q -W --keep-going -c docs . build/docs
 	@echo build/docs/index.html
 
-recording: setup ## Record a failover for the README: docs/failover.svg
+recording: setup
 	@$(BIN)/python tools/record_failover.py
 
-screenshots: setup ## Take the screenshots of docs/howto/status-page.md; needs Chromium
+screenshots: setup
 	@$(BIN)/python -m tools.screenshots
 
-format: setup ## Format the code and apply automatic fixes
+format: setup ## Format the code, and apply automatic fixes
 	@$(BIN)/ruff check --fix
 	@$(BIN)/ruff format
 
 # With --strict, pip-audit also fails if it has no data about a dependency.
-audit: setup ## Check the pinned dependencies for known vulnerabilities; needs access to the internet
+audit: setup
 	@dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && $(BIN)/python -m venv "$$dir" && \
 	"$$dir/bin/pip" install $(PIP_QUIETLY) pip-audit && "$$dir/bin/pip-audit" --strict --no-deps --disable-pip -r constraints.txt
 
@@ -186,7 +188,7 @@ clean: ## Remove .venv, caches and builds
 	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage build dist
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-constraints: ## Pin the versions of a fresh development install
+constraints:
 	@python=$$(tools/need.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
 	"$$python" -m venv "$$dir" && "$$dir/bin/pip" install $(PIP_QUIETLY) -e '.[dev]' && \
 	echo '# Made by `make constraints`, from a fresh install of .[dev]; not edited by hand.' > "$$dir/pins" && \

@@ -9,8 +9,8 @@ Each subject has a module in this package, such as ``service_conditions``, and `
 a particular request. Some conditions show only on a machine, such as a missing watchdog; :mod:`hacore.admin.api.doctor`
 adds them to the list. All have their codes in :mod:`hacore.admin.explain.codes`.
 
-To add a condition, declare its code and yield it from the function of its subject: see "A new warning" in
-CONTRIBUTING.md.
+To add a condition, declare its code and yield it from the function of its subject: see
+docs/contributing/new-warning.md.
 """
 
 from __future__ import annotations
