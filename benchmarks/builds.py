@@ -10,8 +10,8 @@ from tests.support.clusters.process_cluster import ROOT
 from tests.support.plugins import write_metadata
 from tests.support.processes import run_command
 
-LAST_RELEASE = "4ae60882"
-"""The commit of version 0.2.0."""
+LAST_RELEASE = "4a59b715"
+"""The commit of version 0.3.0."""
 
 
 def export_build(revision: str, directory: Path) -> Path:

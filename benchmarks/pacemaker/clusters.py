@@ -88,9 +88,6 @@ class HacoreCluster(NamespaceCluster):
     def move(self, sid: str, node: str) -> None:
         Operator(self._run).move(sid, node, no_wait=True)
 
-    def drain(self, node: str) -> None:
-        Operator(self._run).drain(node, no_wait=True)
-
     def show_status(self) -> None:
         """Print the text, as the command of Pacemaker does."""
         self._run(["status"]).check_returncode()
@@ -184,9 +181,6 @@ class PacemakerCluster(NamespaceMachines):
 
     def move(self, sid: str, node: str) -> None:
         self._run("crm_resource", "--move", "--resource", sid.removeprefix("proc:"), "--node", node)
-
-    def drain(self, node: str) -> None:
-        self._run("crm_attribute", "--node", node, "--name=standby", "--update=on")
 
     def show_status(self) -> None:
         self._run("crm_mon", "--one-shot")

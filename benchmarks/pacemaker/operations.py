@@ -2,6 +2,8 @@
 
 This file also runs in an export of an older build, where it imports that build's clusters, which know its commands and
 documents. So it must use only names that both builds have.
+
+A new row needs a function in OPERATIONS, and a line in SPEED_ROWS of table.py.
 """
 
 from __future__ import annotations
@@ -11,25 +13,33 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
-from benchmarks.pacemaker.clusters import Cluster, HacoreCluster, PacemakerCluster
+from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster
 from benchmarks.pacemaker.usage import count_memory
+from hacore.core.documents.schema import Resource
+from hacore.core.protocol.locks import agent_lock_key
+from tests.support.bmc import attach_bmcs
+
+Figures: TypeAlias = dict[str, float]
+AnyCluster = TypeVar("AnyCluster", bound=Cluster)
 
 BOOT_S = 2.0
 SERVICE_COUNT = 300
 REPEATS = 7
-MOVE_PAUSE_S = 4.0
-SETTLE_S = 15.0
-IDLE_S = 40.0
+MOVE_PAUSE_S = 3.0
+SETTLE_S = 10.0
+IDLE_S = 30.0
 MAX_WAIT_S = 600.0
+PHASES = (0.05, 0.5, 0.95)
+"""When the power is cut, as a share of the time between two renewals of the node's lock."""
 
 
 class Sleepers:
@@ -75,67 +85,135 @@ class Sleepers:
         return self.time_starts_s(partial(action, node), len(held))
 
 
-def time_s(action: Callable[[], object]) -> float:
-    began_s = time.monotonic()
-    action()
-    return time.monotonic() - began_s
+def lose_power(cluster: Cluster, node: str) -> None:
+    cluster.unplug(node)  # otherwise the kernel would close the node's connections in good order
+    cluster.power_off(node)
 
 
-def time_move(_: Cluster, sleepers: Sleepers) -> dict[str, float]:
-    sleepers.time_growth_s(1)
-    return {"move_s": sleepers.time_moves_s()}
+class _DefaultCluster(SecureCluster):
+    """A cluster with TLS, users, and the default timing and fencing."""
 
+    def __init__(self, path: Path) -> None:
+        super().__init__(path, timing={}, boot_s=BOOT_S, has_second_network=False)
 
-def time_full_nodes(cluster: Cluster, sleepers: Sleepers) -> dict[str, float]:
-    """Start many services, show the status, and drain a node."""
-    start_s = sleepers.time_growth_s(SERVICE_COUNT)
-    time.sleep(SETTLE_S)
-    status_s = median(time_s(cluster.show_status) for _ in range(REPEATS))
-    drain_s = sleepers.time_departure_s(cluster.nodes[-1], cluster.drain)
-    return {"start_s": start_s, "status_s": status_s, "drain_s": drain_s}
-
-
-def compare_moves(_: Cluster, sleepers: Sleepers) -> dict[str, float]:
-    figures = {}
-    for count in (100, 1000):
-        sleepers.time_growth_s(count)
-        time.sleep(SETTLE_S)
-        figures[f"move{count}_s"] = sleepers.time_moves_s()
-    return figures | {"multiple": figures["move1000_s"] / figures["move100_s"]}
-
-
-def measure_memory(cluster: Cluster, _: Sleepers) -> dict[str, float]:
-    time.sleep(IDLE_S)
-    total_kib = sum(count_memory(cluster.list_pids(node))["pss"] for node in cluster.nodes)
-    return {"pss": total_kib / 1024 / len(cluster.nodes)}
-
-
-OPERATIONS = {"move": time_move, "full": time_full_nodes, "growth": compare_moves, "memory": measure_memory}
-
-
-class _DefaultCluster(HacoreCluster):
-    def make_service(self, sid: str, node: str) -> Any:
-        """Return a service with the default fencing. The clusters of older builds declare theirs safe to kill."""
-        return replace(super().make_service(sid, node), if_isolated="default")
+    def make_service(self, sid: str, node: str) -> Resource:
+        """Return a service whose stop passes the barrier for pending writes, as by default."""
+        return replace(super().make_service(sid, node), shared_storage=True)
 
     def check_traces(self) -> None:
         """Check nothing, because a known defect of an older build must not void its figures."""
 
+    def time_power_loss_s(self, phase: float, *, is_master: bool = False, is_leader: bool = False) -> float:
+        """Return the time of a failover from a node with these roles, and then bring that node back."""
+        self.restore_placement()
+        master = self.master().owner
+        other = max({*self.nodes} - {master})
+        node = master if is_master else other
+        self._move_leader(node if is_leader else min({*self.nodes} - {node, master}))
+        heartbeat_s = self.timing().heartbeat_s
+        time.sleep(heartbeat_s)
+        self._wait_for_renewal(node)
+        time.sleep(phase * heartbeat_s)
+        time_s = self.fail_over(node, partial(lose_power, self))
+        self.heal()
+        self.set_power(node, "on")
+        return time_s
 
-def main(trial: str, system: str) -> None:
-    make_cluster: Callable[..., Cluster] = partial(_DefaultCluster, timing={}, has_second_network=False)
-    if system == "pacemaker":
-        make_cluster = PacemakerCluster
-    with tempfile.TemporaryDirectory() as path, closing(make_cluster(Path(path), boot_s=BOOT_S)) as cluster:
+    def _move_leader(self, node: str) -> None:
+        urls = dict(zip(self.members, self.urls, strict=True))
+        target = self._call_member(urls[node], "maintenance/status", {})["header"]["member_id"]
+        self._call_member(urls[self.find_leader()], "maintenance/transfer-leadership", {"targetID": target})
+
+    def _wait_for_renewal(self, node: str) -> None:
+        key = agent_lock_key(node)
+        revision = self.read()[key].revision
+        until_s = time.monotonic() + MAX_WAIT_S
+        while self.read()[key].revision == revision:
+            assert time.monotonic() < until_s, f"{node} does not renew its lock"
+            time.sleep(0.02)
+
+
+@contextmanager
+def _start(make_cluster: Callable[[Path], AnyCluster]) -> Iterator[AnyCluster]:
+    """Yield a running cluster, and check afterwards that no service ran twice."""
+    with tempfile.TemporaryDirectory() as path, closing(make_cluster(Path(path))) as cluster:
         cluster.start()
-        before, sleepers = cluster.host_status(), Sleepers(cluster)
-        figures = OPERATIONS[trial](cluster, sleepers)
+        yield cluster
+        assert not cluster.detector_events("overlap"), "a service ran twice"
+
+
+@contextmanager
+def _start_without_faults(system: str) -> Iterator[tuple[Cluster, Sleepers]]:
+    """Yield a running cluster of this system, and check afterwards that nothing was disturbed."""
+    make_cluster: Callable[[Path], Cluster] = _DefaultCluster
+    if system == "pacemaker":
+        make_cluster = partial(PacemakerCluster, boot_s=BOOT_S)
+    with _start(make_cluster) as cluster:
+        before = cluster.host_status()
+        sleepers = Sleepers(cluster)
+        yield cluster, sleepers
         assert all(now["pid"] == before[node]["pid"] for node, now in cluster.host_status().items()), "a node was reset"
         assert not sleepers.count_surplus_starts(), "a service was restarted"
-        assert not cluster.detector_events("overlap"), "a service ran twice"
-    print(json.dumps(figures))
+
+
+def time_failover_with_device(_: str) -> Figures:
+    with _start(_DefaultCluster) as cluster, attach_bmcs(cluster, cluster.net.outside):
+        times_s = [cluster.time_power_loss_s(phase) for phase in PHASES]
+    return {"time_s": median(times_s), "slowest_s": max(times_s)}
+
+
+def time_failover_by_role(_: str) -> Figures:
+    with _start(_DefaultCluster) as cluster, attach_bmcs(cluster, cluster.net.outside):
+        return {
+            "master_s": cluster.time_power_loss_s(0.5, is_master=True),
+            "leader_s": cluster.time_power_loss_s(0.5, is_leader=True),
+            "both_s": cluster.time_power_loss_s(0.5, is_master=True, is_leader=True),
+        }
+
+
+def time_failover_without_device(_: str) -> Figures:
+    with _start(_DefaultCluster) as cluster:
+        return {"time_s": cluster.time_power_loss_s(0.5)}
+
+
+def time_move(system: str) -> Figures:
+    with _start_without_faults(system) as (_, sleepers):
+        sleepers.time_growth_s(1)
+        return {"move_s": sleepers.time_moves_s()}
+
+
+def time_status(system: str) -> Figures:
+    times_s = []
+    with _start_without_faults(system) as (cluster, sleepers):
+        sleepers.time_growth_s(SERVICE_COUNT)
+        time.sleep(SETTLE_S)
+        for _ in range(REPEATS):
+            began_s = time.monotonic()
+            cluster.show_status()
+            times_s.append(time.monotonic() - began_s)
+    return {"status_s": median(times_s)}
+
+
+def measure_memory(system: str) -> Figures:
+    with _start_without_faults(system) as (cluster, _):
+        time.sleep(IDLE_S)
+        total_kib = sum(count_memory(cluster.list_pids(node))["pss"] for node in cluster.nodes)
+    return {"pss": total_kib / 1024 / len(cluster.nodes)}
+
+
+OPERATIONS: dict[str, Callable[[str], Figures]] = {
+    "device": time_failover_with_device,
+    "roles": time_failover_by_role,
+    "failover": time_failover_without_device,
+    "move": time_move,
+    "status": time_status,
+    "memory": measure_memory,
+}
+"""By the name of the trial. Each gets the name of the system."""
+WITH_PACEMAKER = {"move", "status", "memory"}
 
 
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the cluster is removed
-    main(*sys.argv[1:])
+    trial, system = sys.argv[1:]
+    print(json.dumps(OPERATIONS[trial](system)))

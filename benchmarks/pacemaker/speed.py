@@ -1,8 +1,7 @@
-"""Compare this build with an older one and Pacemaker: planned operations, idle memory, and `make run`.
+"""Compare this build with the last release: failovers, commands, and what an idle node costs.
 
 Both builds are exported from git and compiled alike, so only committed changes count. They have the default timing and
-fencing, and etcd without TLS and users. No system's command waits for the outcome: a time lasts from the command to the
-start of the last service. `make run` has empty caches, so it downloads its packages.
+fencing, and the TLS and users of `hacore cluster create`. docs/performance.md describes the rows and their targets.
 
 Exit code: 1 if a target is missed or a trial fails. Run it as root on an idle machine: ``make benchmark-speed``.
 """
@@ -41,9 +40,7 @@ from hacore.admin.cli.json_output import JsonOutput
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.processes import read_output
 
-TRIALS = (*operations.OPERATIONS, "run")
-WITHOUT_PACEMAKER = {"growth", "run"}
-"""Pacemaker would need too long to start 1,000 services."""
+TRIALS = tuple(operations.OPERATIONS)
 UNSET_VARIABLES = {"PYTHONDONTWRITEBYTECODE", "HACORE_RESULTS_DIR", "MAKEFLAGS", "MAKELEVEL"}
 
 
@@ -61,22 +58,8 @@ def _run(command: list[str], directory: Path, **variables: str) -> bytes:
     return output
 
 
-def _find_commit(revision: str) -> str:
-    return read_output("git", "-C", ROOT, "rev-parse", revision)
-
-
-def time_first_run(revision: str) -> dict[str, float]:
-    with tempfile.TemporaryDirectory() as path:
-        clone = Path(path, "clone")
-        _run(["git", "clone", "-q", "--no-checkout", str(ROOT), str(clone)], ROOT)
-        _run(["git", "checkout", "-q", "--detach", _find_commit(revision)], clone)
-        return {"run_s": operations.time_s(lambda: _run(["make", "run"], clone, XDG_CACHE_HOME=f"{path}/cache"))}
-
-
 def measure(cell: Cell, revision: str) -> dict[str, float]:
     """Return the figures of one run, with the clusters of a revision. Raises CalledProcessError."""
-    if cell[0] == "run":
-        return time_first_run(revision)
     with tempfile.TemporaryDirectory() as path:
         build = export_build(revision, Path(path))
         return dict(json.loads(_run([sys.executable, "-P", operations.__file__, *cell], build, PYTHONPATH=path)))
@@ -85,24 +68,29 @@ def measure(cell: Cell, revision: str) -> dict[str, float]:
 def main() -> int:
     parser = make_parser(__doc__)
     parser.add_argument("--old", metavar="REVISION", default=LAST_RELEASE, help="default: %(default)s")
-    parser.add_argument("--systems", nargs="+", choices=(THIS, OLD, PACEMAKER), help="default: all")
-    parser.add_argument("--rows", nargs="+", choices=TRIALS, default=TRIALS, help="full: status, drain and start")
+    parser.add_argument(
+        "--systems", nargs="+", choices=(THIS, OLD, PACEMAKER), default=(THIS, OLD), help="default: this old"
+    )
+    parser.add_argument("--rows", nargs="+", choices=TRIALS, default=TRIALS, help="default: all")
     parser.add_argument("--runs", type=int, default=1, help="of each row and system, for a median; default: 1")
     return run_benchmark(parser, measure_all)
 
 
 def measure_all(options: Namespace, output: JsonOutput) -> int:
     results = defaultdict[Cell, Result](Result)
-    names = {THIS: "this build", OLD: options.old, PACEMAKER: "Pacemaker"}
+    names = {THIS: "this build", OLD: options.old}
+    if PACEMAKER in options.systems:
+        names[PACEMAKER] = "Pacemaker"
     cells = [
         (trial, system)
-        for trial, system in product(options.rows, options.systems or names)
-        if not (system == PACEMAKER and trial in WITHOUT_PACEMAKER)
+        for trial, system in product(options.rows, options.systems)
+        if system != PACEMAKER or trial in operations.WITH_PACEMAKER
     ]
     if any(system == PACEMAKER for _, system in cells):
         build_pacemaker_root()
     compileall.compile_dir(sysconfig.get_path("purelib"), quiet=2)  # otherwise the first build would pay for that
-    revisions = dict.fromkeys(names, _find_commit("HEAD")) | {OLD: options.old}
+    head = read_output("git", "-C", ROOT, "rev-parse", "HEAD")
+    revisions = dict.fromkeys(names, head) | {OLD: options.old}
     try:
         for cell in cells * options.runs:
             try:

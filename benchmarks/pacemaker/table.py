@@ -82,7 +82,7 @@ class FigureRow:
     figure: str
     unit: str
     limit: float | None = None
-    """The target for this build's figure, divided by that of the system ``baseline`` if there is one."""
+    """The target for this build's figure, divided by that of the system ``baseline``."""
     baseline: str = ""
 
     def score(self, result: Result) -> float | None:
@@ -99,8 +99,8 @@ class FigureRow:
     def judge(self, scores: Mapping[str, float | None], names: Mapping[str, str]) -> Verdict:
         if self.limit is None:
             return Verdict()
-        target = f"{self.limit:g} × {names[self.baseline]}" if self.baseline else f"{self.limit:g}"
-        own, baseline = scores.get(THIS), scores.get(self.baseline) if self.baseline else 1.0
+        target = f"{self.limit:g} × {names[self.baseline]}"
+        own, baseline = scores.get(THIS), scores.get(self.baseline)
         if own is None:
             return Verdict(target, is_met=False if THIS in scores else None)
         if not baseline:
@@ -129,14 +129,19 @@ ROWS: tuple[Row, ...] = (
     FigureRow("idle", "memory (PSS), without etcd", "pss", "MiB"),
     FigureRow("idle", "memory (PSS), with etcd", "pss_with_etcd", "MiB"),
 )
+
+NO_WORSE, NO_WORSE_COMMAND = 1.05, 1.15
+"""The ratios that count as no worse. They allow for noise, which is larger where processor time decides."""
 SPEED_ROWS = (
-    FigureRow("full", "`status` with 300 services", "status_s", "s", 0.45, OLD),
-    FigureRow("move", "move one service, from the command to its start", "move_s", "s", 0.5, OLD),
-    FigureRow("full", "drain a node with 100 services", "drain_s", "s", 0.5, OLD),
-    FigureRow("full", "start 300 services", "start_s", "s", 1, OLD),
-    FigureRow("growth", "a move among 1,000 services, as a multiple of one among 100", "multiple", "×", 1.25),
-    FigureRow("memory", "memory of an idle node without etcd, PSS", "pss", "MiB", 0.65, OLD),
-    FigureRow("run", "`make run` in a fresh clone", "run_s", "s", 0.7, OLD),
+    FigureRow("device", "failover if the machine is off and its BMC reports that", "time_s", "s", 0.33, OLD),
+    FigureRow("device", "the same at the worst moment between two renewals", "slowest_s", "s", 0.33, OLD),
+    FigureRow("roles", "the same if the node was the master", "master_s", "s"),
+    FigureRow("roles", "the same if the node was etcd's leader", "leader_s", "s"),
+    FigureRow("roles", "the same if the node was both", "both_s", "s"),
+    FigureRow("failover", "failover without a device", "time_s", "s", NO_WORSE, OLD),
+    FigureRow("move", "move one service, from the command to its start", "move_s", "s", NO_WORSE_COMMAND, OLD),
+    FigureRow("status", "`status` with 300 services", "status_s", "s", NO_WORSE_COMMAND, OLD),
+    FigureRow("memory", "memory of an idle node without etcd, PSS", "pss", "MiB", NO_WORSE, OLD),
 )
 
 

@@ -12,16 +12,14 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from benchmarks.pacemaker.clusters import MONITOR_S, Cluster
-from benchmarks.pacemaker.operations import SERVICE_COUNT, Sleepers
+from benchmarks.pacemaker.operations import SERVICE_COUNT, Figures, Sleepers, lose_power
 from benchmarks.pacemaker.usage import count_memory, count_work
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import is_idle, list_entries
-
-Figures: TypeAlias = dict[str, float]
 
 AFTERMATH_S = 15.0
 """How long services are watched after a fault has ended. Both systems have reset a node by then, if they do."""
@@ -133,11 +131,6 @@ def take_all_cpu(run: Run) -> Figures:
     return figures
 
 
-def _lose_power(cluster: Cluster, node: str) -> None:
-    cluster.unplug(node)  # otherwise the kernel would close the node's connections in good order
-    cluster.power_off(node)
-
-
 def cut_power(run: Run, *, of_leader: bool = True, loss_percent: int = 0, round_trip_s: float = 0.0) -> Figures:
     cluster = run.cluster
     node = cluster.find_leader() if of_leader else run.node
@@ -150,7 +143,7 @@ def cut_power(run: Run, *, of_leader: bool = True, loss_percent: int = 0, round_
         time.sleep(2)
         run.wait_for_phase()
         began_s = now_s()
-        _lose_power(cluster, node)
+        lose_power(cluster, node)
         figures.update(run.time_start(sid, began_s))
         time.sleep(2)
     cluster.heal()
@@ -166,7 +159,7 @@ def crowd_nodes(run: Run) -> Figures:
         time.sleep(AFTERMATH_S)
     if not figures["interrupted"]:
         with _watch_services(cluster, run.node) as later:
-            later["time_s"] = sleepers.time_departure_s(run.node, partial(_lose_power, cluster))
+            later["time_s"] = sleepers.time_departure_s(run.node, partial(lose_power, cluster))
             time.sleep(AFTERMATH_S)
         figures |= later
     figures["interrupted"] += sleepers.count_surplus_starts()

@@ -8,8 +8,9 @@ import pytest
 
 from benchmarks.pacemaker.__main__ import DOUBLE_RUN_EXIT_CODE, MISSED_EXIT_CODE, main
 from benchmarks.pacemaker.clusters import PACEMAKER_ROOT
-from benchmarks.pacemaker.table import THIS, Comparison
-from benchmarks.pacemaker.trials import TRIALS, Figures, Run, Trial
+from benchmarks.pacemaker.operations import Figures
+from benchmarks.pacemaker.table import OLD, PACEMAKER, THIS, Comparison
+from benchmarks.pacemaker.trials import TRIALS, Run, Trial
 from hacore_lab.local import overlap_detector
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.etcd.member import needs_etcd
@@ -22,15 +23,19 @@ pytestmark = [needs_etcd, needs_namespaces, pytest.mark.slow, pytest.mark.timed,
 
 @needs("cc", str(PACEMAKER_ROOT))
 @pytest.mark.parametrize(
-    ("module", "row", "system_count"),
-    [("benchmarks.pacemaker", "failover", 2), ("benchmarks.pacemaker.speed", "move", 3)],
+    ("module", "row", "systems"),
+    [
+        ("benchmarks.pacemaker", "failover", [THIS, PACEMAKER]),
+        ("benchmarks.pacemaker.speed", "move", [THIS, OLD, PACEMAKER]),
+    ],
 )
-def test_each_system_is_measured(module: str, row: str, system_count: int) -> None:
-    run = try_command(sys.executable, "-m", module, "--rows", row, "--runs", "1", "--json", cwd=ROOT)
+def test_each_system_is_measured(module: str, row: str, systems: list[str]) -> None:
+    options = ["--rows", row, "--systems", *systems, "--runs", "1", "--json"]
+    run = try_command(sys.executable, "-m", module, *options, cwd=ROOT)
     comparison = msgspec.json.decode(run.stdout, type=Comparison)
     (measured,) = comparison.rows
     scores = [system.score for system in measured.systems.values() if system.score is not None]
-    assert len(scores) == system_count, run.stdout + run.stderr
+    assert len(scores) == len(systems), run.stdout + run.stderr
     assert run.returncode == (MISSED_EXIT_CODE if comparison.has_missed_target else 0)
 
 

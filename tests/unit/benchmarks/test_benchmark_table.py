@@ -5,7 +5,7 @@ import pytest
 from benchmarks.pacemaker.table import OLD, PACEMAKER, ROWS, SPEED_ROWS, THIS, Result, compare, format_table
 
 NAMES = {THIS: "new", OLD: "abc", PACEMAKER: "Pacemaker"}
-BY_TRIAL = {row.trial: row for row in (*ROWS, *SPEED_ROWS)}
+BY_TRIAL = {row.trial: row for row in (*SPEED_ROWS, *ROWS)}
 GOOD = {"interrupted": 0.0, "time_s": 20.0}
 BAD = {"interrupted": 2.0, "time_s": 22.0}
 
@@ -15,7 +15,7 @@ def measure(figure: str, *values: float) -> Result:
 
 
 RIVAL = {PACEMAKER: measure("time_s", 19, 21)}
-OLD_GROWTH = {OLD: measure("multiple", 3)}
+OLD_MOVE = {OLD: measure("move_s", 1)}
 
 
 @pytest.mark.parametrize(
@@ -24,8 +24,8 @@ OLD_GROWTH = {OLD: measure("multiple", 3)}
         ("failover", measure("time_s", 1, 99, 17), RIVAL, 0.85, True, False),
         ("failover", measure("time_s", 1, 99, 17.1), RIVAL, 0.855, False, False),
         ("failover", measure("time_s", 1), {}, None, None, None),
-        ("growth", measure("multiple", 1.25), OLD_GROWTH, 1.25, True, None),
-        ("growth", measure("multiple", 1.26), OLD_GROWTH, 1.26, False, None),
+        ("move", measure("move_s", 1.15), OLD_MOVE, 1.15, True, None),
+        ("move", measure("move_s", 1.16), OLD_MOVE, 1.16, False, None),
         ("memory", measure("pss", 123.4), {OLD: measure("pss", 1234)}, 0.1, True, None),
         ("loss", Result([GOOD, GOOD]), {}, None, True, None),
         ("loss", Result([GOOD, BAD]), {PACEMAKER: Result([GOOD])}, None, False, True),
@@ -56,7 +56,7 @@ def test_table_has_each_row() -> None:
         "| --- | --- | --- | --- | --- | --- | --- |",
         "| median failover | 17 s | - | 20 s | 0.85 | 0.85 × Pacemaker | met |",
         f"| {rows[1].title} | 1 of 2; failover 21 s | - | 0 of 1; failover 20 s |  | 0 | **missed** |",
-        f"| {rows[2].title} | - | 1230 MiB | - |  | 0.65 × abc |  |",
+        f"| {rows[2].title} | - | 1230 MiB | - |  | 1.05 × abc |  |",
         "",
         f"Rows that Pacemaker wins: {rows[1].title}.",
     ]
