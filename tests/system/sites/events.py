@@ -34,6 +34,12 @@ def crash(site: Site, watch: Watch, repairs: ExitStack) -> None:
     watch.wait_until_served()
 
 
+def stopped_daemon(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Stop the daemon that the services need on their node. It stays stopped, so only a move can help."""
+    repairs.enter_context(site.cripple(ACTIVE))
+    watch.wait_until_served()
+
+
 def move(site: Site, watch: Watch, _: ExitStack) -> None:
     """Move the services to another node, one after the other."""
     for sid in site.services:

@@ -156,7 +156,7 @@ class TestContainers:
 
 
 class TestHaproxy:
-    @each_event("haproxy", [event for event in YEAR if event is not events.lost_disk])
+    @each_event("haproxy", [events.stopped_daemon, *(event for event in YEAR if event is not events.lost_disk)])
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(HaproxySite, event)
 
