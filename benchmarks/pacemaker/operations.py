@@ -22,10 +22,13 @@ from typing import TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
+from benchmarks.availability import TIMINGS
 from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster
 from benchmarks.pacemaker.usage import count_memory
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.locks import agent_lock_key
+from hacore_lab.sim.faults.fault_injection import assign_round_robin
+from hacore_lab.sim.simulator import Simulator
 from tests.support.bmc import attach_bmcs
 
 Figures: TypeAlias = dict[str, float]
@@ -33,6 +36,8 @@ AnyCluster = TypeVar("AnyCluster", bound=Cluster)
 
 BOOT_S = 2.0
 SERVICE_COUNT = 300
+SERVICES_PER_NODE = 20
+STORE_DELAY_S = 0.2
 REPEATS = 7
 MOVE_PAUSE_S = 3.0
 SETTLE_S = 10.0
@@ -176,6 +181,29 @@ def time_failover_without_device(_: str) -> Figures:
         return {"time_s": cluster.time_power_loss_s(0.5)}
 
 
+def simulate_failover_on_slow_store(_: str) -> Figures:
+    """Return the median time until the last of a lost node's services runs again, over the loss of each node."""
+    return {"time_s": median(_simulate_power_loss_s(number) for number in (1, 2, 3))}
+
+
+def _simulate_power_loss_s(number: int) -> float:
+    services = assign_round_robin(3 * SERVICES_PER_NODE, 3)
+    sim = Simulator(number, timing=TIMINGS["hacore"])
+    sim.adapts_timeouts = sim.needs_majority = True
+    sim.start_cluster(services)
+
+    def are_all_running() -> bool:
+        return sum(len(node.running) for node in sim.nodes.values()) == len(services)
+
+    assert sim.run(MAX_WAIT_S, are_all_running)
+    sim.store_delay_s = STORE_DELAY_S
+    sim.run(SETTLE_S)
+    began_s = sim.now
+    sim.power_off(f"n{number}", "power")
+    assert sim.run(MAX_WAIT_S, are_all_running), "timed out waiting for starts"
+    return sim.now - began_s
+
+
 def time_move(system: str) -> Figures:
     with _start_without_faults(system) as (_, sleepers):
         sleepers.time_growth_s(1)
@@ -205,6 +233,7 @@ OPERATIONS: dict[str, Callable[[str], Figures]] = {
     "device": time_failover_with_device,
     "roles": time_failover_by_role,
     "failover": time_failover_without_device,
+    "slow": simulate_failover_on_slow_store,
     "move": time_move,
     "status": time_status,
     "memory": measure_memory,

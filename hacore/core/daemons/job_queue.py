@@ -7,7 +7,7 @@ from math import inf
 
 from msgspec.structs import replace
 
-from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, Pool, is_check, needs_monitoring
+from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check, needs_monitoring
 from hacore.core.daemons.gate import Gate, GateTurn
 from hacore.core.daemons.local_checks import NodeChecks
 from hacore.core.daemons.local_service import LocalService, LocalServices
@@ -19,7 +19,7 @@ from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables.gate_table import GATE
 
 MIN_BATCH_SIZE = 5
-"""The fewest jobs that one step chooses together. It spawns only those that come before the next renewal is due."""
+"""The fewest running jobs whose outcomes are published together."""
 SLOW_JOB_S = 10.0
 """A job that takes longer may hang until its timeout. Jobs of healthy services then get a further worker."""
 
@@ -268,12 +268,22 @@ class JobQueue:
         self.further_jobs = self._list_batch(duties)
 
     def _list_batch(self, duties: NodeDuties) -> list[Job]:
-        """Return the jobs to spawn with the ready one, if many light ones are ready: they need no read each."""
-        if self.ready_job is None or (pool := duties.find_pool(self.ready_job)) is Pool.HEAVY:
+        """Return the other ready jobs for which a worker is free. A read for each would make a slow store their limit.
+
+        A live move is spawned alone, as in the model.
+        """
+        if self.ready_job is None or self.ready_job.state == "migrate":
             return []
-        ready = [job for job in self._ready if duties.find_pool(job) is pool]
-        free = duties.count_free_workers(self.services.running.values())[pool]
-        return ready[1:free] if len(ready) >= MIN_BATCH_SIZE else []
+        free = duties.count_free_workers([*self.services.running.values(), self.ready_job])
+        batch = []
+        for job in self._ready[1:]:
+            pool = duties.find_pool(job)
+            if job.state == "migrate":  # it keeps its place in the queue
+                free[pool] -= 1
+            elif free[pool] > 0:
+                free[pool] -= 1
+                batch.append(job)
+        return batch
 
     def forget_chosen(self) -> None:
         """Forget the jobs that were chosen but not spawned; they are selected again if they are still due."""

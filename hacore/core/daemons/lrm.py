@@ -100,8 +100,8 @@ class LrmRound(Struct):
     is_retrying: bool = False
     """Whether the round before has tried to keep the lease without the store."""
     was_interrupted: bool = False
-    has_worked: bool = False
-    """Whether this round has published, or started a worker."""
+    work_until_s: float = inf
+    """When further work must wait for the next renewal; inf until this round publishes, or starts a worker."""
     is_start_cleared: bool = False
     """Whether a start no longer waits for node checks, so that the next round is due at once."""
     next_check_s: float = inf
@@ -410,13 +410,20 @@ class Lrm(Daemon):
         protocol.STOPS_DONE: lambda lrm: lrm.is_shutting_down and lrm._has_ended_stops(),
     }
 
-    @property
-    def _renewal_s(self) -> float:
-        return self.round_start_s + self.timing.round_s
-
     def _is_renewal_due(self, now_s: float) -> bool:
-        """Whether further work must wait for the next round. Each round may do some, however slow the store is."""
-        return self.round.has_worked and now_s > self._renewal_s
+        """Whether further work must wait for the next round."""
+        return now_s > self.round.work_until_s
+
+    def _record_work(self, *, is_publication: bool = False) -> None:
+        """Let the round work for ``round_s`` from now on, unless it has an earlier limit.
+
+        If the first work is a publication, that time begins with the next step, within what the lease allows: see
+        :data:`~hacore.core.protocol.durations.CALLS_PER_ROUND`.
+        """
+        # Counted from the beginning of the round, three calls of 0.2 s left time for one start per round.
+        is_first_publication = is_publication and self.round.work_until_s == inf
+        budget_s = self.timing.heartbeat_s if is_first_publication else self.timing.round_s
+        self.round.work_until_s = min(self.round.work_until_s, self.now_s + budget_s)
 
     def _can_move_services(self) -> bool:
         must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
@@ -561,7 +568,7 @@ class Lrm(Daemon):
 
     @performs(protocol.PUBLISH)
     def _publish(self) -> RequestGenerator[None]:
-        self.round.has_worked = True
+        self._record_work(is_publication=True)
         self.publication.is_release_published = False
         chosen = self.publication.status
         status = self.services.make_status(chosen.mode, chosen.generation, self.duties)
@@ -601,7 +608,8 @@ class Lrm(Daemon):
         is_of_this_boot = is_from_this_boot(self.snapshot, COPIES_REPORT.key(self.node), self.node)
         yield from self.copies.restore(published, is_of_this_boot=is_of_this_boot)
         is_fresh = self.quorate and self.public_state != "lost_agent_lock"
-        yield from self.copies.run_round(self.duties, self.now_s, self._renewal_s, is_fresh=is_fresh)
+        renewal_s = min(self.round.work_until_s, self.now_s + self.timing.round_s)
+        yield from self.copies.run_round(self.duties, self.now_s, renewal_s, is_fresh=is_fresh)
         return COPIES_REPORT.make_writes(self.snapshot, self.node, self.copies.reports)
 
     def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:
@@ -632,7 +640,7 @@ class Lrm(Daemon):
 
     @performs(protocol.SPAWN_WORKER)
     def _spawn_worker(self) -> RequestGenerator[None]:
-        self.round.has_worked = True
+        self._record_work()
         if self.jobs.chosen_job is None:
             return  # an exception has interrupted the round before the choice
         jobs = [self.jobs.chosen_job, *self.jobs.further_jobs]

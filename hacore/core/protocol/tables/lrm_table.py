@@ -129,7 +129,7 @@ RELEASE_PUBLISHED = local_fact(
 )
 ROUND_LATE = local_fact(
     "ROUND_LATE",
-    "The round has lasted longer than round_s, and has published or started a worker: the lock must be renewed.",
+    "The round has worked for round_s without its first publication, or for heartbeat_s: the lock must be renewed.",
 )
 RESULTS_NEW = local_fact(
     "RESULTS_NEW",
@@ -220,7 +220,7 @@ SET_MODE_RESTART = local_action("SET_MODE_RESTART", "The mode to publish is rest
 SET_MODE_SHUTDOWN = local_action("SET_MODE_SHUTDOWN", "The mode to publish is shutdown.")
 SET_MODE_MAINTENANCE = local_action("SET_MODE_MAINTENANCE", "The mode to publish is maintenance.")
 SET_MODE_DISARM = local_action("SET_MODE_DISARM", "The mode to publish is disarm, with a new generation.")
-CHOOSE_JOB = local_action("CHOOSE_JOB", "Remember the job that has waited longest, or many checks or starts.")
+CHOOSE_JOB = local_action("CHOOSE_JOB", "Remember the jobs that have waited longest, or one live move.")
 CHOOSE_STOP = local_action("CHOOSE_STOP", "Remember a service that must be stopped for the shutdown.")
 
 # -------------------------------------------------------------------------------------------------- named guards
@@ -343,7 +343,7 @@ def renewal_rows(state: str) -> tuple[Row, ...]:
 
 
 def work_rows(state: str, job_guard: Guard) -> tuple[Row, ...]:
-    """Rows that publish outcomes and start workers, one at a time; the status is read again before each step."""
+    """Rows that publish outcomes and start workers; the status is read again before each step."""
     working = f"{state}.working"
     spawning = f"{state}.spawning"
     publishing = f"{state}.publishing"

@@ -256,11 +256,26 @@ def test_light_jobs_and_guests_do_not_starve_each_other(stop: bool) -> None:
     assert Counter(sid.partition(":")[0] for sid in node.running) == {"proc": 32, "vm": 4}
 
 
-def test_heavy_jobs_are_spawned_one_per_read() -> None:
-    node = make_many(10)
+def choose_further_sids(node: QueueHarness) -> list[str]:
     node.next_sid()
     node.queue.choose_ready_job(node.duties)
-    assert node.queue.further_jobs == []
+    return [job.sid for job in node.queue.further_jobs]
+
+
+def test_batch_fills_the_free_workers_of_each_pool() -> None:
+    node = make_many(10)
+    node.records |= {f"vm:{number}": make_record("started", str(number)) for number in range(100, 110)}
+    node.settings = Settings(max_light_workers=3, max_workers=2)
+    assert Counter(sid.partition(":")[0] for sid in choose_further_sids(node)) == {"proc": 2, "vm": 2}
+
+
+@pytest.mark.parametrize(("moving", "further"), [("vm:1", []), ("vm:2", ["vm:3"]), ("vm:4", ["vm:2", "vm:3"])])
+def test_live_move_is_spawned_alone_and_keeps_its_place(moving: str, further: list[str]) -> None:
+    node = make_many(0)
+    node.records |= {f"vm:{number}": make_record("started", str(number)) for number in range(1, 5)}
+    node.records[moving] = make_record("migrate", "9", target="n1")
+    node.settings = Settings(max_workers=3)
+    assert choose_further_sids(node) == further
 
 
 SELF_REPORTING = Outcome("7", "proc:a", "success", is_self_reporting=True)

@@ -145,6 +145,11 @@ class LrmBench(DaemonBench[Lrm]):
         self.put(MEMBERS, [*NODES])
         self.assign("started")
 
+    def read(self, *facts: Fact, at_s: float | None = None) -> None:
+        if at_s is not None:
+            self.daemon.round.work_until_s = inf
+        super().read(*facts, at_s=at_s)
+
     def assign(self, state: str, sids: Sequence[str] = (WEB,), node: str = "n1", **fields: Any) -> None:
         records = {sid: ServiceRecord(state, node, str(number), **fields) for number, sid in enumerate(sids, 7)}
         self.put(RESOURCES, {sid: Resource(node) for sid in sids})
@@ -536,14 +541,27 @@ def test_only_a_boot_withdraws_side_effects(lrm: LrmBench, key: str, is_kept: bo
     assert bool(lrm.get(OWN_STATUS).get("side_effects")) == is_kept
 
 
-@pytest.mark.parametrize("action", [PUBLISH, SPAWN_WORKER], ids=str)
-def test_round_is_late_only_after_some_work(lrm: LrmBench, action: Any) -> None:
-    lrm.now_s = 103
+@pytest.mark.parametrize(
+    ("steps", "until_s"),
+    [
+        ({110: SPAWN_WORKER}, 112),
+        ({110: PUBLISH}, 113),
+        ({110: PUBLISH, 110.5: SPAWN_WORKER}, 112.5),
+        ({110: PUBLISH, 110.5: PUBLISH}, 112.5),
+        ({110: PUBLISH, 112: SPAWN_WORKER}, 113),
+        ({110: SPAWN_WORKER, 111: PUBLISH}, 112),
+    ],
+)
+def test_time_for_work_begins_with_the_first_work(lrm: LrmBench, steps: dict[float, Any], until_s: float) -> None:
+    """round_s is 2, heartbeat_s is 3, and the round has begun at 100 s."""
+    for at_s, action in steps.items():
+        lrm.now_s = at_s
+        assert not lrm.finds(ROUND_LATE)
+        lrm.perform(action)
+    lrm.now_s = until_s
     assert not lrm.finds(ROUND_LATE)
-    lrm.read(at_s=104)
-    lrm.perform(action)
-    lrm.delay_s = 1  # a read has two requests
-    assert [lrm.finds(ROUND_LATE) for _ in range(2)] == [False, True]
+    lrm.now_s += 0.1
+    assert lrm.finds(ROUND_LATE)
 
 
 def test_batch_ends_when_the_renewal_is_due(lrm: LrmBench) -> None:
@@ -556,7 +574,9 @@ def test_batch_ends_when_the_renewal_is_due(lrm: LrmBench) -> None:
 
 def test_upkeep_waits_for_a_renewal_that_is_due(lrm: LrmBench) -> None:
     lrm.run_jobs()
-    lrm.daemon.round_start_s, lrm.now_s = 105, 107
+    lrm.read(at_s=105)
+    lrm.perform(SPAWN_WORKER)
+    lrm.now_s = 107
     assert lrm.finds(UPKEEP_READY)
     lrm.now_s = 107.5
     assert not lrm.finds(UPKEEP_READY)
