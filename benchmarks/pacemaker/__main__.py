@@ -1,7 +1,8 @@
 """Compare this build with Pacemaker: faults, failover, and idle cost.
 
 Both get the same three machines in namespaces, with an emulated watchdog and a service that detects a double run.
-hacore has the default fencing, and the TLS and users of `hacore cluster create`. docs/comparison.md has the results.
+hacore has the default fencing, and the TLS and users of `hacore cluster create`. A further column has hacore with
+an emulated BMC for each node. docs/comparison.md has the results.
 
 Exit code: 0 if no target is missed, 1 if one is or a trial of this build fails, 3 if a service ran twice, which ends
 the run. Run it as root from the repository, with TMPDIR on a disk: ``make benchmark``.
@@ -18,21 +19,38 @@ from argparse import ArgumentTypeError, Namespace
 from collections import defaultdict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from pathlib import Path
 
 from benchmarks.command_line import make_parser, run_benchmark
 from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster, build_pacemaker_root
 from benchmarks.pacemaker.operations import BOOT_S
-from benchmarks.pacemaker.table import PACEMAKER, ROWS, THIS, Cell, Result, compare, format_figures, format_table
+from benchmarks.pacemaker.table import (
+    DEVICES,
+    PACEMAKER,
+    ROWS,
+    THIS,
+    Cell,
+    Result,
+    compare,
+    format_figures,
+    format_table,
+)
 from benchmarks.pacemaker.trials import TRIALS, Run
 from hacore.admin.cli.json_output import JsonOutput
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
+from tests.support.bmc import attach_bmcs
 from tests.support.clusters.process_cluster import ROOT
 
-NAMES = {THIS: "this build", PACEMAKER: "Pacemaker"}
+NAMES = {THIS: "this build", DEVICES: "with BMCs", PACEMAKER: "Pacemaker"}
 MISSED_EXIT_CODE, DOUBLE_RUN_EXIT_CODE = 1, 3
+
+
+def _attach_devices(cell: Cell, cluster: Cluster) -> AbstractContextManager[object]:
+    if cell[1] == DEVICES and isinstance(cluster, SecureCluster):
+        return attach_bmcs(cluster, cluster.net.outside)
+    return nullcontext()
 
 
 class Benchmark:
@@ -66,8 +84,9 @@ class Benchmark:
                 with tempfile.TemporaryDirectory() as path, closing(self._make_cluster(cell, Path(path))) as cluster:
                     try:
                         cluster.start()
-                        for number in numbers:
-                            self._run(cell, Run(cluster, number, count))
+                        with _attach_devices(cell, cluster):
+                            for number in numbers:
+                                self._run(cell, Run(cluster, number, count))
                     finally:
                         self._check_overlaps(cell, cluster)
             except Exception as error:
@@ -90,7 +109,7 @@ class Benchmark:
         self.results[cell].runs.append(figures)
         self._report(cell, f"run {run.number + 1} of {run.count}: {format_figures(figures)}")
         self._check_overlaps(cell, run.cluster)
-        if cell[1] == THIS and figures.get("interrupted"):
+        if cell[1] != PACEMAKER and figures.get("interrupted"):
             self._report(cell, run.cluster.format_timeline())
 
     def _check_overlaps(self, cell: Cell, cluster: Cluster) -> None:
@@ -105,7 +124,7 @@ class Benchmark:
 def main() -> int:
     parser = make_parser(__doc__)
     usual = [name for name, trial in TRIALS.items() if not trial.needs_own_cluster]
-    parser.add_argument("--systems", nargs="+", choices=NAMES, default=NAMES, help="default: both")
+    parser.add_argument("--systems", nargs="+", choices=NAMES, default=NAMES, help="default: all")
     parser.add_argument("--rows", nargs="+", choices=TRIALS, default=usual, help="default: all but crowd")
     parser.add_argument("--runs", type=parse_count, default=10, help="of each fault, per system; default: 10")
     parser.add_argument(
@@ -139,7 +158,7 @@ def measure_all(options: Namespace, output: JsonOutput) -> int:
         print(format_table(comparison))
     if benchmark.has_double_run:
         return DOUBLE_RUN_EXIT_CODE
-    has_failed = any(result.problem for (_, system), result in benchmark.results.items() if system == THIS)
+    has_failed = any(result.problem for (_, system), result in benchmark.results.items() if system != PACEMAKER)
     return MISSED_EXIT_CODE if has_failed or comparison.has_missed_target else 0
 
 

@@ -10,6 +10,8 @@ from typing import NamedTuple, TypeAlias
 from msgspec import Struct
 
 THIS, OLD, PACEMAKER = "this", "old", "pacemaker"
+DEVICES = "devices"
+"""This build with a BMC for each node."""
 _VERDICTS = {True: "met", False: "**missed**", None: ""}
 
 
@@ -70,7 +72,8 @@ class FaultRow:
         return "; ".join(parts)
 
     def judge(self, scores: Mapping[str, float | None], names: Mapping[str, str]) -> Verdict:
-        return Verdict("0", is_met=scores[THIS] == 0 if THIS in scores else None)
+        own = [scores[system] for system in (THIS, DEVICES) if system in scores]
+        return Verdict("0", is_met=all(score == 0 for score in own) if own else None)
 
 
 @dataclass(frozen=True)
@@ -112,6 +115,7 @@ Row: TypeAlias = FaultRow | FigureRow
 
 ROWS: tuple[Row, ...] = (
     FaultRow("network", "whole network out for 8 s"),
+    FaultRow("cut", "one node cut off for 8 s"),
     FaultRow("pause", "one node paused for 3 s"),
     FaultRow("load", "a service takes all CPU"),
     FaultRow("loss", "power loss of the leader, 5 % packet loss", needs_failover=True),

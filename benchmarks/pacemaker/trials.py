@@ -24,6 +24,7 @@ from hacore.linux.procfs import is_idle, list_entries
 AFTERMATH_S = 15.0
 """How long services are watched after a fault has ended. Both systems have reset a node by then, if they do."""
 MAX_FAILOVER_S = 60.0
+OUTAGE_S = 8.0
 WARM_UP_S = 10.0
 IDLE_S = 30.0
 LOAD_S = 20.0
@@ -81,6 +82,12 @@ def disturb(fault: Callable[[Run], None], run: Run) -> Figures:
         fault(run)
         time.sleep(AFTERMATH_S)
     return figures
+
+
+def cut_off_briefly(run: Run) -> None:
+    run.cluster.unplug(run.node)
+    time.sleep(OUTAGE_S)
+    run.cluster.heal()
 
 
 @contextmanager
@@ -221,7 +228,8 @@ TRIALS = {
         cut_power, {"etcd_settings": {"ETCD_ELECTION_TIMEOUT": "1000", "ETCD_HEARTBEAT_INTERVAL": "100"}}
     ),
     "failover": Trial(partial(cut_power, of_leader=False)),
-    "network": Trial(partial(disturb, lambda run: run.cluster.unplug_all_briefly(8.0))),
+    "network": Trial(partial(disturb, lambda run: run.cluster.unplug_all_briefly(OUTAGE_S))),
+    "cut": Trial(partial(disturb, cut_off_briefly)),
     "pause": Trial(partial(disturb, lambda run: run.cluster.suspend_briefly(run.node, 3.0))),
     "fast": Trial(partial(cut_power, of_leader=False), {"timing": PRESETS["fast"]}),
 }

@@ -1,12 +1,13 @@
 """What a simulated node meets besides the store: messages of its peers, fencing devices, and clones of its machine.
 
-Fencing devices work, fail, hang or answer late. They never report a wrong power state.
+Fencing devices work, fail, hang or answer late. They never report a wrong power state that counts as evidence.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import Any
 
 from msgspec import Struct
 
@@ -19,12 +20,15 @@ from hacore.core.protocol.requests import (
     AskPeers,
     CollectPowerOnOutcomes,
     CollectPowerOutcomes,
+    CollectPowerReports,
     Committed,
     LeaseMessage,
     PowerOff,
     PowerOn,
     PowerOnOutcome,
     PowerOutcome,
+    PowerReport,
+    QueryPower,
     SendAgreement,
 )
 from hacore_lab.sim.node_state import LATE_PROBABILITY, Node, SimProcess
@@ -36,12 +40,13 @@ DEVICE_BEHAVIOURS = ("works", "works", "fails", "hangs", "late")
 MAX_SWITCH_S, MAX_STATUS_S, MAX_LATE_S = 1.5, 0.5, 30.0
 """How long a device may take to power off a node, and how long a late device may. ``MAX_STATUS_S`` limits the time
 until it then reads the power state, and the time until its answer arrives."""
+QUERY_TIMEOUT_S = 20.0
 REGISTRATION_RETRY_S = 1.0
 
 
 def fencing_setting(nodes: Iterable[str]) -> JSON:
     """Return the ``fencing`` setting that gives every node a device."""
-    return {node: [[{"agent": "fence_sim"}]] for node in nodes}
+    return {node: [[{"agent": "fence_ipmilan"}]] for node in nodes}
 
 
 class FenceDevices(Struct):
@@ -51,7 +56,45 @@ class FenceDevices(Struct):
     behaviours: Sequence[str] = DEVICE_BEHAVIOURS
     power_on_behaviours: Sequence[str] = ()
     """Those for a power-on, if they are others."""
-    device: Device = Device("fence_sim", is_off_credible=True)
+    device: Device = Device("fence_ipmilan", is_off_credible=True)
+
+    def make_handlers(self) -> dict[type, Callable[[SimProcess, Any], object]]:
+        return {
+            QueryPower: lambda *args: self.sim.run_task(self.query_power(*args)),
+            CollectPowerReports: self.collect_reports,
+            PowerOff: lambda *args: self.sim.run_task(self.power_off(*args)),
+            CollectPowerOutcomes: self.collect_outcomes,
+            PowerOn: lambda *args: self.sim.run_task(self.power_on(*args)),
+            CollectPowerOnOutcomes: self.collect_power_ons,
+        }
+
+    def query_power(self, process: SimProcess, request: QueryPower) -> Task:
+        sim = self.sim
+        node = sim.nodes[request.target]
+        behaviour = sim.rng.choice(self.behaviours)
+        sim.log(process, f"queries the power of {node.name}; the device's behaviour: {behaviour}")
+        has_been_on = self.device.is_off_credible
+        yield sim.rng.uniform(0, MAX_STATUS_S)
+        if behaviour == "fails":  # with an error, or because it controls a spare machine
+            state = sim.rng.choice(("", "off"))
+            has_been_on = False
+        elif behaviour == "hangs":
+            state = ""
+            yield QUERY_TIMEOUT_S
+        else:
+            state = "on" if node.is_on else "off"
+            yield sim.rng.uniform(0, QUERY_TIMEOUT_S if behaviour == "late" else MAX_STATUS_S)
+        if process.alive:
+            count = len(request.devices)
+            ended_s = sim.read_clock(process.node)
+            process.power_reports.append(PowerReport(node.name, (state,) * count, (has_been_on,) * count, ended_s))
+            if state == "off":
+                sim.wake(process)
+
+    def collect_reports(self, process: SimProcess, _: CollectPowerReports) -> object:
+        ended = tuple(process.power_reports)
+        process.power_reports = []
+        return ended
 
     def power_off(self, process: SimProcess, request: PowerOff) -> Task:
         sim = self.sim

@@ -21,6 +21,7 @@ from hacore.core.protocol.requests import (
     Outcome,
     PowerOnOutcome,
     PowerOutcome,
+    PowerReport,
     Request,
     RequestGenerator,
     ServiceNews,
@@ -124,6 +125,7 @@ class SimProcess(Struct, eq=False):
     power_outcomes: list[PowerOutcome] = []
     """Outcomes of a CRM's power-offs that it has not yet collected."""
     power_on_outcomes: list[PowerOnOutcome] = []
+    power_reports: list[PowerReport] = []
     check_results: dict[str, tuple[str, str]] = {}
     """Results of an LRM's node checks that it has not yet collected."""
     prerequisites: object = None

@@ -40,7 +40,7 @@ def test_each_system_is_measured(module: str, row: str, systems: list[str]) -> N
 
 
 def test_start_and_failover_of_many_services_reset_no_healthy_node() -> None:
-    command = [sys.executable, "-m", "benchmarks.pacemaker", "--rows", "crowd", "--runs", "1"]
+    command = [sys.executable, "-m", "benchmarks.pacemaker", "--systems", THIS, "--rows", "crowd", "--runs", "1"]
     run_command(*command, cwd=ROOT)
 
 

@@ -47,6 +47,7 @@ START_DELAY_S = 10.0
 """How long after the first heartbeat of a node's LRM its CRM may record the start."""
 FENCING_EVENTS = (
     "fencing_requested",
+    "found_off",
     "power_cut",
     "powered_off",
     "power_off_failed",
@@ -97,19 +98,21 @@ def explain_node_past(history: ClusterHistory, node: str, is_marked: bool, now_s
 
 
 def _add_power(history: ClusterHistory, node: str, incident: Incident) -> Incident:
-    """Add who has cut the machine's power during the incident or since, and who has switched it on, or why not."""
+    """Add what the devices have found, who has cut the machine's power, and who has switched it on, or why not."""
     # What was recorded before the node's last start has ended an earlier incident.
     starts_s = [entry.at_s for entry in history.find(node, "node_started") if entry.at_s < incident.at_s]
     begin_s = max([incident.at_s - INCIDENT_S, *starts_s])
-    found = history.find(node, "power_cut", "powered_off", TAKEOVER_EVENT, *POWER_ON_EVENTS)
+    found = history.find(node, "found_off", "power_cut", "powered_off", TAKEOVER_EVENT, *POWER_ON_EVENTS)
     entries = [entry for entry in found if entry.at_s >= begin_s]
     cuts = [entry for entry in entries if entry.event == "power_cut" or entry.about.get("was_off") == "False"]
     power_ons = [entry for entry in entries if entry.event in POWER_ON_EVENTS]
+    findings = [entry for entry in entries if entry.event == "found_off"]
+    texts = [describe_entry(history, entry) for entry in findings[-1:]]
     if cuts:
-        texts = [describe_entry(history, entry) for entry in (replace(cuts[-1], event="power_cut"), *power_ons[-1:])]
+        texts += [describe_entry(history, entry) for entry in (replace(cuts[-1], event="power_cut"), *power_ons[-1:])]
     elif any(entry.about.get("was_off") == "True" for entry in entries):
-        texts = ["it was off already, so hacore did not switch it on"]
-    else:
+        texts.append("it was off already, so hacore did not switch it on")
+    if not texts:
         return incident
     steps = [*incident.steps, *describe_course(history, power_ons)]
     return replace(incident, text=(incident.text + _join_sentences(texts, node)).lstrip(), steps=steps)

@@ -49,6 +49,7 @@ SENTENCES = {
     "evacuation_started": "{subject} cannot be stopped on {node}, so the healthy services leave before its fencing",
     "node_spared": "{subject} cannot be stopped on {node}, which is not fenced, because {reason}",
     "fence_done": "{node} was fenced: nothing runs there any more",
+    "found_off": "the fence devices reported that {node} is off, so hacore did not wait for its return",
     "powered_off": "the fence devices verified that {node} is off",
     "power_off_failed": "the fence devices could not verify that {node} is off: {reason}",
     "power_cut": "hacore on {host} cut the power of {node}",

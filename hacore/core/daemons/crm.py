@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.defects import LrmWatch, StallWatch, Stopwatch
+from hacore.core.daemons.power_watch import PowerWatch
 from hacore.core.daemons.shutdown import Departure
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
@@ -22,6 +23,7 @@ from hacore.core.documents.schema import (
     SCHEMA_LEVEL,
     SETTINGS,
     STATUS,
+    FenceDevice,
     NodeFailure,
     PowerRecord,
     Status,
@@ -148,6 +150,7 @@ class NodeWatch:
         self.node = node
         self.timing = timing
         self.tracker = ChangeTracker()
+        self.power = PowerWatch(node, timing, self.tracker)
         self.observations = NodeObservations()
         """The last result of :meth:`observe`."""
         self._failure_timer = FailureTimer()
@@ -175,8 +178,11 @@ class NodeWatch:
         self.tracker.observe(snapshot, keys, now_s)
         silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
         departed = frozenset(node for node in nodes if has_departed(snapshot, node))
-        online = frozenset(node for node in nodes if self._is_online(node, silent_s[node], now_s)) - departed
+        found_off = self.power.find_off(snapshot, now_s)
+        online = frozenset(node for node in nodes if self._is_online(node, silent_s[node], now_s))
+        online -= departed | found_off
         switched_off = {node for node in departed if is_switched_off(snapshot, node)}
+        silent = frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s)
         failing_checks = read_checks(snapshot, rules).find_failures(online)
         lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
         failures = status.failures
@@ -193,7 +199,7 @@ class NodeWatch:
             fresh_failures=self._pause_timer.find_running(partial(start_pause_s, timing), online, now_s),
             overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s) - suspects,
             forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s) - suspects - remembered,
-            lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s) | switched_off,
+            lost=silent | switched_off | found_off,
             overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
             gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
             expired=frozenset(node for node in nodes if self._has_expired(snapshot, node, now_s)),
@@ -233,9 +239,10 @@ class NodeWatch:
         """Return how much longer the lock must remain unchanged before it has expired on this clock."""
         return self.tracker.remaining_s(key, Lock.from_document(snapshot[key]), self.timing.lock_ttl_s, now_s)
 
-    def list_wake_times_s(self, snapshot: Snapshot, watched: Iterable[str], now_s: float) -> list[float]:
-        """Return when a failover can continue: the lock of a lost node expires, or a ``watched`` node is lost."""
+    def list_wake_times_s(self, snapshot: Snapshot, watched: Collection[str], now_s: float) -> list[float]:
+        """Return when a failover can continue: a lost node's lock expires, or a ``watched`` node is late or lost."""
         waits_s = [self.timing.offline_delay_s - self.tracker.silent_s(heartbeat_key(node), now_s) for node in watched]
+        waits_s += self.power.list_waits_s(snapshot, watched, self.observations.online, now_s)
         if lost := self.observations.lost:
             keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, lost)]
             waits_s += [self.find_remaining_s(snapshot, key, now_s) for key in keys]
@@ -430,7 +437,7 @@ class Crm(Daemon):
         if sleep is None:
             return None
         # During an outage the time of silence does not grow, so a CRM would wake up again and again.
-        watched = self._nodes_with_devices() if self.granted else ()
+        watched = self._get_devices() if self.granted else ()
         wake_times_s = self.watch.list_wake_times_s(self.snapshot, watched, self.now_s)
         return replace(sleep, until_s=min([sleep.until_s, *wake_times_s]))
 
@@ -458,6 +465,7 @@ class Crm(Daemon):
         self.watch.count_outage(self.round_start_s)
         yield from self.power_offs.collect_outcomes(self.node, self.now_s)
         yield from self.power_ons.collect_outcomes()
+        yield from self.watch.power.collect_reports()
         answer = yield from ask(Read(("",)))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
@@ -478,6 +486,7 @@ class Crm(Daemon):
     def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.power_offs.forget_outdated(snapshot, self.now_s)
         observations = self._observe_nodes(snapshot)
+        yield from self.watch.power.query_late_nodes(snapshot, self._get_devices(), observations.online, self.now_s)
         needs_votes = self._is_master and self._may_fence_live_node(snapshot)
         votes = (yield from ask(CountVotes())) if needs_votes else None
         self.uncounted_time.observe(self.now_s, holds=needs_votes and votes is None)
@@ -599,7 +608,7 @@ class Crm(Daemon):
         return (
             (lock.owner == self.node and not has_failed_at_once)
             or self.watch.tracker.is_expired(MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s)
-            or (lock.owner in self.watch.observations.lost and lock.owner in self._nodes_with_devices())
+            or (lock.owner in self.watch.observations.lost and lock.owner in self._get_devices())
         )
 
     def _find_node_to_power_on(self) -> str:
@@ -607,8 +616,9 @@ class Crm(Daemon):
             return ""
         return self.power_ons.find_due(self.snapshot, self.cache.status(self.snapshot))
 
-    def _nodes_with_devices(self) -> Iterable[str]:
-        return () if self.documents.is_blocked else settings_of(self.snapshot).fencing
+    def _get_devices(self) -> Mapping[str, list[list[FenceDevice]]]:
+        """Return the levels of the nodes that have fence devices."""
+        return {} if self.documents.is_blocked else settings_of(self.snapshot).fencing
 
     @property
     def _requester(self) -> str:

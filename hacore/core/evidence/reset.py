@@ -150,7 +150,24 @@ def is_explicit(device: DeviceSettings) -> bool:
 
 def covers_crash(levels: Levels) -> bool:
     """Whether these devices can show that their node is off if it has gone off by itself. A pair needs that."""
-    return any(all(map(is_explicit, devices)) for devices in levels)
+    return bool(list_crash_levels(levels))
+
+
+def list_crash_levels(levels: Levels) -> Levels:
+    """Return the levels that can show that their node has gone off by itself."""
+    return [devices for devices in levels if all(map(is_explicit, devices))]
+
+
+def shows_power_loss(levels: Levels, states: Sequence[str], were_on: Sequence[DeviceSettings]) -> bool:
+    """Whether all devices of one level give an "off" that counts, although none was switched, and none reports on.
+
+    ``states``: what each device has just reported, "" if it has failed. ``were_on``: the devices that reported on when
+    the node was last alive.
+    """
+    reports = zip(chain.from_iterable(levels), states, strict=True)
+    off = [device for device, state in reports if state == "off" and device in were_on]
+    is_level_off = any(level and all(device in off for device in level) for level in list_crash_levels(levels))
+    return is_level_off and "on" not in states
 
 
 def explain_uncovered_crash(node: str, levels: Levels) -> str:

@@ -63,7 +63,7 @@ class NodeCondition(Struct, frozen=True):
     in_maintenance: bool
     is_maintenance_requested: bool
     lost: bool
-    """Offline for longer than the offline delay, unknown, or defective."""
+    """Offline for longer than the offline delay, found off, unknown, or defective."""
     overdue: bool
     """Offline for longer than a reboot may take, or defective."""
     fenced: bool

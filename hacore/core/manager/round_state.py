@@ -73,7 +73,7 @@ class NodeObservations(Struct, frozen=True):
     departed: frozenset[str] = frozenset()
     """Nodes that have shut down in order. They are not online."""
     lost: frozenset[str] = frozenset()
-    """Nodes whose heartbeat has not changed for at least ``offline_delay_s``."""
+    """Nodes whose heartbeat has not changed for at least ``offline_delay_s``, or whose devices report them off."""
     overdue: frozenset[str] = frozenset()
     """Those of them whose heartbeat has not changed for at least ``reboot_s``."""
     gone_long: frozenset[str] = frozenset()

@@ -19,7 +19,7 @@ import msgspec
 from hacore.core.documents.generation import generation_of
 from hacore.core.documents.schema import PAIR_KEY, FenceDevice, dump, settings_of
 from hacore.core.documents.shape import permits_takeover
-from hacore.core.evidence.reset import PowerHistory, is_explicit
+from hacore.core.evidence.reset import PowerHistory, is_explicit, shows_power_loss
 from hacore.core.membership import etcd_member
 from hacore.core.membership.etcd_member import GENERATION_FILE, OUTDATED_FILE, read_generation, write_durably
 from hacore.core.membership.machine_requests import (
@@ -113,11 +113,9 @@ def _lacks_note(snapshot: Snapshot) -> RequestGenerator[bool]:
 
 def is_reported_off(levels: Sequence[Sequence[FenceDevice]]) -> RequestGenerator[bool]:
     """Whether all devices of one level are credible and report off, and no device reports on."""
-    devices = [*chain.from_iterable(levels)]
-    states = yield from QueryDevices(devices)
+    states = yield from QueryDevices([*chain.from_iterable(levels)])
     credible = yield from _read_credible_devices()
-    off = [device for device, state in zip(devices, states, strict=True) if state == "off" and device in credible]
-    return "on" not in states and any(level and all(device in off for device in level) for level in levels)
+    return shows_power_loss(dump(levels), states, dump(credible))
 
 
 def _read_credible_devices() -> RequestGenerator[list[FenceDevice]]:

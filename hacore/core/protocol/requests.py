@@ -41,7 +41,7 @@ class Request(Immutable, Generic[A]):
         return f"{type(self).__name__}({self.public_fields()})"
 
 
-_SECRET_FIELDS = {"check", "snapshot", "levels"}
+_SECRET_FIELDS = {"check", "snapshot", "levels", "devices"}
 
 
 RequestGenerator: TypeAlias = Generator[Request[Any], Any, A]
@@ -849,6 +849,29 @@ class CanMigrate(Request[bool]):
 
 
 # ------------------------------------------------------------------------------------------------- power fencing
+
+
+class QueryPower(Request[None]):
+    """Ask fencing devices of the node ``target`` for their status, in parallel with the rounds. Nothing is switched."""
+
+    target: str
+    devices: JSON
+    """One level, as in :class:`PowerOff`."""
+
+
+class PowerReport(Immutable):
+    """The answers to one :class:`QueryPower`, in the order of its devices."""
+
+    target: str
+    states: tuple[str, ...]
+    """``on``, ``off``, or "" if the device has failed."""
+    were_on: tuple[bool, ...]
+    """Whether the device reported on when its node was last alive."""
+    ended_s: float
+
+
+class CollectPowerReports(Request[tuple[PowerReport, ...]]):
+    """The reports of the queries that have finished since the last request, each once."""
 
 
 class PowerOff(Request[None]):

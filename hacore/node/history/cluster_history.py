@@ -34,7 +34,7 @@ DOCUMENT_BY_EVENT = {
     for key, events in {
         FAILOVERS: "fencing_requested powered_off power_off_failed recovery_blocked services_killed reset_needed "
         "evacuation_started kill_failed node_reset takeover "
-        "power_cut power_on_withheld power_on_asked powered_on power_on_failed",
+        "found_off power_cut power_on_withheld power_on_asked powered_on power_on_failed",
         CHANGES: "added changed removed command",
         MOVES: "rebalance move_failed move_cancelled",
         NODES: "node_state node_started master_changed lease_extended lrm_resumed lock_renewed store_unavailable "

@@ -72,6 +72,7 @@ class EventType(Enum):
     node_spared = "A failed service cannot be stopped, but its node is not fenced.", "sid node reason", ERROR
     fence_started = "The master began to fence a node that is lost.", "node"
     fence_done = "The node is fenced: its services can be recovered.", "node", NOTICE
+    found_off = "The node missed a renewal, and its fencing devices report that it is off, so it is lost.", "node"
     power_off_asked = "The node's fencing devices were asked to switch it off.", "node"
     powered_off = "The fencing devices verified that the node is off.", "node was_off", NOTICE
     power_off_failed = (

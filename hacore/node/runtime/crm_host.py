@@ -1,6 +1,6 @@
 """The CRM's process on a real node: power fencing, and the answers to peers.
 
-Each power-off or power-on runs in a thread of its own, while the CRM's rounds continue. Every CRM also monitors the
+Each query, power-off or power-on runs in a thread of its own, while the CRM's rounds continue. Every CRM monitors the
 devices of the other nodes, because it may become master when one of these nodes fails. A BMC or hypervisor that has
 changed from on to off shows that its node has lost power, so the master need not wait for the node's lock.
 """
@@ -24,17 +24,20 @@ from hacore.core.protocol.locks import Lock, has_departed, heartbeat_key
 from hacore.core.protocol.requests import (
     CollectPowerOnOutcomes,
     CollectPowerOutcomes,
+    CollectPowerReports,
     CountVotes,
     DescribeServices,
     PowerOff,
     PowerOn,
     PowerOnOutcome,
     PowerOutcome,
+    PowerReport,
+    QueryPower,
     Snapshot,
 )
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private, sync_directory
-from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
+from hacore.linux.tasks import BackgroundTask, Task, TaskRunner, map_in_parallel
 from hacore.node.fence_agents import PowerError, power_off, power_on, query_status
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.device_problems import name_device, record_answer
@@ -90,6 +93,8 @@ class CrmHost(DaemonHost[Crm]):
         self.handlers |= {
             DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
             CountVotes: lambda _: self.votes.get_recent(),
+            QueryPower: self.fencing.query_power,
+            CollectPowerReports: self.fencing.collect_reports,
             PowerOff: self.fencing.power_off,
             CollectPowerOutcomes: self.fencing.collect_outcomes,
             PowerOn: self.fencing.power_on,
@@ -201,11 +206,12 @@ class SavedDevices:
 
 
 class FencingWorkers:
-    """Starts power-offs and power-ons, and collects their outcomes. ``wake`` is set when one has finished."""
+    """Starts queries, power-offs and power-ons, and collects their outcomes. ``wake`` is set when one needs a round."""
 
     def __init__(self, wake: threading.Event, home: Path) -> None:
         self._tasks, self._home = TaskRunner[PowerOutcome](wake), home
         self._power_ons = TaskRunner[PowerOnOutcome](wake)
+        self._queries = TaskRunner[PowerReport](wake, lambda report: "off" in report.states)
         self._monitors: list[DeviceMonitor] = []
         self._saved = SavedDevices(home / DEVICES_FILE)
         self._settings_revision = 0
@@ -237,6 +243,25 @@ class FencingWorkers:
         """Return the nodes of which a device has last reported on, and has done so after this time."""
         return [it.target for it in self._monitors if it.history.on_s > since_s and not it.history.off_s]
 
+    def query_power(self, request: QueryPower) -> None:
+        """See :class:`QueryPower`."""
+        monitors = [self._get_monitor(request.target, device) for device in request.devices]
+
+        def report(states: Sequence[str]) -> PowerReport:
+            return PowerReport(request.target, tuple(states), tuple(map(self._has_been_on, monitors)), now_s())
+
+        def query() -> PowerReport:
+            return report(map_in_parallel(DeviceMonitor.query, monitors))
+
+        self._queries.prepare(Task, f"query {request.target}", query, lambda _: report([""] * len(monitors))).start()
+
+    def collect_reports(self, _: CollectPowerReports) -> tuple[PowerReport, ...]:
+        """See :class:`CollectPowerReports`."""
+        return self._queries.collect()
+
+    def _has_been_on(self, monitor: DeviceMonitor) -> bool:
+        return monitor.history.has_been_on() or self._saved.has(monitor)
+
     def power_off(self, request: PowerOff) -> None:
         """See :class:`PowerOff`."""
         self._tasks.prepare(
@@ -265,7 +290,7 @@ class FencingWorkers:
 
     def _switch_off(self, request: PowerOff) -> PowerOutcome:
         monitors = [monitor for monitor in self._monitors if monitor.target == request.target]
-        were_on = [monitor.device for monitor in monitors if monitor.history.has_been_on() or self._saved.has(monitor)]
+        were_on = [monitor.device for monitor in monitors if self._has_been_on(monitor)]
         finding = power_off(request.levels, request.until_s, were_on)
         return PowerOutcome(request.target, request.revision, off=True, level=finding.level)
 

@@ -130,6 +130,11 @@ def _for_a_service(text: str, holds: Callable[[Any], object]) -> RequiredState:
     return RequiredState(text, lambda moment: any(map(holds, moment.view.services.values())))
 
 
+def _has_fenced_node_found_off(moment: Moment) -> bool:
+    was_found = any(entry["event"] == "found_off" for entry in moment.sim.events.entries)
+    return was_found and "crm.master.fence_powered_off" in moment.rows
+
+
 def _has_superseded_writer(moment: Moment) -> bool:
     master = moment.run.operation.find_master()
     return any(crm.paused and crm.node.name != master for crm in moment.list_daemons("crm", "master"))
@@ -240,7 +245,7 @@ RANDOM_KINDS: Mapping[str, RequiredState] = {
     "outage": _fires("lrm.lost.extended"),
     "quota": _fires("lrm.lost.not_regained"),
     "refusal": _fires("lrm.lost.extended"),
-    "power": _fires("crm.master.fence_powered_off"),
+    "power": RequiredState("a node that was found off is fenced by its device", _has_fenced_node_found_off),
     "shutdown": _warns(WarningCode.STOPPED_FOR_REBOOT),
     "update": _fires("service.freeze.thaw"),
     "failing": _fires("service.started.start_elsewhere").needing("relocate"),

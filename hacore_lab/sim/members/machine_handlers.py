@@ -73,7 +73,7 @@ from hacore.core.protocol.requests import (
 from hacore_lab.sim.members.fake_disk import VOLATILE
 from hacore_lab.sim.members.fake_etcd import MemberData, Quorum, change_members, list_members
 from hacore_lab.sim.members.fake_systemd import EtcdUnits, SimMachine
-from hacore_lab.sim.node_links import MAX_LATE_S, MAX_STATUS_S, MAX_SWITCH_S
+from hacore_lab.sim.node_links import MAX_LATE_S, MAX_STATUS_S, MAX_SWITCH_S, QUERY_TIMEOUT_S
 from hacore_lab.sim.node_state import STORE_TIMEOUT
 from hacore_lab.sim.state_checker import ViolationError
 
@@ -88,7 +88,6 @@ MONITOR_INTERVAL_S = 60.0
 RETRY_INTERVAL_S = 10.0
 PING_TIMEOUT_S = 0.5
 CONNECT_TIMEOUT_S = 2.0
-QUERY_TIMEOUT_S = 20.0
 ADMIN_TIMEOUT_S = 60.0
 UNIT_TIMEOUT_S = 90.0
 

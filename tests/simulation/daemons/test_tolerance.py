@@ -7,6 +7,7 @@ import pytest
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.faults.fault_injection import assign_round_robin
+from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds
 
@@ -79,6 +80,25 @@ def test_pause_is_survived_unless_the_preset_is_fast(seed: int, preset: str) -> 
     for daemon in cluster.nodes[f"n{seed % 3 + 1}"].daemons.values():
         cluster.sim.pause(daemon, PRESETS["default"]["pause_s"])
     assert cluster.is_disturbed(cluster.timing.failover_s) == (preset == "fast")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("behaviour", ["works", "fails", "late"])
+@pytest.mark.parametrize("fault", ["cut n1 n2 n3", "cut n1", "cut n2", "cut n3", "pause n1", "pause n2", "pause n3"])
+def test_outage_and_pause_are_survived_with_fence_devices(seed: int, behaviour: str, fault: str) -> None:
+    cluster = start_cluster(seed)
+    cluster.set_settings(fencing=fencing_setting(cluster.nodes))
+    cluster.sim.fence_devices.behaviours = [behaviour]
+    cluster.run(cluster.timing.heartbeat_s)
+    kind, *names = fault.split()
+    if kind == "cut":
+        cluster.cut_briefly(cluster.timing.outage_s, *names)
+    else:
+        for daemon in cluster.nodes[names[0]].daemons.values():
+            cluster.sim.pause(daemon, cluster.timing.pause_s)
+    assert not cluster.is_disturbed(cluster.timing.outage_s + cluster.timing.failover_s)
+    assert not cluster.list_events("found_off", "fence_started", "power_off_asked")
 
 
 @pytest.mark.thorough

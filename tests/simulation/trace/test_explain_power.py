@@ -13,6 +13,7 @@ from tests.support.simulated_incidents import Action, ask, combine, cut_off, giv
 pytestmark = [traced_in_long_tests, pytest.mark.thorough]
 
 CUT = "cut the power of n2"
+FOUND_OFF = "The fence devices reported that n2 is off"
 
 
 def add_devices(sim: Simulator) -> None:
@@ -34,7 +35,7 @@ def heal(sim: Simulator) -> None:
         (combine(cut_off, 12, heal), [CUT, "switched n2 on again"]),
         (combine(break_power_on, cut_off), [CUT, "could not switch n2 on again: the device failed"]),
         (give_command("fence n2"), [CUT, "did not switch n2 on again, because an operator has fenced it"]),
-        (lose_power, ["It was off already, so hacore did not switch it on"]),
+        (lose_power, [FOUND_OFF, "It was off already, so hacore did not switch it on"]),
     ],
     ids=["switched on", "device fails", "fenced by an operator", "off already"],
 )
@@ -43,4 +44,5 @@ def test_why_shows_who_has_cut_the_power(tmp_path: Path, fault: Action, phrases:
     text = ask(tmp_path, "n2").text
     assert [phrase for phrase in phrases if phrase not in text] == []
     assert (CUT in text) == (CUT in phrases)
+    assert (FOUND_OFF in text) == (FOUND_OFF in phrases)
     assert "as in a power loss" not in text

@@ -14,7 +14,14 @@ import pytest
 from hacore.admin.explain.vocabulary import NodeState
 from hacore.core.documents.schema import SETTINGS, settings_of
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
+from hacore.core.protocol.requests import (
+    CollectPowerOutcomes,
+    CollectPowerReports,
+    Document,
+    PowerOff,
+    QueryPower,
+    Snapshot,
+)
 from hacore.linux.clock import now_s
 from hacore.node.runtime import crm_host
 from hacore_lab.local.demo import TIMING
@@ -121,7 +128,13 @@ def test_already_off_counts_only_after_an_on_while_alive(
         observe(is_alive="alive" in case)
     if has_booted:
         workers = crm_host.FencingWorkers(wake, tmp_path)
-    workers.power_off(observe("node3" if case == "other node" else "node2", "b" if case == "other address" else "a"))
+    request = observe("node3" if case == "other node" else "node2", "b" if case == "other address" else "a")
+    workers.query_power(QueryPower(request.target, request.levels[0]))
+    wake.wait()
+    wake.clear()
+    (report,) = workers.collect_reports(CollectPowerReports())
+    assert (report.states, report.were_on) == (("off",), (case.startswith("on"),))
+    workers.power_off(request)
     wake.wait()
     (outcome,) = workers.collect_outcomes(CollectPowerOutcomes())
     assert outcome.off if case.startswith("on") else "nothing to switch off" in outcome.reason

@@ -2,7 +2,7 @@
 
 import pytest
 
-from benchmarks.pacemaker.table import OLD, PACEMAKER, ROWS, SPEED_ROWS, THIS, Result, compare, format_table
+from benchmarks.pacemaker.table import DEVICES, OLD, PACEMAKER, ROWS, SPEED_ROWS, THIS, Result, compare, format_table
 
 NAMES = {THIS: "new", OLD: "abc", PACEMAKER: "Pacemaker"}
 BY_TRIAL = {row.trial: row for row in (*SPEED_ROWS, *ROWS)}
@@ -40,6 +40,13 @@ def test_row_has_its_ratio_and_verdict(
     assert row.ratio == pytest.approx(ratio)
     assert (row.is_met, row.pacemaker_wins) == (is_met, pacemaker_wins)
     assert comparison.has_missed_target == (is_met is False)
+
+
+@pytest.mark.parametrize(("with_devices", "is_met"), [(GOOD, True), (BAD, False)])
+def test_fault_must_be_survived_with_devices_too(with_devices: dict[str, float], is_met: bool) -> None:
+    results = {("cut", THIS): Result([GOOD]), ("cut", DEVICES): Result([with_devices])}
+    (row,) = compare([BY_TRIAL["cut"]], results, NAMES | {DEVICES: "with BMCs"}).rows
+    assert row.is_met is is_met
 
 
 def test_table_has_each_row() -> None:

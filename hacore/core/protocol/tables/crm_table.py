@@ -46,7 +46,8 @@ One cluster resource manager (CRM) runs on each node; the one that holds the man
    own request.
    Devices are also the only way to learn whether the frozen services of a lost node still run. Such a node is not
    marked, and its lock is free. The master powers it off when it has been away for longer than a reboot may take.
-   The power table decides whether the node is switched on again.
+   A node that has missed a renewal is lost at once if its devices report that it is off. That only brings the mark
+   forward. The power table decides whether the node is switched on again.
 6. A master that has had nothing to manage for long enough releases the lock and becomes an ordinary CRM again.
 7. Every CRM extends the leases of LRMs that cannot reach the store: it restarts its count for that node's lock, and
    only then agrees. Agreeing is always safe. A CRM refuses only so that a node that is cut off alone loses its services

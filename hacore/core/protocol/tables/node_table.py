@@ -12,7 +12,7 @@ from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED
 THEORY = """
 The master keeps one state per node. A node is *online* while its heartbeat document keeps changing, measured on the
 master's own clock. Losing a node does not trigger fencing by itself. Only when one of its services has waited longer
-than the offline delay does the service table request a fence, and the node is marked.
+than the offline delay, or its devices report it off, does the service table request a fence, and the node is marked.
 
 An operator's request for maintenance lasts until it is withdrawn, whether or not the node is online.
 
@@ -21,7 +21,9 @@ again, and its lock is freed in the same transaction, so that its LRM may take i
 """
 
 ONLINE = read_fact(
-    "ONLINE", "The node's heartbeat has changed recently, on the master's clock, and announces no departure."
+    "ONLINE",
+    "The node's heartbeat has changed recently, on the master's clock, and announces no departure. Its devices have "
+    "not reported it off since.",
 )
 MEMBER = read_fact("MEMBER", "The node belongs to the cluster.")
 ABSENCE_TIMEOUT = read_fact(

@@ -114,8 +114,9 @@ START_RECORDED = read_fact(
 NODE_ONLINE = read_fact("NODE_ONLINE", "The service's node is online.")
 NODE_LOST = read_fact(
     "NODE_LOST",
-    "The service's node was last seen online longer ago than the offline delay, or reports a fault for which the "
-    "rule for remedies permits its fencing, or an operator requests its fencing. Rule 11 has an exception.",
+    "The service's node was last seen online longer ago than the offline delay, or its devices report it off, or "
+    "it reports a fault for which the rule for remedies permits its fencing, or an operator requests its fencing. "
+    "Rule 11 has an exception.",
 )
 NODE_OVERDUE = read_fact(
     "NODE_OVERDUE",
@@ -235,7 +236,7 @@ CLEAR_STOP_TRIED = local_action(
 RECORD_HOME_NODE = local_action("RECORD_HOME_NODE", "The record holds the node in maintenance as the one to return to.")
 
 NODE_OFFLINE = ~NODE_ONLINE & ~IN_MAINTENANCE
-"""The node's heartbeat has stopped. The node counts as lost only after the offline delay."""
+"""The node's heartbeat has stopped. The node counts as lost only after the offline delay, or if it is off."""
 
 LRM_GUARDS = LRM_ACTIVE & ~NODE_LOST
 """The LRM's mode is active and its node is not lost; otherwise the thawed service would be fenced at once."""

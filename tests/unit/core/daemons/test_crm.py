@@ -37,6 +37,7 @@ from hacore.core.protocol.requests import (
     JSON,
     CollectLeaseRequests,
     CollectPowerOutcomes,
+    CollectPowerReports,
     CountVotes,
     DescribeServices,
     EmitEvent,
@@ -44,6 +45,8 @@ from hacore.core.protocol.requests import (
     PendingSignals,
     PowerOff,
     PowerOutcome,
+    PowerReport,
+    QueryPower,
     Read,
     RowFired,
     SendAgreement,
@@ -446,6 +449,20 @@ def test_crm_wakes_up_when_a_failover_can_continue(crm: CrmBench) -> None:
     crm.put(MANAGER_LOCK_KEY, Lock("n3", lifetime_s=99))
     wakes_s = [crm.run_round(at_s).until_s for at_s in (101, 109.5, 110, 129.5, 199)]
     assert wakes_s == [104, 110 + EXPIRY_DELAY_S, 113, 130 + EXPIRY_DELAY_S, 200 + EXPIRY_DELAY_S]
+
+
+def test_node_is_lost_as_soon_as_its_device_reports_off(crm: CrmBench) -> None:
+    crm.put(SETTINGS, Settings(fencing={"n2": [[FenceDevice("fence_ipmilan")]]}))
+    crm.put(MANAGER_LOCK_KEY, Lock("n1"))
+    late_s = 100 + TIMING.heartbeat_s + TIMING.call_timeout_s + EXPIRY_DELAY_S
+    assert crm.run_round(102).until_s == pytest.approx(late_s)
+    seen = crm.observe(late_s)
+    assert crm.get_first(QueryPower).target == "n2"
+    assert ("n2" in seen.online, "n2" in seen.lost) == (True, False)
+    crm.answers[CollectPowerReports] = [PowerReport("n2", ("off",), (True,), late_s)]
+    seen = crm.observe(late_s + 0.1, "n3")
+    assert [*map(sorted, (seen.online, seen.lost, seen.powered_off))] == [["n1", "n3"], ["n2"], []]
+    assert "found_off" in crm.list_events()
 
 
 def test_crm_does_not_wake_up_early_during_an_outage(crm: CrmBench) -> None:

@@ -14,6 +14,7 @@ from hacore.core.evidence.reset import (
     explain_uncovered_crash,
     find_power_off_limit_s,
     find_switch_time_s,
+    shows_power_loss,
 )
 
 
@@ -66,6 +67,26 @@ def test_device_must_have_reported_on_when_its_node_was_last_alive(
 def test_crash_is_covered_by_a_level_of_explicit_devices(levels: list[list[dict[str, Any]]], is_covered: bool) -> None:
     assert covers_crash(levels) == is_covered
     assert ("cover no crash" in explain_uncovered_crash("beta", levels)) != is_covered
+
+
+BMC, OTHER_BMC, OUTLET = device("ipmilan"), device("redfish"), device("apc")
+
+
+@pytest.mark.parametrize(
+    ("levels", "states", "is_lost"),
+    [
+        ([[BMC]], ["off"], True),
+        ([[BMC]], [""], False),
+        ([[OUTLET]], ["off"], False),
+        ([[device("ilo5")]], ["off"], False),
+        ([[BMC, OTHER_BMC]], ["off", ""], False),
+        ([[BMC], [OTHER_BMC]], ["", "off"], True),
+        ([[BMC], [OTHER_BMC]], ["on", "off"], False),
+        ([[]], [], False),
+    ],
+)
+def test_power_loss_needs_a_whole_level_that_was_on(levels: list[Any], states: list[str], is_lost: bool) -> None:
+    assert shows_power_loss(levels, states, [BMC, OTHER_BMC, OUTLET]) == is_lost
 
 
 def test_report_of_off_counts_from_the_first_second_after_the_boot() -> None:
