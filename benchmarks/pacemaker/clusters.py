@@ -14,6 +14,8 @@ from typing import Any, TypeAlias
 from xml.etree import ElementTree
 from xml.sax.saxutils import quoteattr
 
+import tomlkit
+
 from hacore.admin.machine.credentials import create_credentials
 from hacore.admin.machine.etcd_setup import list_users, set_up_users
 from hacore.admin.machine.template import format_config, write_config
@@ -113,9 +115,10 @@ class SecureCluster(HacoreCluster):
         credentials = create_credentials(self.config_dir("node1"), addresses)
         for node in self.nodes:
             directory = self.config_dir(node)
-            text = format_config(directory, node=node, endpoints=self._list_endpoints(node))
-            text = text.replace("/var/lib/hacore", str(self.home(node))).replace('device = "auto"', 'device = ""')
-            write_config(directory, text)
+            config = tomlkit.parse(format_config(directory, node=node, endpoints=self._list_endpoints(node)))
+            config["state"] = str(self.home(node))
+            config["watchdog"]["device"] = ""
+            write_config(directory, config.as_string())
             with tarfile.open(credentials.home / f"{node}.tar") as archive:
                 for entry in archive:
                     archive.extract(entry.replace(name=Path(entry.name).name), directory, filter="data")

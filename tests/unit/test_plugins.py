@@ -106,7 +106,7 @@ def test_process_imports_only_the_drivers_that_it_uses() -> None:
     loaded = read_output(sys.executable, "-c", script)
     types = {location.partition(":")[0] for location in BUILT_IN_TYPES.values()}
     assert types & set(loaded.split()) == {"hacore.services.proc"}
-    assert not re.findall(r"stores\.etcd|proxmox|hacore_lab|importlib\.metadata", loaded)
+    assert not re.findall(r"stores\.etcd|proxmox|hacore_lab|importlib\.metadata|tomlkit", loaded)
 
 
 @pytest.mark.thorough

@@ -198,11 +198,11 @@ def _render_keys(table: Mapping[str, JSON], *place: str) -> Iterator[str]:
 
 
 def _render_value(value: JSON) -> str:
-    import tomli_w
+    import tomlkit
 
     if isinstance(value, list):
         return f"[{', '.join(map(_render_value, value))}]"
     if isinstance(value, dict):
         pairs = (f"{format_key([key])} = {_render_value(item)}" for key, item in value.items())
         return f"{{ {', '.join(pairs)} }}"
-    return tomli_w.dumps({"key": value}).removeprefix("key = ").removesuffix("\n")
+    return tomlkit.item(value).as_string()

@@ -38,7 +38,7 @@ engine = "etcd"
 {store}"""
 
 ETCD_TEMPLATE = """\
-endpoints = {endpoints}   # this machine's own member first
+endpoints = {endpoints}   # this machine's own member first; hacore keeps this up to date
 {secure}
 # prefix = "/hacore/"                       # all keys of this cluster begin with it
 """

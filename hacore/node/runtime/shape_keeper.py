@@ -7,9 +7,7 @@ copy can delay a failover, but permits no takeover: only the documents do that.
 from __future__ import annotations
 
 import fcntl
-import json
 import os
-import re
 from collections.abc import Callable, Collection
 from pathlib import Path
 
@@ -21,13 +19,11 @@ from hacore.core.protocol.requests import Handlers, Snapshot
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.config.directory import read_documents
-from hacore.node.config.machine import CONFIG_NAME, ConfigError, load_config, parse_config
+from hacore.node.config.machine import CONFIG_NAME, load_config, parse_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import load_backend, run_steps
 
 RETRY_INTERVAL_S = 5.0
-PAIR_LINE = re.compile(r"^[ \t]*pair\s*=.*\n?", re.MULTILINE)
-ENDPOINTS_LINES = re.compile(r"""^[ \t]*endpoints\s*=\s*\[(?:"[^"]*"|'[^']*'|[^]"'])*].*""", re.MULTILINE)
 
 
 class ShapeKeeper:
@@ -74,15 +70,9 @@ def follow_shape(directory: Path, endpoints: Collection[str], *, is_pair: bool) 
 
 def _rewrite_config(path: Path, endpoints: Collection[str], *, is_pair: bool) -> None:
     """Replace both settings, and keep the rest of the file. Raises ConfigError and OSError."""
-    from hacore.node.stores.etcd_connection import EtcdEndpoint  # noqa: PLC0415 - a CRM with another store needs no etcd
+    from hacore.node.config.store_section import replace_shape  # noqa: PLC0415 - most CRMs never need tomlkit
 
-    own_first = sorted(endpoints, key=lambda url: not EtcdEndpoint(url).is_local)
-    lines = f"endpoints = {json.dumps(own_first)}   # hacore keeps this up to date"
-    if is_pair:
-        lines += "\npair = true   # and this, too"
-    text, count = ENDPOINTS_LINES.subn(lambda _: lines, PAIR_LINE.sub("", path.read_text()))
-    if count != 1:
-        raise ConfigError(f"{path} has no single line that begins with `endpoints = [`; write it that way")
+    text = replace_shape(path.read_bytes().decode(), endpoints, is_pair=is_pair)
     parse_config(text, path)
     old = path.stat()
     replace_file(path, text.encode(), old.st_mode & 0o777, (old.st_uid, old.st_gid))

@@ -65,6 +65,7 @@ def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: Fa
         "hacore.node.runtime.joining",
         "concurrent.futures",
         "logging",
+        "tomlkit",
         "transitions",
     }
     assert ("hacore.core.manager.round" in imported) == (command != "status")
