@@ -112,13 +112,14 @@ def _make_empty_store() -> bytes:
 class FakeCluster:
     """A cluster's directory, its documents, and ``hacore -C DIR`` in this process."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, nodes: Sequence[str] = NODES) -> None:
         self.directory = directory
+        self.nodes = [*nodes]
         self.operator = make_operator(directory)
         (directory / "store.db").touch(0o600, exist_ok=False)
         (directory / "store.db").write_bytes(_make_empty_store())
         self.store = SqliteStore(directory / "store.db", 10.0)
-        self.write(**{MEMBERS: NODES, SETTINGS: {}})
+        self.write(**{MEMBERS: self.nodes, SETTINGS: {}})
 
     def write(self, **documents: JSON) -> None:
         assert isinstance(self.store.transact({}, documents), Committed)
@@ -136,7 +137,7 @@ class FakeCluster:
 
     def mark_updated(self, level: int = SCHEMA_LEVEL) -> None:
         """Let the daemons of all nodes report this schema level, so that commands accept new settings."""
-        for node in NODES:
+        for node in self.nodes:
             for daemon in ("crm", "lrm"):
                 self.put(progress_key(node, daemon), dump(LastRound(0.0, schema_level=level)))
 
@@ -235,13 +236,13 @@ class FakeCluster:
             return self.run_expecting(2, *words).stderr
 
     def run_round(self, answers: Mapping[str, str] = {}, online: Collection[str] = NODES, **fields: Any) -> None:
-        """Run one round of a master on node1, and of every online LRM.
+        """Run one round of a master on the first node, and of every online LRM.
 
         ``answers`` maps the state of a service to the LRM's result for it; other requests succeed.
         ``fields`` are further fields of each LRM's status.
         """
         seen = self.snapshot()
-        decision = decide("node1", seen, NodeObservations(online=frozenset(online)))
+        decision = decide(self.nodes[0], seen, NodeObservations(online=frozenset(online)))
         status = status_of(seen)
         writes = dict(decision.writes)
         for node in online:
@@ -304,7 +305,7 @@ class FakeCluster:
         self, answers: Mapping[str, str] = {}, online: Collection[str] = NODES, **fields: Any
     ) -> Iterator[None]:
         """Settle the services; until the context ends, run a round whenever a command or the API waits."""
-        self.put_manager_lock("node1", 1, 0, 1.0)
+        self.put_manager_lock(self.nodes[0], 1, 0, 1.0)
         self.settle(online)
         rounds = count(1)
 
