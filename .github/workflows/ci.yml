@@ -48,3 +48,26 @@ jobs:
         shell: bash -el {0}
       - run: .venv/bin/hacore local demo
       - run: make test
+
+  downloads:
+    name: The wheel and the Debian package
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    container: python:3.11-bookworm
+    steps:
+      - uses: actions/checkout@v5
+      - run: apt-get update -qq && apt-get install -y build-essential debhelper python3-venv
+      - run: make deb
+      - run: python3 -m pip wheel --no-deps --wheel-dir dist . && cp constraints.txt dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: debian-package
+          path: dist/*.deb
+          if-no-files-found: error
+      - uses: actions/upload-artifact@v4
+        with:
+          name: wheel
+          path: | # docs/howto/deploy.md installs the wheel with the pinned versions
+            dist/*.whl
+            dist/constraints.txt
+          if-no-files-found: error

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 import sysconfig
 from collections.abc import Callable, Iterator
@@ -41,8 +42,8 @@ def home() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
-def run_installed(home: Path) -> Iterator[Run]:
-    """Run hacore from a wheel in a new virtual environment, which borrows the dependencies, but not the checkout."""
+def installed() -> Iterator[Path]:
+    """A new virtual environment with the wheel, which borrows the dependencies, but not the checkout."""
     with TemporaryDirectory() as name:
         top = Path(name)
         venv = top / "venv"
@@ -53,16 +54,29 @@ def run_installed(home: Path) -> Iterator[Run]:
         (packages,) = venv.glob("lib/*/site-packages")
         (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
         run_command("chmod", "-R", "a-w", venv)
+        yield venv
 
-        def run(words: str, exit_code: int = 0) -> str:
-            command = [*(WITHOUT_RIGHTS if os.geteuid() == 0 else ()), venv / "bin/hacore", *words.split()]
-            environment = {"PATH": f"{os.environ['PATH']}:{sysconfig.get_path('scripts')}", "HOME": str(home)}
-            done = try_command(*command, cwd=home, env=environment)
-            assert done.returncode == exit_code, done.stdout + done.stderr
-            assert str(ROOT / "hacore") not in done.stdout
-            return done.stdout if "--json" in words else done.stdout + done.stderr
 
-        yield run
+@pytest.fixture(scope="module")
+def run_installed(home: Path, installed: Path) -> Run:
+    """Run hacore from the wheel."""
+
+    def run(words: str, exit_code: int = 0) -> str:
+        command = [*(WITHOUT_RIGHTS if os.geteuid() == 0 else ()), installed / "bin/hacore", *words.split()]
+        environment = {"PATH": f"{os.environ['PATH']}:{sysconfig.get_path('scripts')}", "HOME": str(home)}
+        done = try_command(*command, cwd=home, env=environment)
+        assert done.returncode == exit_code, done.stdout + done.stderr
+        assert str(ROOT / "hacore") not in done.stdout
+        return done.stdout if "--json" in words else done.stdout + done.stderr
+
+    return run
+
+
+def test_pages_that_the_code_names_are_installed(installed: Path) -> None:
+    sources = "".join(file.read_text() for file in installed.glob("lib/*/site-packages/**/*.py"))
+    named = set(re.findall(r"\bdocs/[\w/-]+\.md", sources))
+    assert "docs/variants.md" in named
+    assert [page for page in named if not (installed / "share/hacore" / page).exists()] == []
 
 
 def test_every_command_has_a_test() -> None:
