@@ -1,6 +1,7 @@
 """Sphinx: the searchable site that `make docs` builds from the Markdown files, which are written for GitHub."""
 
 import inspect
+import posixpath
 import re
 import shutil
 from pathlib import Path
@@ -20,21 +21,30 @@ html_title = "hacore"
 myst_heading_anchors = 4
 default_role = "code"  # for `commands` in help texts
 smartquotes = False  # they would turn --option into a dash
-suppress_warnings = ["toc.not_included"]
+
+
+def list_sections() -> dict[str, list[str]]:
+    """Return the pages that docs/README.md lists, by the heading that they get in the sidebar."""
+    sections: dict[str, list[str]] = {"Overview": ["/docs/README"]}
+    part = heading = "Overview"
+    index = (ROOT / "docs/README.md").read_text()
+    for line in index[index.index("## ") :].splitlines():
+        if line.startswith("### "):
+            heading = f"{part}: {line.removeprefix('### ')}"
+        elif line.startswith("## "):
+            part = heading = line.removeprefix("## ")
+        for page in re.findall(r"\]\(([^):]+)\.md\)", line):
+            sections.setdefault(heading, []).append(posixpath.normpath(f"/docs/{page}"))
+    return sections
 
 
 def add_navigation(_app: Any, page: str, text: list[str]) -> None:
-    """Give the root page the pages of docs/README.md as its table of contents, by section."""
-    if page != root_doc:
-        return
-    for section in re.split(r"\n(?:## |\*\*)", (ROOT / "docs/README.md").read_text())[1:]:
-        heading, _, links = section.partition("\n")
-        title = heading.removesuffix("**")
-        pages = re.findall(r"\]\(([^):]+)\.md\)", links)
-        if not pages:  # a part that only has sections
-            continue
-        entries = "\n".join(f"/docs/{page}" if not page.startswith("../") else page[2:] for page in pages)
-        text[0] += f"\n\n```{{toctree}}\n:hidden:\n:caption: {title}\n\n{entries}\n```\n"
+    """Add the tables of contents that make up the sidebar. Sphinx warns of a page that is in none of them."""
+    if page == root_doc:
+        for heading, pages in list_sections().items():
+            text[0] += "\n".join(["", "```{toctree}", ":hidden:", f':caption: "{heading}"', "", *pages, "```", ""])
+    elif page == "diagrams/README":
+        text[0] += "\n".join(["", "```{toctree}", ":hidden:", ":glob:", "", "*/README", "```", ""])
 
 
 def keep_columns(_: Any, context: click.Context, lines: list[str]) -> None:
