@@ -106,6 +106,10 @@ class Machine:
         self._systemd.close()
         self.watchdog.set_victim(0)
 
+    def freeze(self) -> None:
+        """Let no process of the machine run any more. Only the loss of its power ends that."""
+        (self._systemd.cgroup / "cgroup.freeze").write_text("1")
+
     def is_on(self) -> bool:
         if self._systemd.unshare_process.poll() is None:
             return True

@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
-from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.explain.codes import WarningCode
-from hacore.admin.explain.vocabulary import NodeState
 from hacore.core.documents.schema import join_names
-from hacore.core.protocol.reasons import Cause
 from hacore.linux.clock import now_s
-from tests.support.cluster_operator import CommandError
 from tests.system.sites.events import Event
 from tests.system.sites.known_failures import KNOWN_FAILURES
-from tests.system.sites.results import Failure, Result
+from tests.system.sites.results import Failure, Outage, Result
 from tests.system.sites.site import ACTIVE, Site
-from tests.system.sites.watch import Watch, poll, shows_running
+from tests.system.sites.watch import StatusWatch, Watch, poll
 
 KNOWN_FAILURE_LIMIT_S = 90.0
 PATIENT_LIMIT_S = 300.0
 """Times are not asserted, so a cell that is expected to pass may take long."""
 BRIEF_PATIENCE_S = 15.0
-"""How long a repair waits for hacore once the verdict is clear."""
+"""How long a repair waits for the manager once the verdict is clear."""
 FAILOVERS = frozenset({"power_loss", "cut_cable"})
 MAX_ANNOUNCEMENTS = 2
 """The services are down, and they run again. The third message of a failover reports the end of its problem."""
@@ -32,9 +27,21 @@ def run_cell(site: Site, event: Event, cell: str) -> Result:
     site_name, _, event_name = cell.partition("-")
     known = KNOWN_FAILURES.get(cell)
     gather_services(site)
-    exits = _count_exits(site)
     earlier = len(site.list_notifications())
-    watch = Watch(site, KNOWN_FAILURE_LIMIT_S if known else PATIENT_LIMIT_S)
+    watch = StatusWatch(site, KNOWN_FAILURE_LIMIT_S if known else PATIENT_LIMIT_S)
+    outages, lost_writes = watch_event(site, event, watch)
+    print(*site.list_notifications()[earlier:], sep="\n")
+    # The end of a problem is reported after a delay, and may arrive during the next cell.
+    notifications = [title for title in site.list_notifications()[earlier:] if not title.startswith("RESOLVED")]
+    _judge_notifications(site, watch, event_name, notifications)
+    return Result(site_name, event_name, outages, lost_writes, watch.evidence, notifications, known)
+
+
+def watch_event(site: Site, event: Event, watch: Watch) -> tuple[dict[str, Outage], int]:
+    """Run an event, and repair the site. Return each client's outage, and the number of lost writes.
+
+    The failures that were seen are in the watch's evidence.
+    """
     repairs = ExitStack()
     with watch.run():
         event(site, watch, repairs)
@@ -43,19 +50,15 @@ def run_cell(site: Site, event: Event, cell: str) -> Result:
     if watch.evidence:
         print(site.cluster.describe())
     _repair(site, watch, repairs)
-    if _count_exits(site) != exits:
-        _restart_services(site)  # otherwise the crashes of several cells would add up to a crash loop
+    site.manager.forget_failures()
+    _wait_until_healthy(site)
 
     lost_writes = sum(len(client.take_lost()) for client in site.clients)
     if lost_writes:
         watch.report(Failure.LOST_WRITES, f"{lost_writes} confirmed records are gone")
     for job in site.list_repeated_jobs():
         watch.report(Failure.RAN_TWICE, f"the job {job} ran twice for one due time")
-    print(*site.list_notifications()[earlier:], sep="\n")
-    # The end of a problem is reported after a delay, and may arrive during the next cell.
-    notifications = [title for title in site.list_notifications()[earlier:] if not title.startswith("RESOLVED")]
-    _judge_notifications(site, watch, event_name, notifications)
-    return Result(site_name, event_name, outages, lost_writes, watch.evidence, notifications, known)
+    return outages, lost_writes
 
 
 def _judge_notifications(site: Site, watch: Watch, event_name: str, titles: list[str]) -> None:
@@ -71,14 +74,14 @@ def _judge_notifications(site: Site, watch: Watch, event_name: str, titles: list
 
 def gather_services(site: Site) -> None:
     """Bring all services to ACTIVE, so that a cell is the same whether it runs alone or after others."""
-    site.cluster.wait_for("a healthy site", lambda: _is_healthy(site))
+    _wait_until_healthy(site)
     for sid in site.services:
-        if site.operator.status().services[sid].node != ACTIVE:
-            site.operator.move(sid, ACTIVE)
-    site.cluster.wait_for("a healthy site", lambda: _is_healthy(site))
-    for sid in _list_failed_starts(site.operator.status()):  # as the warning advises
-        assert all(report.passed for report in site.operator.drill(sid))
-        site.cluster.wait_for("a healthy site", lambda: _is_healthy(site))
+        if site.manager.locate(sid) != ACTIVE:
+            site.manager.move(sid, ACTIVE)
+    _wait_until_healthy(site)
+    for sid in site.manager.list_doubted_services():
+        site.manager.drill(sid)  # as hacore's warning advises
+        _wait_until_healthy(site)
     # Otherwise a second copy would go unnoticed.
     assert {part.name: site.find_holders(part) for part in site.parts} == {part.name: [ACTIVE] for part in site.parts}
 
@@ -86,8 +89,8 @@ def gather_services(site: Site) -> None:
 def _judge_end(site: Site, watch: Watch) -> None:
     """Report if the site has not become whole by itself."""
     switched_off = [name for name, power in site.power.items() if not power.is_switched_on()]
-    if watch.is_steady() and not switched_off and not _are_nodes_online(site):
-        if not poll(lambda: _are_nodes_online(site), now_s() + PATIENT_LIMIT_S, 2):
+    if watch.is_steady() and not switched_off and not site.manager.are_nodes_online():
+        if not poll(site.manager.are_nodes_online, now_s() + PATIENT_LIMIT_S, 2):
             watch.report(Failure.NEEDED_PERSON, "a node did not return")
         watch.wait_until_served()  # the return may disturb the services
     # On a busy machine, a few writes in a row may time out after the event. That only uses up more of the watch's time.
@@ -96,7 +99,7 @@ def _judge_end(site: Site, watch: Watch) -> None:
         return
     if switched_off:
         watch.report(Failure.NEEDED_PERSON, f"{join_names(switched_off)} stayed switched off")
-    watch.check_places()
+    watch.check_end()
 
 
 def _repair(site: Site, watch: Watch, repairs: ExitStack) -> None:
@@ -105,51 +108,19 @@ def _repair(site: Site, watch: Watch, repairs: ExitStack) -> None:
         power.switch_on()
     site.cluster.wait_for("all machines", lambda: all(power.is_up() for power in site.power.values()))
     repairs.close()
-    site.cluster.wait_for("all nodes", lambda: _are_nodes_online(site))
+    site.cluster.wait_for("all nodes", site.manager.are_nodes_online)
     patience_s = BRIEF_PATIENCE_S if Failure.NEEDED_PERSON in watch.evidence else PATIENT_LIMIT_S
     if poll(lambda: _is_healthy(site), now_s() + patience_s, 2):
         return
     watch.report(Failure.NEEDED_PERSON, "the services had to be stopped and started")
-    _restart_services(site)
+    site.manager.restart()
+    _wait_until_healthy(site)
 
 
-def _restart_services(site: Site) -> None:
-    for sid in reversed(site.services):
-        site.operator.stop(sid)
-    for sid in site.services:
-        with suppress(CommandError):  # the first attempt may fail where the last one has
-            site.operator.start(sid)
-    site.cluster.wait_for("the restart", lambda: _is_healthy(site))
-
-
-def _count_exits(site: Site) -> int:
-    return sum(service.exits for service in site.operator.status().services.values())
-
-
-def _are_nodes_online(site: Site) -> bool:
-    status = site.operator.try_status()
-    if not status or status.outdated:
-        return False
-    return set(status.node_states.values()) == {NodeState.ONLINE}
-
-
-def _list_failed_starts(status: ClusterStatus) -> list[str]:
-    """Return the services with a standby on which an event has made their last start fail."""
-    return [
-        warning.subject
-        for warning in status.warnings
-        if warning.code in {WarningCode.NO_STANDBY, WarningCode.STANDBY_NOT_READY}
-        if warning.failure and warning.failure.code is Cause.START_FAILED
-    ]
+def _wait_until_healthy(site: Site) -> None:
+    site.cluster.wait_for("a healthy site", lambda: _is_healthy(site))
 
 
 def _is_healthy(site: Site) -> bool:
-    """Whether the clients are served, and `status` shows that all services run, and could fail over after a drill."""
-    if not all(client.write_next() for client in site.clients):
-        return False
-    status = site.operator.try_status()
-    if not status or not (status.summary.can_lose_node or _list_failed_starts(status)):
-        return False
-    if any(check.state != "passing" for node in status.nodes.values() for check in node.checks.values()):
-        return False
-    return all(shows_running(status, sid) for sid in status.services)
+    """Whether the clients are served, and the manager shows that all services run."""
+    return all(client.write_next() for client in site.clients) and site.manager.is_healthy()

@@ -1,26 +1,20 @@
 """The package under test, and the table at the end of a run."""
 
-import os
-import shutil
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from tests.support.repository import ROOT
-from tests.system.deploy.machines import build_package, copy_checkout
 from tests.system.sites.results import Result, format_failures, format_table
+from tests.system.sites.site_packages import provide_package
 
 RESULTS_FILE = ROOT / "build/sites.json"
 
 
 @pytest.fixture(scope="session")
 def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The Debian package of this checkout, or the one that HACORE_TEST_PACKAGE names."""
-    directory = tmp_path_factory.mktemp("package")
-    if given := os.environ.get("HACORE_TEST_PACKAGE"):
-        return Path(shutil.copy(given, directory / "hacore_given.deb"))  # the guide installs hacore_*.deb
-    return build_package(copy_checkout(directory / "checkout"))
+    return provide_package(tmp_path_factory.mktemp("package"))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -43,16 +43,16 @@ def stopped_daemon(site: Site, watch: Watch, repairs: ExitStack) -> None:
 def move(site: Site, watch: Watch, _: ExitStack) -> None:
     """Move the services to another node, one after the other."""
     for sid in site.services:
-        site.operator.move(sid, site.nodes[1])
+        site.manager.move(sid, site.nodes[1])
     watch.wait_until_served()
 
 
-def reboot(site: Site, watch: Watch, _: ExitStack) -> None:
+def reboot(site: Site, watch: Watch, _: ExitStack, firmware_s: float = REBOOT_S) -> None:
     """Type `reboot`. The clients must be served while the machine is in its firmware."""
     machine = site.machines[ACTIVE]
-    site.power[ACTIVE].firmware_s = REBOOT_S
+    site.power[ACTIVE].firmware_s = firmware_s
     site.cluster.take_down(ACTIVE, "reboot")
-    watch.wait_until_served(REBOOT_S)
+    watch.wait_until_served(firmware_s)
     site.power[ACTIVE].firmware_s = FIRMWARE_S
     if not watch.is_served() or any(part.is_on(machine) for part in site.parts):
         watch.report(Failure.INTERRUPTED, "the services waited for the machine, although another could run them")
@@ -81,13 +81,13 @@ def lost_disk(site: Site, watch: Watch, repairs: ExitStack) -> None:
 
 def bad_standby(site: Site, watch: Watch, repairs: ExitStack) -> None:
     """Cripple the node that would take over, give `status` time to notice that, and cut the active node's power."""
-    standby = site.operator.plan_node_down(ACTIVE).nodes[site.services[0]]
+    standby = site.manager.find_standby(site.services[0])
     repairs.enter_context(site.cripple(standby))
     time.sleep(TRUTH_S)
     if len(site.nodes) > 2:
         power_loss(site, watch, repairs)
         return
-    if site.operator.status().summary.can_lose_node:
+    if site.manager.claims_failover():
         watch.report(Failure.FALSE_STATUS, "the cluster could not lose a node, because its only standby was broken")
     site.power[ACTIVE].switch_off()
     watch.wait_until_served(SHORT_ABSENCE_S)
@@ -131,13 +131,21 @@ def update(package: Path, site: Site, watch: Watch, _: ExitStack) -> None:
         watch.report(Failure.INTERRUPTED, "a server was restarted")
 
 
+YEAR: list[Event] = [
+    *(crash, move, networkd, reboot, power_loss, cut_cable),
+    *(bad_standby, lost_disk, hung_start, enable_restart),
+]
+PROXY_YEAR: list[Event] = [stopped_daemon, *(event for event in YEAR if event is not lost_disk)]
+"""For a site without disks, whose daemon runs on every node."""
+
+
 def _change(site: Site, repairs: ExitStack, change: Change, *nodes: str) -> None:
     site.run_on(nodes, change.script)
     repairs.callback(site.run_on, nodes, change.undo)
 
 
 def _expect_failover(site: Site, watch: Watch, lose_node: Callable[[], None]) -> None:
-    can_lose_node = site.operator.status().summary.can_lose_node
+    can_lose_node = site.manager.claims_failover()
     lose_node()
     if not watch.wait_until_served() and can_lose_node:
         watch.report(Failure.FALSE_STATUS, "it showed that the cluster can lose a node, but no failover followed")

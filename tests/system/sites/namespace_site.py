@@ -40,6 +40,8 @@ class NamespaceSite(Site):
     disks: ClassVar[Sequence[str]] = ()
     """The names of the shared disks in /dev/disk/by-id."""
 
+    cluster_class: ClassVar[type[SiteCluster]] = SiteCluster
+
     _loops: dict[tuple[str, str], Path]
     """By disk and machine."""
 
@@ -51,7 +53,7 @@ class NamespaceSite(Site):
             self.cleanup.callback(image.unlink)
             for node in self.nodes:
                 self._loops[disk, node] = Path(self.cleanup.enter_context(attach_loop(image)))
-        self.cluster = SiteCluster(self.path, self.cleanup, self.package, size=len(self.nodes))
+        self.cluster = self.cluster_class(self.path, self.cleanup, self.package, size=len(self.nodes))
         self.run_on(self.nodes, f"systemctl enable --now {self.packaged_units}")
         for node in self.nodes:
             self._connect_disks(node)
@@ -64,6 +66,8 @@ class NamespaceSite(Site):
             self.cluster.run_ok(node, STEPS["3. The other nodes"][0])
 
     def cut_power(self, name: str) -> None:
+        if self.machines[name].is_on():
+            self.machines[name].freeze()  # otherwise a daemon could react to the next steps, and warn its peers
         # The addresses go first, because the shared kernel would otherwise close the machine's connections.
         run_command(*self.cluster.net.command_prefix(NAMES.index(name)), "ip", "-4", "address", "flush", "dev", "eth0")
         if self.machines[name].is_on():

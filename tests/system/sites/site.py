@@ -22,6 +22,7 @@ from tests.support.repository import ROOT
 from tests.support.web_hook import collect_posts
 from tests.system.deploy.machines import THREE, DeployedCluster
 from tests.system.sites.clients import Client
+from tests.system.sites.manager import HacoreManager, Manager
 from tests.system.sites.power import Power
 
 EXAMPLES = ROOT / "docs/examples/sites"
@@ -81,6 +82,7 @@ class Site(ABC):
     """What a configuration tool does to the units of the site."""
 
     cluster: DeployedCluster
+    manager: Manager
     clients: Sequence[Client]
     parts: Sequence[Part]
 
@@ -136,8 +138,7 @@ class Site(ABC):
         self.parts = self.list_parts()
         self.cleanup.callback(lambda: print(self.cluster.describe()))
         self._posts = self.cleanup.enter_context(collect_posts(self.cluster.net.outside, HOOK_PORT))
-        self.form_cluster()
-        self.run_on(self.nodes, ENABLE_NOTIFICATIONS)
+        self.manager = self.set_up_manager()
         self.copy_examples()
         places = {"on each machine": self.nodes, "on each node": self.nodes, "on alpha only": ["alpha"]}
         for place, script in read_steps(self.guide, self.adapt_guide(), self.skipped_steps):
@@ -147,6 +148,12 @@ class Site(ABC):
         stopped = threading.Event()
         firmwares = [partial(power.run_firmware, stopped) for power in self.power.values()]
         self.cleanup.enter_context(run_in_background(stopped, *firmwares))
+
+    def set_up_manager(self) -> Manager:
+        """Form the cluster, and return its manager, which has no services yet."""
+        self.form_cluster()
+        self.run_on(self.nodes, ENABLE_NOTIFICATIONS)
+        return HacoreManager(self.operator, self.services)
 
     def copy_examples(self) -> None:
         """Put the examples into the machines' current directory."""

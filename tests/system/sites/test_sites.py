@@ -22,7 +22,7 @@ from tests.system.deploy.machines import build_package
 from tests.system.sites import events
 from tests.system.sites.cells import gather_services, run_cell
 from tests.system.sites.container_site import ContainerSite
-from tests.system.sites.events import Event
+from tests.system.sites.events import PROXY_YEAR, YEAR, Event
 from tests.system.sites.file_server_site import GROUP, NFS_ROOT, FileServerSite, NfsSite
 from tests.system.sites.haproxy_site import HaproxySite
 from tests.system.sites.mount_client import MountClient
@@ -43,11 +43,6 @@ Judge: TypeAlias = Callable[[type[Site], Event], None]
 
 RELEASE_0_3 = "4a59b715"
 HAS_RELEASE = run_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
-
-YEAR: list[Event] = [
-    *(events.crash, events.move, events.networkd, events.reboot, events.power_loss, events.cut_cable),
-    *(events.bad_standby, events.lost_disk, events.hung_start, events.enable_restart),
-]
 
 
 class SiteKeeper:
@@ -156,7 +151,7 @@ class TestContainers:
 
 
 class TestHaproxy:
-    @each_event("haproxy", [events.stopped_daemon, *(event for event in YEAR if event is not events.lost_disk)])
+    @each_event("haproxy", PROXY_YEAR)
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(HaproxySite, event)
 

@@ -10,11 +10,11 @@ from contextlib import contextmanager
 from functools import partial
 
 from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.explain.vocabulary import ServiceState
 from hacore.core.documents.schema import join_names
 from hacore.linux.clock import now_s
 from tests.support.processes import run_in_background
 from tests.system.sites.clients import Client
+from tests.system.sites.manager import shows_running
 from tests.system.sites.results import Failure, Outage, measure_outage
 from tests.system.sites.site import Site
 
@@ -38,10 +38,6 @@ def poll(condition: Callable[[], object], until_s: float, interval_s: float = 0.
     return True
 
 
-def shows_running(status: ClusterStatus, sid: str) -> bool:
-    return status.service_states.get(sid) is ServiceState.RUNNING and not status.outdated
-
-
 class Watch:
     """Collects the evidence of one cell. It waits for the clients for at most ``limit_s`` in all."""
 
@@ -59,8 +55,7 @@ class Watch:
     @contextmanager
     def run(self) -> Iterator[None]:
         """Write and observe in the background."""
-        writers = [partial(self._write, client) for client in self._site.clients]
-        with run_in_background(self._stopped, *writers, self._look_for_copies, self._compare_status):
+        with run_in_background(self._stopped, *self._list_loops()):
             yield
 
     def report(self, failure: Failure, evidence: str) -> None:
@@ -101,7 +96,43 @@ class Watch:
             outages[client.name] = measure_outage(self._began_s, confirmations_s, now_s(), is_served=is_served)
         return outages
 
-    def check_places(self) -> None:
+    def check_end(self) -> None:
+        """Make further checks once the site is whole again; by default none."""
+
+    def _list_loops(self) -> list[Callable[[], None]]:
+        writers = [partial(self._write, client) for client in self._site.clients]
+        return [*writers, self._look_for_copies]
+
+    def _measure_wait_s(self, client: Client) -> float:
+        """Return the time since the client's last confirmed write."""
+        confirmations_s = self._confirmations_s[client.name]
+        return now_s() - (confirmations_s[-1] if confirmations_s else self._began_s)
+
+    def _write(self, client: Client) -> None:
+        while not self._stopped.is_set():
+            if client.write_next():
+                self._record_confirmation(client)
+            self._stopped.wait(WRITE_INTERVAL_S)
+
+    def _record_confirmation(self, client: Client) -> None:
+        if self._measure_wait_s(client) >= MAX_GAP_S:
+            self._served_since_s[client.name] = now_s()
+        self._confirmations_s[client.name].append(now_s())
+
+    def _look_for_copies(self) -> None:
+        while not self._stopped.wait(SAMPLE_INTERVAL_S):
+            for part in self._site.parts:
+                holders = self._site.find_holders(part)
+                # The second look excludes a move between the looks at two machines.
+                if len(holders) > 1 and self._site.find_holders(part) == holders:
+                    self._last_copy_s = now_s()
+                    self.report(Failure.RAN_TWICE, f"{join_names(holders)} had the {part.name}")
+
+
+class StatusWatch(Watch):
+    """Also checks that `hacore status` agrees with the clients and with the kernel."""
+
+    def check_end(self) -> None:
         """Check that `status` comes to show each service as running, on a node that has its parts."""
         if not poll(lambda: not self._explain_wrong_place(), now_s() + TRUTH_S, 2):
             self.report(Failure.FALSE_STATUS, self._explain_wrong_place())
@@ -118,27 +149,8 @@ class Watch:
                 return f"{part.service} is shown as {state} on {node}, but the {part.name} is on {holders}"
         return ""
 
-    def _measure_wait_s(self, client: Client) -> float:
-        """Return the time since the client's last confirmed write."""
-        confirmations_s = self._confirmations_s[client.name]
-        return now_s() - (confirmations_s[-1] if confirmations_s else self._began_s)
-
-    def _write(self, client: Client) -> None:
-        while not self._stopped.is_set():
-            if client.write_next():
-                if self._measure_wait_s(client) >= MAX_GAP_S:
-                    self._served_since_s[client.name] = now_s()
-                self._confirmations_s[client.name].append(now_s())
-            self._stopped.wait(WRITE_INTERVAL_S)
-
-    def _look_for_copies(self) -> None:
-        while not self._stopped.wait(SAMPLE_INTERVAL_S):
-            for part in self._site.parts:
-                holders = self._site.find_holders(part)
-                # The second look excludes a move between the looks at two machines.
-                if len(holders) > 1 and self._site.find_holders(part) == holders:
-                    self._last_copy_s = now_s()
-                    self.report(Failure.RAN_TWICE, f"{join_names(holders)} had the {part.name}")
+    def _list_loops(self) -> list[Callable[[], None]]:
+        return [*super()._list_loops(), self._compare_status]
 
     def _compare_status(self) -> None:
         while not self._stopped.wait(STATUS_INTERVAL_S):
