@@ -4,7 +4,7 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults-short faults test lint types test-quick test-models test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed soak diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults-short faults test lint types test-quick test-models test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -152,6 +152,9 @@ benchmark: setup
 
 benchmark-speed: setup
 	@$(BIN)/python -m benchmarks.pacemaker.speed $(OPTIONS)
+
+comparison: setup
+	@$(BIN)/python -m benchmarks.comparison $(OPTIONS)
 
 soak: setup
 	@$(BIN)/python -m benchmarks.soak $(MINUTES)

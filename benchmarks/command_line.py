@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import traceback
-from argparse import ArgumentParser, Namespace, RawDescriptionHelpFormatter
+from argparse import ArgumentParser, ArgumentTypeError, Namespace, RawDescriptionHelpFormatter
 from collections.abc import Callable
 
 from hacore.admin.cli.json_output import ErrorKind, ErrorReport, JsonOutput, describe_error
@@ -14,6 +14,12 @@ def make_parser(description: str | None) -> ArgumentParser:
     parser = ArgumentParser(description=description, formatter_class=RawDescriptionHelpFormatter)
     parser.add_argument("--json", action="store_true", help="answer in JSON, and print the text on stderr")
     return parser
+
+
+def parse_count(text: str) -> int:
+    if int(text) < 1:
+        raise ArgumentTypeError("must be at least 1")
+    return int(text)
 
 
 def run_benchmark(parser: ArgumentParser, measure: Callable[[Namespace, JsonOutput], int]) -> int:

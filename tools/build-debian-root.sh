@@ -10,6 +10,7 @@
 #   tools/build-debian-root.sh switch       Debian 13 with systemd, Pacemaker and PostgreSQL, for `make test-deploy`; 900 MB
 #   tools/build-debian-root.sh network      Debian 13 with systemd-networkd and NetworkManager, for `make test-deploy`; 500 MB
 #   tools/build-debian-root.sh sites        Debian 13 with PostgreSQL, HAProxy, Docker and Podman, for `make sites`; 1.2 GB
+#   tools/build-debian-root.sh rivals       the same with Pacemaker and keepalived, for `make comparison`; 1.3 GB
 #   tools/build-debian-root.sh nfs          Debian 13 with User-mode Linux, LVM, NFS, SMB and iSCSI, for `make sites`; 700 MB
 #   tools/build-debian-root.sh agents       Debian 13 with User-mode Linux and the programs of OCF agents, for `make test-vm`; 1.2 GB
 #   tools/build-debian-root.sh zfs          Debian 13 with User-mode Linux, OpenZFS and file servers, for `make test-vm`; 1 GB, and 15 minutes
@@ -37,10 +38,11 @@ drbd)
     suite=bookworm
     packages="user-mode-linux systemd systemd-sysv dbus udev kmod iproute2 procps psmisc e2fsprogs busybox-static python3
 drbd-utils resource-agents postgresql etcd-server fence-agents ipmitool python3-cffi-backend" ;;
-sites)
+sites | rivals)
     packages="systemd systemd-sysv dbus iproute2 procps psmisc kmod gawk e2fsprogs openssh-server curl python3
 resource-agents ipmitool fence-agents-ipmilan postgresql python3-psycopg haproxy
 busybox-static docker.io docker-cli docker-compose podman crun catatonit nftables"
+    [ "$1" = sites ] || packages="$packages pacemaker pacemaker-cli-utils pacemaker-resource-agents corosync sbd pcs keepalived"
     downloads="etcd-server etcd-client" ;;
 pacemaker) packages="pacemaker pacemaker-cli-utils corosync sbd python3" ;;
 switch)
@@ -66,7 +68,7 @@ zfs)
 lvm2 zfsutils-linux zfs-dkms linux-source gcc libc6-dev bc bison flex libelf-dev xz-utils
 nfs-kernel-server samba cifs-utils targetcli-fb open-iscsi
 python3 python3-click python3-cryptography python3-msgspec python3-tomli-w python3-transitions" ;;
-*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|network|sites|nfs|agents|zfs" >&2 && exit 2 ;;
+*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|network|sites|rivals|nfs|agents|zfs" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0

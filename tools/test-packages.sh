@@ -9,10 +9,11 @@
 # For `make test-packages`, also: tools/test-packages.sh servers
 # For `make benchmark`, also: tools/test-packages.sh pacemaker
 # For `make sites`, also: tools/test-packages.sh sites
+# For `make comparison`, also: tools/test-packages.sh rivals
 set -eu
-case ${1:-} in deploy | engines | servers | pacemaker | sites)
+case ${1:-} in deploy | engines | servers | pacemaker | sites | rivals)
     apt-get install -y --no-install-recommends mmdebstrap debian-archive-keyring
-    for root in $(echo "$1" | sed 's/deploy/debian12 debian13 switch network/; s/sites/sites nfs/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
+    for root in $(echo "$1" | sed 's/deploy/debian12 debian13 switch network/; s/sites/sites nfs/; s/rivals/sites rivals/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
     exit
 esac
 basic="
@@ -70,7 +71,7 @@ case ${1:-system} in
     basic) packages=$basic ;;
     system) packages=$system ;;
     vm) packages=$vm ;;
-    *) echo "usage: $0 [basic|system|vm|deploy|engines|servers|pacemaker|sites]" >&2 && exit 2 ;;
+    *) echo "usage: $0 [basic|system|vm|deploy|engines|servers|pacemaker|sites|rivals]" >&2 && exit 2 ;;
 esac
 apt-get install -y --no-install-recommends $(echo "$packages" | sed 's/#.*//')
 if [ "${1:-}" = vm ]; then

@@ -15,14 +15,14 @@ import signal
 import sys
 import tempfile
 import traceback
-from argparse import ArgumentTypeError, Namespace
+from argparse import Namespace
 from collections import defaultdict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, closing, nullcontext
 from pathlib import Path
 
-from benchmarks.command_line import make_parser, run_benchmark
+from benchmarks.command_line import make_parser, parse_count, run_benchmark
 from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster, build_pacemaker_root
 from benchmarks.pacemaker.operations import BOOT_S
 from benchmarks.pacemaker.table import (
@@ -131,12 +131,6 @@ def main() -> int:
         "--jobs", type=parse_count, default=2, help="clusters at once, in rows that allow it; default: 2"
     )
     return run_benchmark(parser, measure_all)
-
-
-def parse_count(text: str) -> int:
-    if int(text) < 1:
-        raise ArgumentTypeError("must be at least 1")
-    return int(text)
 
 
 def measure_all(options: Namespace, output: JsonOutput) -> int:

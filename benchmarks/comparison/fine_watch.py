@@ -1,0 +1,62 @@
+"""Measures a client's outage to a tenth of a second."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
+
+from hacore.linux.clock import now_s
+from tests.system.sites.clients import REQUEST_TIMEOUT_S, Client
+from tests.system.sites.results import Outage
+from tests.system.sites.site import Site
+from tests.system.sites.watch import Watch
+
+INTERVAL_S = 0.1
+LATE_S = 0.5
+"""A write that takes longer counts as missed. TCP repeats a lost request for a connection only after a second."""
+
+
+def sum_gaps(bounds_s: Sequence[float], misses_s: Sequence[float]) -> float:
+    """Return the time without service, from the times of confirmations and the times at which missed writes began.
+
+    A gap between two confirmations counts if a write was missed in it. The usual pause between writes does not count.
+    """
+    gaps_s = [
+        later - earlier
+        for earlier, later in pairwise(bounds_s)
+        if any(earlier <= miss_s < later for miss_s in misses_s)
+    ]
+    return sum(max(gap_s - INTERVAL_S, 0) for gap_s in gaps_s)
+
+
+class FineWatch(Watch):
+    """Its clients begin a write every INTERVAL_S, also while earlier ones wait. So no timeout lengthens an outage."""
+
+    def __init__(self, site: Site, limit_s: float) -> None:
+        super().__init__(site, limit_s)
+        self._misses_s: dict[str, list[float]] = defaultdict(list)
+
+    def measure_outages(self) -> dict[str, Outage]:
+        outages = {}
+        for name, coarse in super().measure_outages().items():
+            bounds_s = sorted([self._began_s, *self._confirmations_s[name], now_s()])
+            outages[name] = Outage(sum_gaps(bounds_s, list(self._misses_s[name])), coarse.has_ended)
+        return outages
+
+    def _write(self, client: Client) -> None:
+        with ThreadPoolExecutor(round(2 * REQUEST_TIMEOUT_S / INTERVAL_S)) as pool:
+            writes = []
+            while not self._stopped.wait(INTERVAL_S):
+                writes.append(pool.submit(self._write_once, client))
+        for write in writes:
+            write.result()
+
+    def _write_once(self, client: Client) -> None:
+        began_s = now_s()
+        is_confirmed = client.write_next()
+        if is_confirmed:
+            self._record_confirmation(client)
+        if not is_confirmed or now_s() - began_s > LATE_S:
+            self._misses_s[client.name].append(began_s)
