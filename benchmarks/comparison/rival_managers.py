@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from xml.etree import ElementTree
 
 from tests.support.machine import Machine
@@ -17,22 +18,26 @@ class PacemakerManager(Manager):
         self._machine = site.machines[site.nodes[-1]]
 
     def locate(self, sid: str) -> str:
-        return _find_node(self._ask("crm_mon"), sid)
+        places = self._read_status().findall(f"resources/group[@id='{sid}']/resource/node")
+        (node,) = {place.attrib["name"] for place in places}
+        return node
 
     def move(self, sid: str, node: str) -> None:
         self._machine.run_ok(f"pcs resource move {sid} {node}")
 
     def find_standby(self, sid: str) -> str:
-        plan = self._ask(f"crm_simulate --live-check --simulate --node-fail {self.locate(sid)}")
-        (outcome,) = plan.findall("revised_cluster_status")
-        return _find_node(outcome, sid)
+        # With a simulated failure, the XML of version 3.0.0 lacks the outcome.
+        plan = self._machine.run_ok(f"crm_simulate --live-check --simulate --node-fail {self.locate(sid)}")
+        outcome = re.search(rf"Revised Cluster Status:.*?Resource Group: {sid}:.*?Started (\w+)", plan, re.DOTALL)
+        assert outcome, plan
+        return outcome[1]
 
     def are_nodes_online(self) -> bool:
-        online = self._ask("crm_mon").findall("nodes/node[@online='true'][@unclean='false'][@pending='false']")
+        online = self._read_status().findall("nodes/node[@online='true'][@unclean='false'][@pending='false']")
         return len(online) == len(self._site.nodes)
 
     def is_healthy(self) -> bool:
-        resources = self._ask("crm_mon").findall("resources//resource")
+        resources = self._read_status().findall("resources//resource")
         states = {(each.get("role"), each.get("failed"), each.get("nodes_running_on")) for each in resources}
         return states == {("Started", "false", "1")} and self._machine.has("crm_resource --wait --timeout 2s")
 
@@ -44,15 +49,9 @@ class PacemakerManager(Manager):
     def forget_failures(self) -> None:
         self._machine.run_ok("pcs resource cleanup")
 
-    def _ask(self, command: str) -> ElementTree.Element:
-        """Return the answer of a command. It has no nodes and no resources while Pacemaker starts."""
-        answer = self._machine.run(f"{command} --output-as xml").stdout
-        return ElementTree.fromstring(answer)  # noqa: S314 - our own node
-
-
-def _find_node(status: ElementTree.Element, group: str) -> str:
-    (node,) = {node.attrib["name"] for node in status.findall(f"resources/group[@id='{group}']/resource/node")}
-    return node
+    def _read_status(self) -> ElementTree.Element:
+        """Return the status. It has no nodes and no resources while Pacemaker starts."""
+        return ElementTree.fromstring(self._machine.run("crm_mon --output-as xml").stdout)  # noqa: S314 - our own node
 
 
 class KeepalivedManager(Manager):
