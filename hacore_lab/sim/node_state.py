@@ -113,6 +113,8 @@ class SimProcess(Struct, eq=False):
     next_step: Callable[[], None] | None = None
     """The next step, taken when the process is resumed."""
     sleep: Sleep | None = None
+    is_wake_pending: bool = False
+    """Whether it was woken during a round, so that its next sleep ends at once."""
     signals: set[str] = set()
     outcomes: list[ServiceNews] = []
     """Outcomes of an LRM's workers that it has not yet collected."""

@@ -235,7 +235,7 @@ class RequestHandler(PeerNetwork, Replicas):
         else:
             yield self.rng.uniform(0.01, 0.2)
         lrm.check_results[request.name] = outcome, "" if outcome == "passed" else "injected fault"
-        if request.ends_sleep(outcome):
+        if lrm.sleep and lrm.sleep.is_ended_by_check(request.name, outcome):
             self.wake(lrm)
 
     def _collect_check_results(self, lrm: SimProcess, _: CollectCheckResults) -> object:
@@ -266,6 +266,7 @@ class RequestHandler(PeerNetwork, Replicas):
             if was_running and job.sid not in lrm.node.running:
                 self.checker.on_only_instance_stopped(lrm.node, job)
             lrm.copy_outcomes.append(Outcome(job.request_id, job.sid, code))
+            self.wake(lrm)
 
     def _find_services(self, lrm: SimProcess, request: FindServices) -> object:
         host = self._get_host(lrm.node)

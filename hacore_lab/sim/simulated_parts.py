@@ -144,7 +144,8 @@ class SimulatedSupervision(Supervision):
         if self._lrm.alive:
             self._wake_worker(sid)
             self._lrm.outcomes.append(kind(sid, self.report(sid)))
-            self._sim.wake(self._lrm)
+            if self._lrm.sleep:  # otherwise its round may still collect the notice
+                self._sim.wake(self._lrm)
 
     def list_hanging(self) -> list[HangSubject]:
         """Return the state disk if that hangs, and the jobs whose worker waits for a task that never ends."""

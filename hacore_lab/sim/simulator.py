@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.turns import time_to_turn_s
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, checked_entry
@@ -63,6 +64,8 @@ class Simulator(RequestHandler):
 
     ends_slow_shutdowns = True
     """Whether an operator powers off a node whose shutdown does not end."""
+    aligns_rounds = False
+    """Whether idle daemons take turns, as they do with etcd."""
     _target_timing: Timing | None = None
 
     def __init__(
@@ -432,8 +435,11 @@ class Simulator(RequestHandler):
         if process.kind == "lrm" and process.machine.quorate:
             self._report_prerequisites(process)
         delay_s = (sleep.until_s - self.read_clock(process.node)) / process.node.clock_rate
+        if self.aligns_rounds:
+            delay_s = min(delay_s, time_to_turn_s(process.machine, self.read_clock(process.node), self.now))
         self.schedule(max(0.0, delay_s), self._wake_if, process, sleep)
-        if process.kind == "crm" and process.lease_messages:
+        has_result = any(sleep.is_ended_by_check(name, outcome) for name, (outcome, _) in process.check_results.items())
+        if process.is_wake_pending or has_result or any(map(sleep.is_ended_by, process.outcomes)):
             self.wake(process)
         if not self.can_reach_store(process.node):
             return
@@ -459,7 +465,8 @@ class Simulator(RequestHandler):
             self.commit(None, Transact({}, {key: dump(report)}))  # not by a step of its table
 
     def wake(self, process: SimProcess) -> None:
-        """End a process's sleep after a random delay of up to 0.05 s."""
+        """End a process's sleep, or else its next one, after a random delay of up to 0.05 s."""
+        process.is_wake_pending = process.sleep is None
         if (sleep := process.sleep) is not None:
             self.schedule(self.rng.uniform(0, 0.05), self._wake_if, process, sleep)
 

@@ -105,4 +105,4 @@ class SimulatorControl(SimulatorCore, ABC):
 
     @abstractmethod
     def wake(self, process: SimProcess) -> None:
-        """End a process's sleep, after a moment."""
+        """End a process's sleep, or else its next one, after a moment."""

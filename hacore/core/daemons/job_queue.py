@@ -30,7 +30,7 @@ class JobQueue:
     def __init__(self, services: LocalServices, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         self.services = services
         self.timing = timing
-        self.node_checks = NodeChecks()
+        self.node_checks = NodeChecks(timing)
         self.gate = Gate((tables or {}).get(GATE.name, GATE))
         self.stops = ShutdownStops(services)
         self._held: list[GateTurn] = []

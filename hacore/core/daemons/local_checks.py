@@ -4,26 +4,31 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping
-from math import inf
+from math import inf, remainder
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult
 from hacore.core.documents.rules import NO_RULES, CompiledRules
-from hacore.core.documents.schema import RULES, CheckReport, dump, update_of
+from hacore.core.documents.schema import RULES, CheckReport, dump, status_summary_of, update_of
 from hacore.core.manager.node_checks import NO_REPORT, read_checks
+from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
+    Clock,
     CollectCheckResults,
     EmitEvent,
     Job,
     RequestGenerator,
     RunCheck,
     Snapshot,
+    WallClock,
     ask,
 )
 
 _NOT_PASSING = frozenset({"failing", "unknown"})
+EARLY_SHARE = 0.1
+"""A run may begin early by this share of the shortest interval. Otherwise a round could just miss it."""
 
 
 class Questions(Struct, frozen=True):
@@ -38,13 +43,23 @@ class Questions(Struct, frozen=True):
     rules_revision: int = 0
     """Traces hide what a check runs, so any change of the rules counts as a change of the check."""
 
-    def adds_to(self, old: Questions) -> bool:
-        is_covered = self.failures <= old.failures and self.confirmers <= old.confirmers and self.starts <= old.starts
+    def adds_to(self, old: Questions, expected_confirmers: frozenset[str]) -> bool:
+        """Whether there is a new question. Confirmers count together, because each run may last until its timeout."""
+        if self.confirmers >= expected_confirmers and not self.confirmers <= old.confirmers:
+            return True
+        is_covered = self.failures <= old.failures and self.starts <= old.starts
         return not is_covered or self.rules_revision != old.rules_revision
 
 
 def _identify_start(job: Job) -> tuple[str, str, int]:
     return job.sid, job.request_id, job.tries
+
+
+def _read_time_of_day_s(at_s: float) -> RequestGenerator[float]:
+    """Return the time of day at an earlier time of the node's clock."""
+    time_of_day_s = yield from ask(WallClock())
+    now_s = yield from ask(Clock())
+    return time_of_day_s - (now_s - at_s)
 
 
 class LocalCheck:
@@ -57,7 +72,12 @@ class LocalCheck:
         """Those of the last run that has begun."""
         self.is_running = self.is_regular = False
         """Only regular runs count as failures, or a burst of questions would use up the retries."""
+        self.is_awaited = False
+        """Whether a question waits for the end of the run in progress."""
         self.due_s = -inf
+        """When the next regular run is due."""
+        self._began_s = -inf
+        """When the last regular run began."""
         self.reported_outcome = ""
         """The outcome whose repetition changes nothing; "" while failures are being counted."""
         self.cleared: dict[str, tuple[str, str, int]] = {}
@@ -66,18 +86,35 @@ class LocalCheck:
         self._failures_by_peer = Counter[str]()
         """By other node: how many runs in a row have not passed while that node reported the check as passing."""
 
-    def begin(self, questions: Questions, passing_peers: list[str], now_s: float) -> None:
+    def begin(self, questions: Questions, passing_peers: list[str], *, is_regular: bool) -> None:
         self.questions = questions
         self._passing_peers = passing_peers
         self.is_running = True
-        self.is_regular = now_s >= self.due_s
-        if self.is_regular:
-            self.due_s = now_s + self.counter.interval_s(now_s)
+        self.is_regular = is_regular
+
+    def schedule_next(self, now_s: float, time_of_day_s: float, min_interval_s: float) -> None:
+        """Make the next regular run due one interval from now, rounded to a multiple of it in the time of day.
+
+        Idle LRMs renew their locks at such times, so the run needs no round of its own, which would write to the store.
+        """
+        interval_s = max(self.counter.interval_s(now_s), min_interval_s)
+        self._began_s = now_s
+        self.due_s = now_s + interval_s - remainder(time_of_day_s, interval_s)
 
     def record(self, result: CheckResult, now_s: float, revision: int) -> None:
         """Update the report. ``revision``, that of the last read, becomes the id of a new failure."""
+        was_failing = self.report.state == "failing"
         self._judge(result, now_s, revision)
+        if self.report.state == "failing" and not was_failing:  # a run that hangs would delay the confirming one
+            self.due_s = now_s + self.counter.interval_s(now_s)
+        elif self.is_regular and self._is_counting():  # rounding must not shorten the fault that is tolerated
+            self.due_s = self._began_s + self.counter.interval_s(now_s)
         self.report = replace(self.report, rules_revision=self.questions.rules_revision)
+
+    def _is_counting(self) -> bool:
+        """Whether further failures would change the report."""
+        retries = self.counter.check.retries
+        return self.report.state == "pending" or any(count < retries for count in self._failures_by_peer.values())
 
     def _judge(self, result: CheckResult, now_s: float, revision: int) -> None:
         self.is_running = False
@@ -111,7 +148,12 @@ class LocalCheck:
 class NodeChecks:
     """The checks of one LRM, kept for its whole process run."""
 
-    def __init__(self) -> None:
+    def __init__(self, timing: Timing) -> None:
+        self._min_interval_s = timing.round_s / 2
+        """Each round writes to the store, so rounds for regular runs are this far apart, whatever the checks are."""
+        self._early_s = EARLY_SHARE * self._min_interval_s
+        self._pause_end_s = -inf
+        """Until then, no further regular run begins."""
         self.rules = NO_RULES
         self.checks: dict[str, LocalCheck] = {}
         self._running: set[str] = set()
@@ -160,6 +202,10 @@ class NodeChecks:
 
     def begin_runs(self, own_node: str, snapshot: Snapshot, starts: list[Job], now_s: float) -> RequestGenerator[None]:
         """Begin the runs that are due. ``starts``: the jobs that wait for checks."""
+        if not self.checks:
+            return
+        node_states = status_summary_of(snapshot).nodes
+        is_paused = not self._has_come(self._pause_end_s, now_s)
         for name, reports in read_checks(snapshot, self.rules).by_check.items():
             local = self.checks[name]
             if not self.rules.checks[name].is_expected_on(own_node):
@@ -173,15 +219,36 @@ class NodeChecks:
                 frozenset(_identify_start(job) for job in starts if name in self.rules.checks_of(job.sid)),
                 snapshot[RULES].revision,
             )
-            is_awaited = questions.adds_to(local.questions)
-            if name not in self._running and (is_awaited or now_s >= local.due_s):
-                yield RunCheck(name, is_awaited, dump(local.counter.check), local.reported_outcome)
+            online = frozenset(node for node in passing if node_states.get(node) == "online")
+            is_awaited = questions.adds_to(local.questions, online)
+            if name in self._running:
+                local.is_awaited |= is_awaited  # the run that answers the question must follow this one at once
+                continue
+            local.is_awaited = is_awaited
+            if is_paused:
+                local.due_s = max(local.due_s, self._pause_end_s)
+            is_due = self._has_come(local.due_s, now_s)
+            if is_awaited or is_due:
+                yield RunCheck(name, dump(local.counter.check))
                 self._running.add(name)
-                local.begin(questions, passing, now_s)
+                local.begin(questions, passing, is_regular=is_due)
+            if is_due:
+                time_of_day_s = yield from _read_time_of_day_s(now_s)
+                local.schedule_next(now_s, time_of_day_s, self._min_interval_s)
+                self._pause_end_s = now_s + self._min_interval_s - self._early_s
+
+    def _has_come(self, due_s: float, now_s: float) -> bool:
+        return now_s >= due_s - self._early_s
 
     def find_next_run_s(self, now_s: float) -> float:
         """Return when the next regular run is due. A run that is overdue waits for the result of an earlier one."""
-        return min((local.due_s for local in self.checks.values() if local.due_s > now_s), default=inf)
+        coming_s = [local.due_s for local in self.checks.values() if not self._has_come(local.due_s, now_s)]
+        return max(min(coming_s, default=inf), self._pause_end_s)
+
+    def list_running(self) -> dict[str, str]:
+        """Return :attr:`Sleep.running_checks`."""
+        running = {name: local for name, local in self.checks.items() if name in self._running}
+        return {name: "" if local.is_awaited else local.reported_outcome for name, local in running.items()}
 
     def make_reports(self, own_node: str, snapshot: Snapshot, held: list[str]) -> Mapping[str, CheckReport]:
         """Return the node's document. ``held``: the services that do not run, and wait for checks."""

@@ -9,7 +9,7 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.assignments import NodeDuties, is_check
 from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.defects import WATCHDOG, DefectReporter
 from hacore.core.daemons.job_queue import JobQueue
@@ -290,12 +290,26 @@ class Lrm(Daemon):
             return Sleep(sleep.until_s)
         # In other modes, the LRM releases its lock as soon as no worker is left.
         checks = self.jobs.find_routine_checks(self.duties) if self.duties.lrm_status.mode == "active" else frozenset()
-        due_s = self.now_s if self.round.is_start_cleared else min(self.round.retry_s, self.round.next_check_s)
+        due_s = self.now_s if self._has_work_left() else min(self.round.retry_s, self.round.next_check_s)
         # A service moves only when other nodes have answered the failure of a check.
         wake_on = (*sleep.wake_on, CHECKS_REPORT.prefix, UPDATE) if self.jobs.node_checks.checks else sleep.wake_on
         # Each publication costs all nodes a round, so a batch is published when its newest job has ended.
         batch = self.jobs.list_running_batch(self.now_s)
-        return Sleep(min(sleep.until_s, due_s), sleep.since, () if batch else wake_on, checks.union(batch[:-1]))
+        return Sleep(
+            min(sleep.until_s, due_s),
+            sleep.since,
+            () if batch else wake_on,
+            checks.union(batch[:-1]),
+            self.jobs.node_checks.list_running(),
+        )
+
+    def _has_work_left(self) -> bool:
+        """Whether the round has ended before a start, a stop or a publication that only waits for the next one."""
+        if self.round.is_start_cleared:
+            return True
+        is_cut_short = self.quorate and self.granted and self._is_renewal_due(self.now_s)
+        job = self.jobs.stops.next_job if self._must_stop() else self.jobs.ready_job
+        return is_cut_short and (self.services.has_news or (job is not None and not is_check(job)))
 
     def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:
         """End a round that an unexpected exception has interrupted. Returns when the next one is due.
@@ -597,9 +611,7 @@ class Lrm(Daemon):
         checks = self.jobs.node_checks
         yield from checks.collect_results(self.now_s, self.read_revision)
         yield from checks.begin_runs(self.node, self.snapshot, self.jobs.list_unchecked(), self.round_start_s)
-        # Each round writes to the store, so a very short interval must not drive the rounds.
-        earliest_s = self.round_start_s + self.timing.round_s / 2
-        self.round.next_check_s = max(checks.find_next_run_s(self.round_start_s), earliest_s)
+        self.round.next_check_s = checks.find_next_run_s(self.round_start_s)
         reports = checks.make_reports(self.node, self.snapshot, self.jobs.list_down())
         return CHECKS_REPORT.make_writes(self.snapshot, self.node, reports)
 

@@ -155,6 +155,12 @@ class Sleep(Request[None]):
     wake_on: tuple[str, ...] = ()
     deferred_sids: frozenset[str] = frozenset()
     """The services whose workers need no round at once if they succeed: routine checks, and most jobs of a batch."""
+    running_checks: Mapping[str, str] = {}
+    """By node check with a run in progress: the outcome that needs no round at once; "" if each one does."""
+
+    def is_ended_by_check(self, name: str, outcome: str) -> bool:
+        """Whether this outcome of a node check needs a round at once."""
+        return name in self.running_checks and outcome != self.running_checks[name]
 
     def is_ended_by(self, news: ServiceNews) -> bool:
         """Whether an outcome or a notice needs a round at once. Each round writes to the store."""
@@ -753,14 +759,7 @@ class RunCheck(Request[None]):
     """Run a node check once, in the background."""
 
     name: str
-    is_awaited: bool
     check: JSON
-    reported_outcome: str = ""
-    """The outcome that would change nothing in the node's report."""
-
-    def ends_sleep(self, outcome: str) -> bool:
-        """Whether this outcome needs a round at once."""
-        return self.is_awaited or outcome != self.reported_outcome
 
 
 class CollectCheckResults(Request[Mapping[str, tuple[Any, str]]]):

@@ -9,20 +9,22 @@ from __future__ import annotations
 import os
 import select
 import threading
+from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from msgspec import Struct, convert
+from msgspec import convert
 
 from hacore.core.documents.checks import CheckResult
 from hacore.core.documents.rules import CheckOfNode
 from hacore.core.evidence.health import Monitor
-from hacore.core.protocol.requests import CollectCheckResults, RunCheck
+from hacore.core.protocol.requests import CollectCheckResults, RunCheck, Sleep
 from hacore.linux.clock import now_s
+from hacore.linux.error_log import ErrorLog
 from hacore.linux.procfs import open_pidfd
-from hacore.linux.tasks import BackgroundTask, Task, TaskRunner, start_all
+from hacore.linux.tasks import BackgroundTask, Task, drain, start_all
 from hacore.services.check_runner import run_check
 from hacore.services.execution import OperationThread, pause, raise_if_cancelled
 from hacore.services.execution.helper_process import Orphans
@@ -124,35 +126,37 @@ class HealthChecks:
             pause(monitor.counter.interval_s(now_s()))
 
 
-class _CheckRun(Struct, frozen=True):
-    request: RunCheck
-    result: CheckResult
-
-
 class CheckRunner:
-    """Runs the checks of one node. ``wake`` is set when a run has ended whose result needs a round at once."""
+    """Runs the checks of one node. ``notify`` is called after each run, and must not block."""
 
-    def __init__(self, node: str, wake: threading.Event) -> None:
+    def __init__(self, node: str, notify: Callable[[], None]) -> None:
         self._node = node
-        self._tasks = TaskRunner[_CheckRun](wake, lambda run: run.request.ends_sleep(run.result.outcome))
+        self._notify = notify
+        self._errors = ErrorLog("report the end of a check")
         self._prepared: list[Task] = []
+        self._results: deque[tuple[str, CheckResult]] = deque()
         self._holds: dict[str, BackgroundTask] = {}
         """By unit."""
 
     def prepare(self, request: RunCheck) -> None:
         """See :class:`RunCheck`. The run begins with :meth:`start_prepared`."""
 
-        def run() -> _CheckRun:
+        def finish(result: CheckResult) -> None:
+            self._results.append((request.name, result))
+            with self._errors.catch():  # a second result for this run would end each round with an exception
+                self._notify()
+
+        def run() -> None:
             check = convert(request.check, CheckOfNode)
             result = run_node_check(check, {"HACORE_NODE_NAME": self._node})
             if check.unit and result.outcome == "passed":
                 self._hold(check.unit)
-            return _CheckRun(request, result)
+            finish(result)
 
-        def fail(problem: BaseException) -> _CheckRun:
-            return _CheckRun(request, CheckResult("unknown", type(problem).__name__))
+        def fail(problem: BaseException) -> None:
+            finish(CheckResult("unknown", type(problem).__name__))
 
-        self._prepared.append(self._tasks.prepare(Task, f"check {request.name}", run, fail))
+        self._prepared.append(Task(f"check {request.name}", run, fail))
 
     def _hold(self, unit: str) -> None:
         """Have a shutdown stop the unit after hacore, so that it serves until the services that need it have left."""
@@ -166,4 +170,8 @@ class CheckRunner:
 
     def collect_results(self, _: CollectCheckResults) -> dict[str, tuple[str, str]]:
         """See :class:`CollectCheckResults`."""
-        return {run.request.name: (run.result.outcome, run.result.reason) for run in self._tasks.collect()}
+        return {name: (result.outcome, result.reason) for name, result in drain(self._results)}
+
+    def has_news(self, sleep: Sleep) -> bool:
+        """Whether a result that is not collected yet ends the sleep. Any thread may call this."""
+        return any(sleep.is_ended_by_check(name, result.outcome) for name, result in self._results.copy())

@@ -14,6 +14,7 @@ from math import inf
 from queue import SimpleQueue
 
 from hacore.core.daemons.base import Daemon
+from hacore.core.daemons.turns import time_to_turn_s
 from hacore.core.protocol.requests import PendingSignals, Sleep
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import Task
@@ -22,15 +23,6 @@ from hacore.node.runtime.supervisor import REQUEST_VARIABLE, SIGNALS
 
 POLL_INTERVAL_S = 0.05
 """How often a sleeping daemon checks a store for changes that it does not report."""
-TURNS_PER_HEARTBEAT = 4
-"""A turn lasts as long as a call may take, but at most one of this many parts of ``heartbeat_s``."""
-
-
-def time_to_turn_s(daemon: Daemon, now_s: float, time_of_day_s: float) -> float:
-    """Return the time until the daemon's next turn, which is at most ``heartbeat_s``."""
-    heartbeat_s = daemon.timing.heartbeat_s
-    turn_s = min(daemon.call_timeout.choose_s(now_s), heartbeat_s / TURNS_PER_HEARTBEAT)
-    return (daemon.turn * turn_s - time_of_day_s) % heartbeat_s
 
 
 class SignalInbox:

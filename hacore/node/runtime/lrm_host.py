@@ -100,7 +100,7 @@ class LrmHost(DaemonHost[Lrm]):
             self.safety_tasks |= self.conditions.safety_tasks
         service_finder = ServiceFinder(self.workers, self.wake)
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
-        checks = self.checks = CheckRunner(node, self.wake)
+        checks = self.checks = CheckRunner(node, self.sleeper.check_news)
         self.cleanup = BackgroundTask(self._delete_old_logs, "cleanup")
         self.disk = DiskCollector(home)
         collectors = self._list_collectors(directory, timing.monitor_s)
@@ -205,4 +205,5 @@ class LrmHost(DaemonHost[Lrm]):
             self._nodes_revision = nodes_revision
 
     def has_news(self, sleep: Sleep) -> bool:
-        return any(map(sleep.is_ended_by, self.workers.peek_outcomes())) or super().has_news(sleep)
+        has_outcome = any(map(sleep.is_ended_by, self.workers.peek_outcomes()))
+        return has_outcome or self.checks.has_news(sleep) or super().has_news(sleep)

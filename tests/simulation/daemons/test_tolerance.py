@@ -66,8 +66,9 @@ def test_outage_is_survived_although_the_store_returns_later(seed: int) -> None:
     assert not cluster.is_disturbed(cluster.timing.failover_s)
 
 
-@pytest.mark.parametrize(("preset", "duration_s"), [("fast", 8), ("default", 12)])
+@pytest.mark.parametrize(("preset", "duration_s"), [("fast", 8), ("default", 13)])
 def test_longer_outage_kills_the_services(preset: str, duration_s: float) -> None:
+    """The outage is longer than the lease, even if it begins just after a renewal."""
     cluster = start_cluster(0, preset)
     cluster.cut_briefly(duration_s, *cluster.nodes)
     assert cluster.is_disturbed(duration_s)

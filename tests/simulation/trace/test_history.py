@@ -58,7 +58,7 @@ def test_death_of_the_master_is_explained(directory: Path) -> None:
     assert "The whole machine went down" in fenced.text
     for answer in (moved, fenced):
         beats = [step.at_s for step in answer.timeline if step.text.endswith("heartbeat for the last time")]
-        assert beats == [pytest.approx(4.0, abs=0.5)], "the time of the power cut, by the simulated clock"
+        assert beats == [pytest.approx(3.5, abs=0.5)], "the round before the power cut, by the simulated clock"
         assert any(f"became master in place of {OLD}" in step.text for step in answer.timeline)
     assert "No fencing, reset or outage" in ask(directory, NEW).text
 

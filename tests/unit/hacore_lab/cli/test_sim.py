@@ -179,9 +179,9 @@ def test_faults_find_a_changed_row(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(CHANGED_TABLE_SOURCE)
     args = ("faults", "--nodes", 2, "--services", 2, "--kind", "cut", "--tables", path)
-    (failure,) = ask(CampaignReport, 12, "sim", *args, "--seed", 2).failures
-    assert (failure.seed, failure.kind, failure.name) == (2, "safety", "FenceBeforeRecover")
-    run(0, *args[:-2], "--seed", 2)
+    (failure,) = ask(CampaignReport, 12, "sim", *args, "--seed", 22).failures
+    assert (failure.seed, failure.kind, failure.name) == (22, "safety", "FenceBeforeRecover")
+    run(0, *args[:-2], "--seed", 22)
     path.write_text("lrm = 1")
     assert "contains no tables" in run(1, *args)
 

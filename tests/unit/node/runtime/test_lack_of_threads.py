@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -72,19 +72,19 @@ def test_search_shows_no_copy_and_a_stop_is_stuck(workers: Workers) -> None:
 
 
 def test_many_node_checks_cost_a_round_one_new_thread() -> None:
-    checks = CheckRunner("node1", threading.Event())
+    checks = CheckRunner("node1", Mock())
     with patch.object(threading.Thread, "start") as start:
         for number in range(10):
-            checks.prepare(RunCheck(f"check{number}", is_awaited=False, check={"command": "true"}))
+            checks.prepare(RunCheck(f"check{number}", check={"command": "true"}))
         checks.start_prepared()
         checks.start_prepared()
     assert start.call_count == 1
 
 
 def test_node_check_is_unknown() -> None:
-    checks = CheckRunner("node1", threading.Event())
+    checks = CheckRunner("node1", Mock())
     with no_threads():
-        checks.prepare(RunCheck("gateway", is_awaited=True, check={"command": "true"}))
+        checks.prepare(RunCheck("gateway", check={"command": "true"}))
         checks.start_prepared()
     assert checks.collect_results(CollectCheckResults())["gateway"][0] == "unknown"
 

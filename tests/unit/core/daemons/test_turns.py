@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.turns import time_to_turn_s
 from hacore.core.protocol.durations import Timing
-from hacore.node.runtime.daemon_sleep import time_to_turn_s
 
 TIMING = Timing(outage_s=8.0, call_timeout_s=0.25)
 
