@@ -137,7 +137,7 @@ def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Condit
         if state in {NodeState.DRAINING, NodeState.DRAINED}:
             problem = f"{name} is {state}, and gets no services"
         yield WarningCode.NODE_MAINTENANCE(name, problem, f"when done, run `hacore node resume {name}`")
-    elif node.state == "maintenance":
+    elif node.state == "maintenance" and view.can_work(name):
         yield WarningCode.NODE_MAINTENANCE(name, f"{name} is returning to service")
 
 

@@ -74,6 +74,26 @@ def test_node_without_a_watchdog_gets_no_services_until_it_is_repaired() -> None
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_service_does_not_return_to_a_node_that_has_rebooted_without_a_watchdog(is_drained: bool) -> None:
+    cluster = CheckedCluster()
+    cluster.set_settings(shutdown_policy="migrate")
+    if is_drained:
+        cluster.give_command("enable-node-maintenance n1")
+        cluster.settle()
+    cluster.shut_down("n1", "reboot")
+    cluster.wait_until(LIMIT_S, lambda: not cluster.nodes["n1"].powered)
+    cluster.nodes["n1"].has_watchdog = False
+    cluster.wait_for_recovery(APP, "n1", LIMIT_S)
+    if is_drained:
+        cluster.give_command("disable-node-maintenance n1")
+    cluster.assert_running(LIMIT_S, APP)
+    assert cluster.list_warnings("n1") == [WarningCode.NODE_DEFECTIVE]
+    cluster.nodes["n1"].has_watchdog = True
+    cluster.wait_for_node(APP, "n1", LIMIT_S)
+
+
+@pytest.mark.thorough
 @pytest.mark.parametrize("how", ["power", "reboot"])
 def test_node_whose_lrm_does_not_start_loses_its_services_until_it_is_repaired(how: str) -> None:
     cluster = CheckedCluster()

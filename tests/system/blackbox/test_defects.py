@@ -38,15 +38,17 @@ def test_watchdog_is_missing_on_the_idle_node_to_which_a_failover_goes(lab: Lab)
     lab.wait_for_warning("node3", WarningCode.NODE_DEFECTIVE)
 
 
-def test_watchdog_is_missing_after_a_reboot(lab: Lab) -> None:
-    """The service waits for its node. One that has moved would return and fail over: see maintenance.md."""
+@pytest.mark.parametrize("policy", ["migrate", "conditional"])
+def test_watchdog_is_missing_after_a_reboot(lab: Lab, policy: str) -> None:
+    """A service that has moved stays where it is, and one that has waited for its node fails over."""
     lab.start(Service("proc:db", "node3"))
-    lab.operator.set_settings({"shutdown_policy": "conditional"})
+    lab.operator.set_settings({"shutdown_policy": policy})
     lab.shut_down("node3", for_reboot=True)
     lab.remove_watchdog("node3")
     lab.power_on("node3")
     lab.settle()
     lab.wait_for_warning("node3", WarningCode.NODE_DEFECTIVE)
+    assert len(lab.list_starts("proc:db")) == 2
 
 
 @needs_disks

@@ -233,6 +233,8 @@ EXIT_DRAINS_NODE = ~RESTART_REQUESTED & SHUTDOWN_REQUESTED & POLICY_MIGRATE
 DRAIN_REQUESTED = EXIT_DRAINS_NODE | (~EXIT_REQUESTED & MAINTENANCE_REQUESTED)
 CAN_DRAIN = DRAIN_REQUESTED & ~FROZEN_SERVICES
 """Frozen services cannot be moved: the LRM must publish ``active`` first, so that the master thaws them."""
+DRAIN_OVER = MODE_MAINTENANCE & ~MAINTENANCE_REQUESTED
+"""The node was resumed, or has booted after a drain. The master returns its services as soon as the mode changes."""
 DISARM_DUE = DISARM_REQUESTED & ((~EXIT_REQUESTED & ~MAINTENANCE_REQUESTED) | (DRAIN_REQUESTED & FROZEN_SERVICES))
 RELEASED_FOR_RESTART = RELEASE_PUBLISHED & ~SHUTDOWN_REQUESTED
 NOTHING_REQUESTED = ~EXIT_REQUESTED & ~MAINTENANCE_REQUESTED & ~DISARM_REQUESTED
@@ -451,9 +453,9 @@ WAIT_ROWS = (
     phase_row(
         "lrm.wait.needed",
         "wait_for_agent_lock",
-        ACTIVE_SERVICES | FROZEN_SERVICES | WATCHDOG_DEFECT,
+        ACTIVE_SERVICES | FROZEN_SERVICES | WATCHDOG_DEFECT | DRAIN_OVER,
         "wait.arming",
-        why="only a watchdog that has been opened ends the report of its defect",
+        why="only a watchdog that has been opened ends the report of its defect, or lets services return after a drain",
     ),
     phase_row(
         "lrm.wait.set_mode_maintenance",
