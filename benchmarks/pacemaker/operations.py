@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from benchmarks.availability import TIMINGS
 from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster
-from benchmarks.pacemaker.usage import count_memory
+from benchmarks.pacemaker.usage import count_memory, count_work
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.locks import agent_lock_key
 from hacore_lab.sim.faults.fault_injection import assign_round_robin
@@ -222,11 +222,19 @@ def time_status(system: str) -> Figures:
     return {"status_s": median(times_s)}
 
 
-def measure_memory(system: str) -> Figures:
+def _count_written_kb(cluster: Cluster) -> float:
+    return sum(count_work(cluster.list_pids(node))["disk"] for node in cluster.nodes) / 1000
+
+
+def measure_idle_node(system: str) -> Figures:
+    """Return the memory in MiB, and the disk writes in kB/s, as means per node."""
     with _start_without_faults(system) as (cluster, _):
+        time.sleep(SETTLE_S)
+        before_kb = _count_written_kb(cluster)
         time.sleep(IDLE_S)
+        written_kb = _count_written_kb(cluster) - before_kb
         total_kib = sum(count_memory(cluster.list_pids(node))["pss"] for node in cluster.nodes)
-    return {"pss": total_kib / 1024 / len(cluster.nodes)}
+    return {"pss": total_kib / 1024 / len(cluster.nodes), "disk": written_kb / IDLE_S / len(cluster.nodes)}
 
 
 OPERATIONS: dict[str, Callable[[str], Figures]] = {
@@ -236,7 +244,7 @@ OPERATIONS: dict[str, Callable[[str], Figures]] = {
     "slow": simulate_failover_on_slow_store,
     "move": time_move,
     "status": time_status,
-    "memory": measure_memory,
+    "memory": measure_idle_node,
 }
 """By the name of the trial. Each gets the name of the system."""
 WITH_PACEMAKER = {"move", "status", "memory"}

@@ -146,6 +146,7 @@ SPEED_ROWS = (
     FigureRow("slow", "last of 20 services, if each call takes 0.2 s more (simulated)", "time_s", "s", 0.35, OLD),
     FigureRow("move", "move one service, from the command to its start", "move_s", "s", NO_WORSE_COMMAND, OLD),
     FigureRow("status", "`status` with 300 services", "status_s", "s", NO_WORSE_COMMAND, OLD),
+    FigureRow("memory", "disk writes of an idle node, with etcd", "disk", "kB/s"),
     FigureRow("memory", "memory of an idle node without etcd, PSS", "pss", "MiB", NO_WORSE, OLD),
 )
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatch
+from math import inf
 from typing import Any
 
 from hacore.core.documents.power_cuts import power_cut_key
@@ -217,15 +218,18 @@ SKIPPABLE_ROWS = frozenset({"lrm.lost.kill", "lrm.lost.release"})
 """Rows without an effect if the LRM has never read its services, or has not read that it owns the lock."""
 SILENT_ROWS = frozenset({"crm.wait.depart", "crm.standby.depart"})
 """Rows whose round may end without a heartbeat."""
+HEARTBEAT_ROUNDING_S = 0.1
+"""The resolution of the time in a heartbeat."""
 
 
 def check_steps(run: ProcessRun) -> Iterator[TraceProblem]:
     """Yield the lines of a process run that do not follow the tables."""
     is_partial = not run.has_start
+    fresh_s = run.timing.fresh_heartbeat_s if run.timing else inf
 
     def make_checker(name: str, line: Line) -> TableChecker:
         state = "" if is_partial else TABLES[name].initial
-        return TableChecker(is_partial, TABLES[name], state, line, has_heartbeat=is_partial)
+        return TableChecker(is_partial, TABLES[name], state, line, has_heartbeat=is_partial, fresh_heartbeat_s=fresh_s)
 
     checkers: list[LineChecker] = [
         make_checker(run.daemon, run.lines[0]),
@@ -277,13 +281,19 @@ class TableChecker(_RowChecker):
     state: str
     last_row_line: Line
     has_heartbeat: bool
-    """Whether a renewal in this round may have included the heartbeat."""
+    """Whether a renewal in this round may have included the heartbeat, or a CRM has read a fresh one of its LRM."""
     pending_row: Row | None = None
     """The row whose effect must follow."""
     has_read: bool = True
     """Whether anything was read since the last row."""
     may_spawn_more: bool = False
     """Whether the last line has spawned a job that is no live move. The same row may then spawn further ones."""
+    read_heartbeat: JSON = None
+    """The node's heartbeat, as a CRM has last read it."""
+    heartbeat_read_s: float = 0.0
+    """When it has first read that one."""
+    fresh_heartbeat_s: float = inf
+    """That of the process's timing; inf if the trace lacks it."""
 
     def follow(self, line: Line) -> None:
         is_in_batch = self.may_spawn_more
@@ -297,8 +307,20 @@ class TableChecker(_RowChecker):
         elif line.row or line.request in READ_REQUESTS or line.event == "watchdog_state":
             self._check_missing_effect()
             self.has_read |= line.request in READ_REQUESTS
+        if line.read_revision >= 0 and line.daemon == "crm":
+            self._follow_heartbeat(line)
         if line.row:
             self._check_row(line)
+
+    def _follow_heartbeat(self, line: Line) -> None:
+        heartbeat = line.answer("Snapshot")["documents"].get(heartbeat_key(line.node), {})
+        if heartbeat != self.read_heartbeat:
+            self.read_heartbeat = heartbeat
+            self.heartbeat_read_s = line.t
+        value = heartbeat.get("value")
+        is_fresh = line.t - self.heartbeat_read_s <= self.fresh_heartbeat_s + HEARTBEAT_ROUNDING_S
+        if is_fresh and isinstance(value, dict) and value.get("by") == "lrm":
+            self.has_heartbeat = True
 
     def _is_unguarded_stop(self, line: Line) -> bool:
         """Whether the line is one of the effects of STOP_UNGUARDED, which may have none or several."""

@@ -134,9 +134,16 @@ class Daemon(StateMachine):
         reports = yield from self.make_reports()
         if self.quorate:
             self.completed_s = self.now_s
-        if reports or not self.has_written_heartbeat:
-            heartbeat = yield from self.make_heartbeat()
-            yield from self.transact(heartbeat | reports)
+        if self.has_written_heartbeat and not reports:
+            return
+        heartbeat = yield from self.make_heartbeat()
+        writes = heartbeat | reports
+        if not self.is_redundant(writes):
+            yield from self.transact(writes)
+
+    def is_redundant(self, writes: Mapping[str, JSON]) -> bool:
+        """Whether these writes at the end of a round would show nothing new."""
+        return False
 
     def make_heartbeat(self) -> RequestGenerator[dict[str, JSON]]:
         """Return the node's next heartbeat, and this daemon's progress if that is due, by their keys."""

@@ -17,7 +17,7 @@ from hacore.core.daemons.shutdown import Departure
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
 from hacore.core.documents.power_cuts import PowerCut, find_cut_level, power_cut_key, power_cut_of
-from hacore.core.documents.progress import LastRound, progress_key
+from hacore.core.documents.progress import LastRound, progress_key, read_lrm_heartbeat_s
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import (
     SCHEMA_LEVEL,
@@ -551,6 +551,18 @@ class Crm(Daemon):
             progress = LastRound(at_s, is_leaving=True, schema_level=SCHEMA_LEVEL)
             heartbeats[progress_key(self.node, self.name)] = dump(progress)
         return heartbeats
+
+    def is_redundant(self, writes: Mapping[str, JSON]) -> bool:
+        """Whether the writes are only the node's heartbeat, and the node's LRM has just written one.
+
+        That write also shows that the store works. Each transaction costs each member of etcd about 6 kB on its disk.
+        """
+        key = heartbeat_key(self.node)
+        # After a refused write, only another one shows whether that was a conflict or an outage.
+        if writes.keys() != {key} or not (self.quorate and self.granted) or self.is_shutting_down:
+            return False
+        age_s: float = writes[key]["at_s"] - read_lrm_heartbeat_s(self.snapshot, self.node)
+        return 0 <= age_s <= self.timing.fresh_heartbeat_s
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
         yield from ()

@@ -13,6 +13,8 @@ stops, too, the master notices that on its own clock.
 
 from __future__ import annotations
 
+from math import inf
+
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -50,6 +52,14 @@ def mark_key(node: str) -> str:
 def read_progress(snapshot: Snapshot, key: str) -> LastRound | None:
     """Return a daemon's progress, or the time of a heartbeat; None if the document is absent or invalid."""
     return read_if_valid(snapshot, key, LastRound)
+
+
+def read_lrm_heartbeat_s(snapshot: Snapshot, node: str) -> float:
+    """Return the node's time of day at its last heartbeat, if its LRM has written that; otherwise -inf."""
+    heartbeat = read_progress(snapshot, heartbeat_key(node))
+    if heartbeat is None or snapshot[heartbeat_key(node)].value.get("by") != "lrm":
+        return -inf
+    return heartbeat.at_s
 
 
 def read_schema_level(snapshot: Snapshot, node: str) -> int:

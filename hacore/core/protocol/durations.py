@@ -349,6 +349,15 @@ class Timing(Immutable):
         return CHECKS_PER_SEARCH * self.monitor_s
 
     @property
+    def fresh_heartbeat_s(self) -> float:
+        """For how long after its LRM's heartbeat a CRM writes none.
+
+        If the LRM stops then, the node's next heartbeat is late by that time, which must not make the node offline.
+        """
+        slack_s = self.offline_s - float(min_offline_s(self))
+        return min(self.round_s, slack_s / 2)
+
+    @property
     def overdue_s(self) -> float:
         """How late the result of a probe, or the end of a round, may be until the previous one no longer counts."""
         return SLOW_PROBE_S + self.offline_s

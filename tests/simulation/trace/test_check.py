@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from hacore.admin.cli import main
+from hacore.core.daemons.crm import Crm
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.simulator import Simulator
@@ -372,3 +373,16 @@ def test_simulations_write_traces(tmp_path: Path) -> None:
     command = ["sim", "faults", "--seeds", "1", "--minutes", "0.05", "--trace", str(tmp_path)]
     assert CliRunner().invoke(main, command).exit_code == 0
     run_check(tmp_path / "seed-0")
+
+
+@pytest.mark.thorough
+@untraced
+def test_crm_must_not_rely_on_an_old_heartbeat_of_its_lrm(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Crm, "is_redundant", lambda _, writes: len(writes) == 1)
+    sim = Simulator(1)
+    traces = record_in_memory(sim)
+    sim.start_cluster({"proc:a": "n1"})
+    sim.run(5)
+    sim.pause(sim.nodes["n2"].daemons["lrm"], 5)
+    sim.run(5)
+    assert any(problem.node == "n2" and "HEARTBEAT should follow" in problem.text for problem in find_problems(traces))

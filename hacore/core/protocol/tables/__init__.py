@@ -26,6 +26,7 @@ SERVICES_MAY_HAVE_MOVED = read_fact(
 HEARTBEAT = store_action(
     "HEARTBEAT",
     "Rewrite the node's heartbeat document, so that other nodes see it change. An LRM also reports whether new "
-    "services of other nodes run here. Without such a report, the heartbeat that came with its renewal is enough. A "
-    "CRM whose node shuts down announces that, and then writes heartbeats only while no other node stays.",
+    "services of other nodes run here. Without such a report, the heartbeat that came with its renewal is enough, "
+    "also for the node's CRM. A CRM whose node shuts down announces that, and then writes heartbeats only while no "
+    "other node stays.",
 )

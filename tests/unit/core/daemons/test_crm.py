@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.crm import EXPIRY_DELAY_S, Crm
 from hacore.core.documents.node_reports import CHECKS_REPORT
-from hacore.core.documents.progress import describe_stall
+from hacore.core.documents.progress import REFRESH_S, describe_stall
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import (
     COMMANDS,
@@ -53,6 +53,7 @@ from hacore.core.protocol.requests import (
     ServiceDescription,
     Transact,
     Votes,
+    WallClock,
 )
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE
 from hacore.core.protocol.tables.crm_table import (
@@ -303,6 +304,47 @@ def test_marked_or_isolated_requester_is_recognized(fencing: CrmBench) -> None:
         assert fencing.check(REQUESTER_MARKED, REQUESTER_ISOLATED) == facts
     fencing.put(STATUS, "damaged")
     assert not fencing.finds(REQUESTER_ISOLATED)
+
+
+def has_skipped_heartbeat(crm: CrmBench, *, age_s: float = 0.5, by: str = "lrm") -> bool:
+    """Whether the CRM writes nothing at the end of a round, if the node's heartbeat has this age and author."""
+    crm.put(heartbeat_key("n1"), {"by": by, "at_s": crm.answers[WallClock] - age_s})
+    crm.read()
+    crm.perform(HEARTBEAT)
+    return not crm.list_asked(Transact)
+
+
+@pytest.fixture
+def idle() -> CrmBench:
+    """A CRM whose progress is published. Its LRM's heartbeat is fresh for 0.85 s."""
+    crm = CrmBench()
+    crm.answers[WallClock] = 1000.0
+    crm.perform(HEARTBEAT)
+    return crm
+
+
+@pytest.mark.parametrize(
+    ("age_s", "by", "is_skipped"),
+    [(0, "lrm", True), (0.8, "lrm", True), (0.9, "lrm", False), (-0.1, "lrm", False), (0, "crm", False)],
+)
+def test_fresh_heartbeat_of_the_lrm_is_enough(idle: CrmBench, age_s: float, by: str, *, is_skipped: bool) -> None:
+    assert has_skipped_heartbeat(idle, age_s=age_s, by=by) == is_skipped
+
+
+def test_progress_is_written_as_often_as_without_the_lrm(idle: CrmBench) -> None:
+    idle.answers[WallClock] += REFRESH_S
+    assert [has_skipped_heartbeat(idle) for _ in range(2)] == [False, True]
+
+
+def test_heartbeat_is_written_after_a_refused_write(idle: CrmBench) -> None:
+    idle.daemon.granted = False
+    assert not has_skipped_heartbeat(idle)
+
+
+def test_heartbeat_is_tried_after_a_failed_read(idle: CrmBench) -> None:
+    assert has_skipped_heartbeat(idle)
+    idle.answers[Read] = TIMEOUT
+    assert not has_skipped_heartbeat(idle)
 
 
 def test_departing_crm_stays_in_silence_while_it_is_asked(crm: CrmBench) -> None:
