@@ -14,8 +14,8 @@ from tests.system.sites.site import Site
 from tests.system.sites.watch import Watch
 
 INTERVAL_S = 0.1
-LATE_S = 0.5
-"""A write that takes longer counts as missed. TCP repeats a lost request for a connection only after a second."""
+LATE_S = 1.0
+"""A write that takes longer counts as missed. So does one whose first packet is lost: TCP repeats that after 1 s."""
 
 
 def sum_gaps(bounds_s: Sequence[float], misses_s: Sequence[float]) -> float:

@@ -19,9 +19,12 @@ add_unit() {
         op start timeout="$3" op monitor interval=10s op monitor interval=11s role=Stopped
 }
 
-# With the level 20, the monitor writes to the disk, and so notices its loss.
+# With the level 20, the monitor writes to the disk, and so notices its loss. The disk is named by its UUID, because
+# Debian 13's agent takes a link that has vanished for a wrong configuration, and Pacemaker then tries no other node:
+# https://github.com/ClusterLabs/resource-agents/pull/2138
+uuid=$(blkid --output value --match-tag UUID /dev/disk/by-id/DATABASE)
 configure resource create database-disk ocf:heartbeat:Filesystem \
-    device=/dev/disk/by-id/DATABASE directory=/var/lib/postgresql fstype=ext4 \
+    device="-U $uuid" directory=/var/lib/postgresql fstype=ext4 \
     op monitor interval=10s timeout=40s OCF_CHECK_LEVEL=20
 add_address database-address 10.0.0.51
 add_unit database-server postgresql@17-main 2min # the limits for a start are those of the cluster file
