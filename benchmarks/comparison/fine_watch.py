@@ -18,17 +18,16 @@ LATE_S = 1.0
 """A write that takes longer counts as missed. So does one whose first packet is lost: TCP repeats that after 1 s."""
 
 
-def sum_gaps(bounds_s: Sequence[float], misses_s: Sequence[float]) -> float:
-    """Return the time without service, from the times of confirmations and the times at which missed writes began.
+def find_gaps(bounds_s: Sequence[float], misses_s: Sequence[float]) -> dict[float, float]:
+    """Return the length of each outage by its begin, from the times of confirmations and the begins of missed writes.
 
     A gap between two confirmations counts if a write was missed in it. The usual pause between writes does not count.
     """
-    gaps_s = [
-        later - earlier
+    return {
+        earlier: later - earlier - INTERVAL_S
         for earlier, later in pairwise(bounds_s)
-        if any(earlier <= miss_s < later for miss_s in misses_s)
-    ]
-    return sum(max(gap_s - INTERVAL_S, 0) for gap_s in gaps_s)
+        if later - earlier > INTERVAL_S and any(earlier <= miss_s < later for miss_s in misses_s)
+    }
 
 
 class FineWatch(Watch):
@@ -42,7 +41,10 @@ class FineWatch(Watch):
         outages = {}
         for name, coarse in super().measure_outages().items():
             bounds_s = sorted([self._began_s, *self._confirmations_s[name], now_s()])
-            outages[name] = Outage(sum_gaps(bounds_s, list(self._misses_s[name])), coarse.has_ended)
+            gaps_s = find_gaps(bounds_s, list(self._misses_s[name]))
+            parts = [f"{gap_s:.1f} s after {began_s - self._began_s:.1f} s" for began_s, gap_s in gaps_s.items()]
+            print(f"outages of {name}: {', '.join(parts)}")  # many short ones point to an overloaded computer
+            outages[name] = Outage(sum(gaps_s.values()), coarse.has_ended)
         return outages
 
     def _write(self, client: Client) -> None:

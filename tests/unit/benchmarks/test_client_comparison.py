@@ -5,7 +5,7 @@ import tomllib
 import pytest
 
 from benchmarks.comparison.client_tables import HACORE, RELEASE, Measurement, check_targets, format_site
-from benchmarks.comparison.fine_watch import sum_gaps
+from benchmarks.comparison.fine_watch import find_gaps
 from benchmarks.comparison.rival_sites import CONFIGURATION
 from hacore.admin.api.file_words import EVERY_NODE_DEFAULTS
 from tests.system.sites.results import Failure, Outage
@@ -29,7 +29,7 @@ def make_run(system: str, event: str, outage_s: float, *failures: Failure) -> Me
     ids=["jitter", "one write", "two outages", "a late write among served ones", "never served"],
 )
 def test_gap_counts_if_a_write_was_missed_in_it(bounds_s: list[float], misses_s: list[float], outage_s: float) -> None:
-    assert sum_gaps(bounds_s, misses_s) == pytest.approx(outage_s)
+    assert sum(find_gaps(bounds_s, misses_s).values()) == pytest.approx(outage_s)
 
 
 def test_table_has_medians_and_the_harm_of_any_run() -> None:
