@@ -30,6 +30,7 @@ fence-agents    # power fencing: which agents can be used, and how they fail
 "
 system="$basic
 curl            # docs/howto/upgrade-etcd.md
+dbus-daemon     # queries to systemd by other users than root
 strace          # a slow disk for etcd
 corosync        # its timeouts, and docs/howto/proxmox.md
 python3-venv    # the Debian package

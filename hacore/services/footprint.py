@@ -21,7 +21,7 @@ from hacore.core.operations.footprints import SideEffectHost
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import share_calls
-from hacore.services import holds, systemctl
+from hacore.services import holds, systemd
 from hacore.services.holds.address import list_addresses
 from hacore.services.holds.mount import list_shared_mounts
 from hacore.services.holds.zfs_pool import name_pool_of
@@ -65,7 +65,7 @@ class LocalSideEffects(SideEffectHost):
             held = {name: is_of_root for name, is_of_root in present.items() if name not in known}
             names = name_workloads([group for group, at_s in list_workloads().items() if at_s > baseline.at_s])
         units = [name.removeprefix("unit:") for name in names if re.fullmatch(r"unit:.*\.service", name)]
-        names -= {f"unit:{unit}" for unit in systemctl.find_automatic(_SUBJECT, units)}
+        names -= {f"unit:{unit}" for unit in systemd.find_automatic(_SUBJECT, units)}
         return held | {name: not name.startswith(OTHER_WORKLOAD) for name in names}
 
     def find_held(self, names: Collection[str]) -> dict[str, Leftover | Unknown]:

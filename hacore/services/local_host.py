@@ -24,7 +24,7 @@ from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import is_locked
 from hacore.linux.netlink import list_server_ports
 from hacore.linux.tasks import share_calls
-from hacore.services import known_secrets, registry, systemctl
+from hacore.services import known_secrets, registry, systemd
 from hacore.services.execution import pause
 from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
@@ -183,7 +183,7 @@ def _find_owners(_version: tuple[int, int], files: tuple[str, ...]) -> frozenset
 
 def _is_machine_stopping(sid: str) -> bool:
     with suppress(ServiceError):
-        return systemctl.call(sid, "show", "--property=SystemState", "--value").strip() == "stopping"
+        return systemd.is_machine_stopping(sid)
     return False
 
 

@@ -17,7 +17,7 @@ def write_metadata(directory: Path, package: str, pyproject: str) -> None:
     (info / "entry_points.txt").write_text("\n".join(lines))
 
 
-LIBRARIES = ("click", "msgspec", "six", "tomlkit", "transitions")
+LIBRARIES = ("click", "jeepney", "msgspec", "six", "tomlkit", "transitions")
 """What hacore needs on a node."""
 
 

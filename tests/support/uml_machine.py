@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
+
+import jeepney
 
 from tests.support.machine import MAX_WAIT_S, Machine
 from tests.support.systemd_machine import MAX_BOOT_S, ROOT
@@ -24,6 +27,8 @@ mount -t hostfs hostfs mnt
 mount --bind "mnt$shared" srv/shared
 mount --bind "mnt$lab" srv/lab
 umount mnt
+mkdir -p usr/lib/python3/dist-packages
+cp -ru srv/lab/jeepney usr/lib/python3/dist-packages/
 if [ ! -e etc/installed ]; then
     printf '[Match]\nName=eth0\n[Network]\nAddress=%s/24\n' "$address" > etc/systemd/network/eth0.network
     systemctl --quiet --root=. enable systemd-networkd
@@ -89,6 +94,7 @@ class UmlMachine(Machine):
         self._lab.mkdir(parents=True)
         self._mount_disk(self._lab)
         (self._lab / "disk").write_text("connected")
+        shutil.copytree(Path(jeepney.__file__).parent, self._lab / "jeepney")  # for guests that run the checkout
         self._console = self._cleanup.enter_context((path / name / "console.log").open("w", buffering=1))
 
         host_number = int(address.rpartition(".")[2])

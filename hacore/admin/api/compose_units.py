@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
@@ -16,15 +15,12 @@ from hacore.linux.file_access import read_head
 from hacore.services import engines
 from hacore.services.container import ContainerDriver
 from hacore.services.container.container_engine import Engine
-from hacore.services.systemctl import UnitProperties
-
-PROPERTIES = ("ExecStart", "WorkingDirectory", "Environment", "EnvironmentFiles", "User")
-"""Those that :func:`find_project` needs."""
+from hacore.services.systemd import UnitProperties
 
 _UP = re.compile(
-    r"argv\[\]=(?:\S*sh -c (?:cd (?P<directory>\S+?) *(?:&&|;) *)?(?:exec )?|\S*env )?"
+    r"(?:\S*sh -c (?:cd (?P<directory>\S+?) *(?:&&|;) *)?(?:exec )?|\S*env )?"
     r"(?P<client>(?:\S*/)?(?P<engine>docker|podman)[ -]compose)(?P<options>(?: [^\s;&|]+)*?) up"
-    r"(?P<arguments>(?: [^\s;&|]+)*) ; ignore_errors="
+    r"(?P<arguments>(?: [^\s;&|]+)*)"
 )
 _DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 
@@ -41,10 +37,11 @@ class ComposeProject(Struct, frozen=True):
 
 def find_project(unit: UnitProperties) -> ComposeProject | None:
     """Return the project of a unit whose ``ExecStart=`` is ``compose up``; None if there is none, or it is unknown."""
-    call = _UP.search(unit["ExecStart"])
-    if not call or unit["User"] not in {"", "root"}:  # root must not run a program with the variables of a user
+    calls = (_UP.fullmatch(command.line) for command in unit.exec_start)
+    call = next(filter(None, calls), None)
+    if not call or unit.user not in {"", "root"}:  # root must not run a program with the variables of a user
         return None
-    directory = Path("/", unit["WorkingDirectory"].removeprefix("!"), call["directory"] or "")
+    directory = Path("/", unit.working_directory.removeprefix("!"), call["directory"] or "")
     variables = _read_variables(unit)
     options = _expand(call["options"], variables).split()
     resolved = engines.resolve_compose_project([*call["client"].split(), *options], str(directory), variables)
@@ -59,8 +56,8 @@ def find_project(unit: UnitProperties) -> ComposeProject | None:
 
 
 def _read_variables(unit: UnitProperties) -> dict[str, str]:
-    assignments = shlex.split(unit["Environment"])
-    for file in re.findall(r"(?m)^(.*) \(ignore_errors=", unit["EnvironmentFiles"]):
+    assignments = list(unit.environment)
+    for file, _may_be_missing in unit.environment_files:
         lines = re.findall(r"""(?m)^\s*(\w+)\s*=\s*(["']?)(.*?)\2\s*$""", read_head(Path(file)))
         assignments += [f"{name}={value}" for name, _quote, value in lines]
     return dict(assignment.partition("=")[::2] for assignment in assignments)

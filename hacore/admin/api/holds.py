@@ -18,6 +18,7 @@ from hacore.core.operations.driver import Part, ServiceError
 
 if TYPE_CHECKING:
     from hacore.admin.api.compose_units import ComposeProject
+    from hacore.services.systemd import UnitProperties
 
 _NEEDS = {
     "(?:docker|podman)(?:-compose)?": ("container", "use the type container, or declare --holds container:NAME"),
@@ -38,14 +39,10 @@ _ROOTLESS_CALL = rf"""(?:{_BEFORE_PROGRAM})(podman(?:-compose)?|(?:virsh|virt-in
 """These programs give each user an engine of their own."""
 _CALL_AS_ROOT = r"(?<![\w.-])sudo(?: +-n)? +[\w/-]+"
 """A program that sudo runs as root. Other options of sudo may name a user, or keep the user's engine."""
-_EXEC_SETTINGS = (
-    *("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost"),
-    *("ExecReload", "ExecStop", "ExecStopPost"),
-)
 _COMPOSE_CALL = re.compile(r"\bdocker[ -]compose ")
-_PODMAN_LINE = re.compile(r"\S*podman ; ")
-_QUADLET_LINE = re.compile(r"\S*podman ; argv\S+ (run .*--cgroups[= ]split|rm ).*")
-"""Quadlet's commands, as systemd shows them. Their container stays in the control group of its unit."""
+_PODMAN_LINE = re.compile(r"\S*podman ")
+_QUADLET_LINE = re.compile(r"\S*podman (run .*--cgroups[= ]split|rm ).*")
+"""Quadlet's commands. Their container stays in the control group of its unit."""
 
 
 def check_holds(sid: str, resource: Resource, outdated_nodes: Sequence[str] = ()) -> None:
@@ -95,20 +92,20 @@ def _check_units(sid: str, part: Part, resource: Resource, outdated_nodes: Seque
     from hacore.services.unit.unit_containers import name_hold
     from hacore.services.unit.unit_mounts import list_pulled_in_mounts
 
-    units = _show_units(part, ("SourcePath", "User", *_EXEC_SETTINGS, *compose_units.PROPERTIES))
-    mounts = list_pulled_in_mounts(part.sid, [unit["Id"] for unit in units])
+    units = _read_units(part)
+    mounts = list_pulled_in_mounts(part.sid, [unit.id for unit in units])
     kinds = _list_kinds(resource.holds)
     lacks_containers = kinds.isdisjoint({"container", NOTHING})
     for unit in units:
-        # The path comes first, because the prefix @ gives the program another name in its arguments.
-        lines = re.findall(r"path=(.*) ; ignore_errors=", "\n".join(unit[setting] for setting in _EXEC_SETTINGS))
-        is_quadlet = bool(name_hold(unit)) and unit["User"] in {"", "root"}
+        commands = (*unit.exec_condition, *unit.start_commands, *unit.exec_stop, *unit.exec_stop_post)
+        lines = [command.line for command in commands]
+        is_quadlet = bool(name_hold(unit)) and unit.user in {"", "root"}
         if is_quadlet and lacks_containers and outdated_nodes:
-            yield describe_unsupported(f"a Quadlet like {unit['Id']} without --holds", outdated_nodes)
+            yield describe_unsupported(f"a Quadlet like {unit.id} without --holds", outdated_nodes)
         project = compose_units.find_project(unit)
         if project and project.policies:
             is_only_compose = len(units) == 1 and not mounts and all(map(_COMPOSE_CALL.search, lines))
-            yield _refuse_policy(sid, part, unit["Id"], project, is_replaceable=is_only_compose)
+            yield _refuse_policy(sid, part, unit.id, project, is_replaceable=is_only_compose)
         if project and lacks_containers:
             yield _refuse_project(sid, project)
         for line in lines:
@@ -120,17 +117,16 @@ def _check_units(sid: str, part: Part, resource: Resource, outdated_nodes: Seque
             yield _refuse_mount(sid, hold, mount_unit)
 
 
-def _show_units(part: Part, properties: Collection[str]) -> list[dict[str, str]]:
+def _read_units(part: Part) -> list[UnitProperties]:
     """Return the properties of a service's units, of those that are ``PartOf=`` them, and of their helpers."""
-    from hacore.services import systemctl
+    from hacore.services import systemd
     from hacore.services.registry import list_exclusive_uses
-    from hacore.services.unit.unit_reader import split_names
 
     names = list_exclusive_uses(part.sid, part.config)[1:]
-    for unit in systemctl.show(part.sid, names, ["ConsistsOf", "BoundBy", "Wants"]):
-        names += split_names(unit, "ConsistsOf")
-        names += sorted({*split_names(unit, "BoundBy")} & {*split_names(unit, "Wants")})
-    return systemctl.show(part.sid, dict.fromkeys(names), {"Id", *properties})
+    for unit in systemd.read_units(part.sid, names):
+        names += sorted(unit.consists_of)
+        names += sorted({*unit.bound_by} & {*unit.wants})
+    return systemd.read_units(part.sid, dict.fromkeys(names))
 
 
 def _list_own_mounts(parts: Sequence[Part]) -> set[str]:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import posixpath
-import re
 
 from hacore.admin.importing.cib_model import Primitive
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.secret_detector import is_secret
+from hacore.services.systemd import name_mount_unit
 
 NETWORK_FILE_SYSTEMS = {"nfs", "nfs4", "ceph", "cephfs", "glusterfs", "cifs", "smbfs", "smb3", "lustre"}
 
@@ -40,17 +40,6 @@ def make_mount_unit(primitive: Primitive) -> tuple[str, list[str]]:
     }
     lines = [f"{key}={value.replace('%', '%%')}" for key, value in settings.items() if value]
     return name_mount_unit(directory), ["[Mount]", *lines, "[Install]", "WantedBy=multi-user.target"]
-
-
-def name_mount_unit(directory: str) -> str:
-    """Return the name that systemd requires for the mount of a normalized path (man 5 systemd.unit)."""
-
-    def escape(match: re.Match[str]) -> str:
-        return "".join(f"\\x{byte:02x}" for byte in match[0].encode())
-
-    escaped = re.sub(r"^\.|[^A-Za-z0-9:_./]", escape, directory.strip("/"))
-    stem = escaped.replace("/", "-") or "-"
-    return f"{stem}.mount"
 
 
 def _list_options(primitive: Primitive) -> list[str]:

@@ -64,7 +64,7 @@ from hacore.node.runtime.timer_keeper import TimerKeeper
 from hacore.node.runtime.workers import Workers
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from hacore.services import old_logs
-from hacore.services.unit.start_condition import has_systemd
+from hacore.services.systemd import has_systemd
 
 
 def run_lrm(directory: Path, node: str, init_pid: int) -> None:

@@ -50,7 +50,7 @@ from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.tasks import BackgroundTask
-from hacore.services import known_secrets, systemctl
+from hacore.services import known_secrets, systemd
 from hacore.services.container.container_engine import (
     ComposeSettings,
     Container,
@@ -287,8 +287,8 @@ class _Service:
             command += [*engine.list_options(), *engine.split("options")]
             command += [config["image"], *engine.split("command")]
         with await_turn(_SLICE_LOCK):
-            systemctl.start_slice(self.sid, "hacore.slice")
-        systemctl.start_slice(self.sid, engine.slice)
+            systemd.start_slice(self.sid, "hacore.slice")
+        systemd.start_slice(self.sid, engine.slice)
         self._write("record", msgspec.json.encode(_Record()))
         self.cgroup.unseal()
         try:  # Compose reads its secrets from the variables

@@ -1,4 +1,4 @@
-"""Services of type ``unit``: systemd units, managed with ``systemctl``.
+"""Services of type ``unit``: systemd units, which systemd starts, stops and supervises.
 
     {"unit": "nginx.service", "start_timeout_s": 3600, "stop_timeout_s": 90}
 
@@ -75,10 +75,10 @@ from hacore.core.protocol.requests import EmitEvent
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_root
-from hacore.services import daemon_clients, quadlets, systemctl
+from hacore.services import daemon_clients, quadlets, systemd
 from hacore.services.execution import is_start_aborted, pause, wait_until
 from hacore.services.settings import Seconds, TypeSettings
-from hacore.services.systemctl import UnitProperties
+from hacore.services.systemd import UnitProperties, merge_names
 from hacore.services.unit import start_condition, timer_unit, unit_containers, unit_hold
 from hacore.services.unit.unit_reader import (
     ENABLED_LINKS,
@@ -86,7 +86,6 @@ from hacore.services.unit.unit_reader import (
     list_cgroups,
     list_pids,
     read_start_links,
-    split_names,
 )
 
 START_WAIT_S = 10.0
@@ -194,9 +193,9 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         reader = self._open(sid, config)
         units = reader.read()
         shown = [reader.properties[unit.name] for unit in units]
-        programs = re.findall(r"\{ path=(\S+)", "\n".join(properties["ExecStart"] for properties in shown))
-        files = (properties["SourcePath"] or properties["FragmentPath"] for properties in shown)
-        coupled = {name for properties in shown for name in split_names(properties, "Names", "PartOf")}
+        programs = (command.program for properties in shown for command in properties.exec_start)
+        files = (properties.source_path or properties.fragment_path for properties in shown)
+        coupled = {name for properties in shown for name in (*properties.names, *properties.part_of)}
         return Software(tuple(programs), tuple(files), units, coupled.union(*(unit.links.pulls_in for unit in units)))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
@@ -226,7 +225,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             parts, links = _read_startable(reader)
         except NoSuchServiceError as problem:
             raise NotProvisionedError(problem.reason) from None
-        except ServiceError as problem:  # a failure of systemctl shows no lack
+        except ServiceError as problem:  # a failure of systemd shows no lack
             raise CheckFailedError(problem.reason) from None
         # A unit that is merely active does not count, because hacore may just be starting it as another service.
         of_systemd = _find_remaining_starters(parts, links, stopped=links)
@@ -257,10 +256,10 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         _grant_permissions(reader, units)
         if not is_down(units[0]):
             return
-        restarted = {name for name, properties in reader.properties.items() if properties["NRestarts"] not in {"", "0"}}
+        restarted = {name for name, properties in reader.properties.items() if properties.restart_count}
         if failed := [it.name for it in units if is_down(it) and (it.state == "failed" or it.name in restarted)]:
-            systemctl.call(sid, "reset-failed", "--", *failed)  # hacore counts failures, not systemd
-        systemctl.call(sid, "start", "--no-block", "--", units[0].name)
+            systemd.run_systemctl(sid, "reset-failed", "--", *failed)  # hacore counts failures, not systemd
+        systemd.run_systemctl(sid, "start", "--no-block", "--", units[0].name)
 
         def is_wait_over() -> bool:
             return is_start_aborted() or not any(map(is_starting, list_needed(reader.read())))
@@ -305,7 +304,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < kill_s + KILL_WAIT_S:
             reader.remember(units, record_stop_progress)
-            systemctl.queue_stops(sid, [unit.name for unit in units if lacks_stop_request(unit)])
+            systemd.queue_stops(sid, [unit.name for unit in units if lacks_stop_request(unit)])
             if now_s() >= force_s:  # a job may wait for hacore's own stop
                 unit_hold.stop_at_once(sid, [unit.name for unit in units if unit.state == "active"])
             for unit in units:
@@ -367,7 +366,7 @@ def _require_startable(reader: UnitReader) -> None:
     _require_loaded(reader.sid, reader.name, reader.named)
     if not reader.job:
         return
-    job = " ".join(split_names(reader.named, "Triggers"))
+    job = " ".join(merge_names(reader.named.triggers))
     if not is_service(job):
         raise NoSuchServiceError(
             f"{reader.name} activates {job}, whose end hacore cannot verify",
@@ -378,7 +377,7 @@ def _require_startable(reader: UnitReader) -> None:
         raise NoSuchServiceError(
             f"{reader.name} activates {job}, not {reader.job}", reader.sid, advice=f"give it the setting job={job}"
         )
-    if reader.named["RemainAfterElapse"] == "no":
+    if not reader.named.remain_after_elapse:
         raise NoSuchServiceError(
             f"{reader.name} would be restarted after its last run", reader.sid, advice="remove RemainAfterElapse=no"
         )
@@ -387,7 +386,7 @@ def _require_startable(reader: UnitReader) -> None:
 
 
 def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
-    state = properties["LoadState"]
+    state = properties.load_state
     if state == "not-found":
         advice = "install it, or find its name with `systemctl list-unit-files`"
         if generated := quadlets.find_unit(name.removesuffix(".service")):
@@ -434,11 +433,11 @@ def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
         name for name in sorted(others) if not name.endswith((".slice", ".socket")) and not MACHINE_TARGET.match(name)
     ]
     return [
-        unit["Id"]
-        for unit in systemctl.show(sid, names, ("Id", "FragmentPath", "UnitFileState", "WantedBy", "RequiredBy"))
-        if unit["FragmentPath"]  # without a file, as for devices and the mounts of others, systemd starts nothing
-        and unit["UnitFileState"] not in {"enabled", "masked"}
-        and not any(map(MACHINE_TARGET.match, f"{unit['WantedBy']} {unit['RequiredBy']}".split()))
+        unit.id
+        for unit in systemd.read_units(sid, names)
+        if unit.fragment_path  # without a file, as for devices and the mounts of others, systemd starts nothing
+        and unit.unit_file_state not in {"enabled", "masked"}
+        and not any(map(MACHINE_TARGET.match, (*unit.wanted_by, *unit.required_by)))
     ]
 
 
@@ -469,14 +468,14 @@ def _request_stop(reader: UnitReader, units: Sequence[Unit]) -> None:
     just be reaching systemd.
     """
     if triggers := [unit.name for unit in units if is_trigger(unit.name) and not is_down(unit)]:
-        systemctl.queue_stops(reader.sid, triggers)
+        systemd.queue_stops(reader.sid, triggers)
         units = reader.read_with_shared()  # a trigger may have started its job since the last reading
     names = list_unbound(units)
     for name in (units[0].name, *units[0].links.jobs):
         properties = reader.properties[name]
-        if properties["LoadState"] == "loaded" or properties["ActiveState"] not in STOPPED_STATES:
+        if properties.load_state == "loaded" or properties.active_state not in STOPPED_STATES:
             names.append(name)
-    systemctl.queue_stops(reader.sid, names)
+    systemd.queue_stops(reader.sid, names)
 
 
 def _read_processes(units: Iterable[Unit]) -> dict[str, list[procfs.Process]]:

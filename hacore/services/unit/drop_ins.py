@@ -14,15 +14,14 @@ from hacore.core.evidence.units import MACHINE_TARGET, follow, is_service, is_tr
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.unit_starters import find_starters
 from hacore.linux.file_access import sync_directory
-from hacore.services import systemctl
-from hacore.services.systemctl import UnitProperties
+from hacore.services import systemd
+from hacore.services.systemd import UnitProperties
 from hacore.services.unit import start_condition
 from hacore.services.unit.unit_mounts import list_exclusive_mounts
-from hacore.services.unit.unit_reader import UnitReader, read_start_links, split_names
+from hacore.services.unit.unit_reader import UnitReader, read_start_links
 
 _SUBJECT = "the start conditions of units"
 _TRIGGER_TYPES = ("socket", "timer", "path")
-_REQUIREMENTS = ("Requires", "BindsTo")
 
 
 def list_covered(
@@ -33,17 +32,17 @@ def list_covered(
     ``earlier`` are the units that need it now. The units and mounts among the service's ``holds`` are covered because
     systemd starts the dependencies of a unit, and theirs, even if it skips the unit itself.
     """
-    if reader.named["LoadState"] != "loaded":  # its package may be installed next, or is being replaced
+    if reader.named.load_state != "loaded":  # its package may be installed next, or is being replaced
         return sorted({*parts, *earlier})
     shown = [reader.properties[name] for name in parts]
     # systemd shows no link from a unit that it has not loaded, such as a disabled socket.
     candidates = {f"{name.rpartition('.')[0]}.{kind}" for name in filter(is_service, parts) for kind in _TRIGGER_TYPES}
     candidates.update(earlier)
     for properties in shown:
-        candidates.update(split_names(properties, "TriggeredBy"))
-    others = systemctl.show(reader.sid, sorted(candidates.difference(parts)), ("Id", "PartOf", "Triggers"))
-    covered = {properties["Id"] for properties in shown if not _is_transient(properties)}
-    covered.update(other["Id"] for other in others if _belongs_to(other, parts))
+        candidates.update(properties.triggered_by)
+    others = systemd.read_units(reader.sid, sorted(candidates.difference(parts)))
+    covered = {properties.id for properties in shown if not _is_transient(properties)}
+    covered.update(other.id for other in others if _belongs_to(other, parts))
     if held := _list_held(reader.sid, holds):
         covered.update(_add_dependents(held, _read_pulled_in(reader.sid, parts)))
     return sorted(covered)
@@ -51,8 +50,8 @@ def list_covered(
 
 def _list_held(sid: str, holds: Collection[str]) -> list[str]:
     """Return the installed units that are among the holds, or that mount one."""
-    declared = systemctl.show(sid, _select_names(holds, "unit:"), ("Id", "FragmentPath"))
-    installed = [properties["Id"] for properties in declared if _is_installed(properties)]
+    declared = systemd.read_units(sid, _select_names(holds, "unit:"))
+    installed = [properties.id for properties in declared if _is_installed(properties)]
     return [*installed, *list_exclusive_mounts(sid, _select_names(holds, "mount:"))]
 
 
@@ -61,9 +60,9 @@ def _read_pulled_in(sid: str, parts: Collection[str]) -> list[UnitProperties]:
     shown: dict[str, UnitProperties] = {}
     names = sorted(parts)
     while names:
-        newest = systemctl.show(sid, names, ("Id", "FragmentPath", "Wants", *_REQUIREMENTS))
+        newest = systemd.read_units(sid, names)
         shown.update(zip(names, newest, strict=True))
-        pulled_in = {name for properties in newest for name in split_names(properties, "Wants", *_REQUIREMENTS)}
+        pulled_in = {name for properties in newest for name in properties.dependencies}
         names = sorted(name for name in pulled_in.difference(shown) if not MACHINE_TARGET.match(name))
     return [*shown.values()]
 
@@ -72,7 +71,7 @@ def _add_dependents(held: Collection[str], candidates: Collection[UnitProperties
     """Return the held units, and the candidates that require any of them, also through others."""
     # A skipped start would leave such a unit active without what it requires. The real start would then find nothing
     # to do for that unit, and the service would run without its mount.
-    required = {unit["Id"]: split_names(unit, *_REQUIREMENTS) for unit in candidates if _is_installed(unit)}
+    required = {unit.id: (*unit.requires, *unit.binds_to) for unit in candidates if _is_installed(unit)}
     return follow(held, lambda name: (other for other in required if name in required[other]))
 
 
@@ -81,29 +80,29 @@ def _select_names(holds: Collection[str], prefix: str) -> list[str]:
 
 
 def _is_installed(properties: UnitProperties) -> bool:
-    return bool(properties["FragmentPath"]) and not _is_transient(properties)
+    return bool(properties.fragment_path) and not _is_transient(properties)
 
 
 def _is_transient(properties: UnitProperties) -> bool:
-    return properties["FragmentPath"].startswith("/run/systemd/transient/")
+    return properties.fragment_path.startswith("/run/systemd/transient/")
 
 
 def _belongs_to(properties: UnitProperties, parts: Collection[str]) -> bool:
     """Whether the unit triggers these parts, or is part of them, and of no other service unit."""
-    served = {name for name in split_names(properties, "Triggers", "PartOf") if is_service(name)}
+    served = {name for name in (*properties.triggers, *properties.part_of) if is_service(name)}
     return bool(served) and served.issubset(parts)
 
 
 def list_unread(units: Collection[str]) -> set[str]:
     """Return those units that systemd has loaded without their drop-in. The others need no reload."""
     # NeedDaemonReload= does not show that: systemd 252 misses a drop-in whose directory is new.
-    shown = systemctl.show(_SUBJECT, units, ("Id", "LoadState", "DropInPaths"))
-    return {unit["Id"] for unit in shown if unit["LoadState"] == "loaded" and not start_condition.is_loaded(unit)}
+    shown = systemd.read_units(_SUBJECT, units)
+    return {unit.id for unit in shown if unit.load_state == "loaded" and not start_condition.is_loaded(unit)}
 
 
 def reload_systemd() -> None:
     """Have systemd read all unit files again."""
-    systemctl.call(_SUBJECT, "daemon-reload")
+    systemd.run_systemctl(_SUBJECT, "daemon-reload")
 
 
 def group_by_owner(owners: Mapping[str, str]) -> dict[str, list[str]]:
@@ -123,9 +122,9 @@ def disable(owner: str, units: Sequence[str]) -> None:
     enabled = [unit for unit in units if not {*links[unit].enabled_for}.issubset(units)]
     for unit in enabled:
         with suppress(ServiceError):  # require_no_starter names what is left
-            systemctl.call(owner, "disable", "--", unit)
+            systemd.run_systemctl(owner, "disable", "--", unit)
     if not start_condition.is_granted(owner):
-        systemctl.queue_stops(owner, [unit for unit in units if is_trigger(unit) and links[unit].is_active])
+        systemd.queue_stops(owner, [unit for unit in units if is_trigger(unit) and links[unit].is_active])
     if enabled:
         # Otherwise a loss of power could bring a link back without the drop-in.
         for directory in start_condition.UNIT_DIRECTORY.glob("*.*.*/"):

@@ -8,7 +8,7 @@ from contextlib import suppress
 from hacore.core.documents.checks import CheckResult
 from hacore.core.documents.rules import CheckOfNode
 from hacore.core.operations.driver import ServiceError
-from hacore.services import known_secrets, systemctl
+from hacore.services import known_secrets, systemd
 from hacore.services.check_runner import MAX_REASON_LENGTH, run_check
 from hacore.services.last_output import read_journal_end
 
@@ -28,25 +28,24 @@ def run_node_check(check: CheckOfNode, variables: Mapping[str, str]) -> CheckRes
 
 def _explain_inactive(unit: str) -> str:
     """Return why the unit is not active; "" if it is. Raises ServiceError and OSError."""
-    (properties,) = systemctl.show(unit, [unit], ("LoadState", "ActiveState", "Result"))
-    state = properties["ActiveState"]
+    (properties,) = systemd.read_units(unit, [unit])
+    state = properties.active_state
     if state in _ACTIVE_STATES:
         return ""
-    if properties["LoadState"] == "not-found":
+    if properties.load_state == "not-found":
         return f"{unit} is not installed"
-    if properties["Result"] in {"success", ""}:
+    if properties.result in {"success", ""}:
         return f"{unit} {_VERBS.get(state, 'is not active')}"
     output = ""
     with suppress(ServiceError, OSError):
         output = " ".join(known_secrets.mask(read_journal_end(unit, unit)).split())
-    cause = output[-MAX_REASON_LENGTH:] or properties["Result"]
+    cause = output[-MAX_REASON_LENGTH:] or properties.result
     return f"{unit} has failed: {cause}"
 
 
 def is_started_at_boot(unit: str) -> bool:
     """Whether systemd is expected to start the unit at the next boot. Raises ServiceError and OSError."""
-    (properties,) = systemctl.show(unit, [unit], ("LoadState", "UnitFileState", *systemctl.STARTER_PROPERTIES))
-    if properties["LoadState"] != "loaded":
+    (properties,) = systemd.read_units(unit, [unit])
+    if properties.load_state != "loaded":
         return False
-    has_starter = any(properties[name] for name in systemctl.STARTER_PROPERTIES)
-    return has_starter or properties["UnitFileState"] == "enabled"
+    return bool(properties.starters) or properties.unit_file_state == "enabled"

@@ -9,13 +9,12 @@ does not. Functions that change a file raise OSError.
 from __future__ import annotations
 
 import re
-import shlex
 import threading
 from contextlib import suppress
 from pathlib import Path
 
 from hacore.linux.file_access import read_head, replace_file, sync_directory
-from hacore.services.systemctl import UnitProperties
+from hacore.services.systemd import UnitProperties
 
 UNIT_DIRECTORY = Path("/etc/systemd/system")
 FILE_NAME = "zz-hacore.conf"
@@ -36,11 +35,6 @@ ConditionPathExists={permission}
 """
 _CONDITION = re.compile(rf"^ConditionPathExists={PERMISSIONS}/([^/\s]+)$", re.MULTILINE)
 _RESET = re.compile(r"^[ \t]*Condition\w+[ \t]*=[ \t]*$", re.MULTILINE)
-
-
-def has_systemd() -> bool:
-    """Whether systemd has booted this machine."""
-    return Path("/run/systemd/system").is_dir()
 
 
 def prepare() -> None:
@@ -67,15 +61,15 @@ def read_owners() -> dict[str, str]:
 
 
 def is_loaded(properties: UnitProperties) -> bool:
-    """Whether systemd has read the unit's drop-in. Needs the properties ``Id`` and ``DropInPaths``."""
-    return str(locate(properties["Id"])) in shlex.split(properties["DropInPaths"])
+    """Whether systemd has read the unit's drop-in."""
+    return str(locate(properties.id)) in properties.drop_in_paths
 
 
 def is_in_force(properties: UnitProperties) -> bool:
-    """Whether the unit needs a permission, now and after a boot. Needs the same properties as :func:`is_loaded`."""
-    if not (is_loaded(properties) and read_owner(properties["Id"])):
+    """Whether the unit needs a permission, now and after a boot."""
+    if not (is_loaded(properties) and read_owner(properties.id)):
         return False
-    paths = map(Path, shlex.split(properties["DropInPaths"]))
+    paths = map(Path, properties.drop_in_paths)
     return not any(_RESET.search(read_head(path)) for path in paths if path.name > FILE_NAME)
 
 

@@ -6,37 +6,32 @@
 from __future__ import annotations
 
 import os
-import re
 from contextlib import suppress
-from datetime import datetime
 from pathlib import Path
 
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN, TimerObservation
 from hacore.core.evidence.units import STOPPED_STATES
 from hacore.core.operations.driver import NoSuchServiceError
-from hacore.services import systemctl
-from hacore.services.systemctl import UnitProperties
+from hacore.services import systemd
+from hacore.services.systemd import UnitProperties
 
 STAMPS = Path("/var/lib/systemd/timers")
-_PROPERTIES = (
-    *("ActiveState", "SubState", "Job", "Type", "Result", "ConditionResult", "AssertResult"),
-    *("NextElapseUSecRealtime", "ConditionTimestamp", "AssertTimestamp", "ActiveEnterTimestamp"),
-)
+_NEVER_US = 2**64 - 1
 
 
 def require_movable(sid: str, name: str) -> None:
     """Raise :class:`NoSuchServiceError` unless the timer's stamp alone determines its next run."""
-    (timer,) = systemctl.show(sid, [name], ("Id", "TimersCalendar", "TimersMonotonic", "Persistent"))
-    calendars = re.findall(r"OnCalendar=.*?(?= ;)", timer["TimersCalendar"])
-    if timer["Id"] != name:  # the stamp has the real name
-        raise NoSuchServiceError(f"{name} is an alias", sid, advice=f"use unit:{timer['Id']}")
-    if timer["TimersMonotonic"] or not calendars:
+    (timer,) = systemd.read_units(sid, [name])
+    calendars = [f"{setting}={value}" for setting, value, _next_run in timer.timers_calendar]
+    if timer.id != name:  # the stamp has the real name
+        raise NoSuchServiceError(f"{name} is an alias", sid, advice=f"use unit:{timer.id}")
+    if timer.timers_monotonic or not calendars:
         # Such a timer counts from an event on one node: with OnBootSec=, a daily job ran again after each move, and
         # with only OnUnitActiveSec=, a job never ran after one. Persistent= does not help: with a stamp from an earlier
         # boot, systemd 252 and 257 may never fire such a timer.
         problem = "does not run by OnCalendar= alone"
         lines = ["OnCalendar=", *(calendars or ["OnCalendar=daily"]), "Persistent=true"]
-    elif timer["Persistent"] != "yes":
+    elif not timer.persistent:
         problem, lines = "does not record its last run", ["Persistent=true"]
     else:
         return
@@ -53,37 +48,36 @@ def require_movable(sid: str, name: str) -> None:
 def observe_timer(sid: str, name: str, job_name: str) -> TimerObservation:
     """Return the state of the timer and its job."""
     stamp_s = _read_stamp_s(name)  # first, so that the job's state includes the run that has set the stamp
-    timer, job, systemd = systemctl.show(sid, (name, job_name, "init.scope"), _PROPERTIES)
-    is_active = timer["ActiveState"] not in STOPPED_STATES
+    timer, job, init = systemd.read_units(sid, (name, job_name, "init.scope"))
+    is_active = timer.active_state not in STOPPED_STATES
     # The timer cannot start a job again that has RemainAfterExit=yes.
-    has_remained = job["SubState"] == "exited"
-    is_job_up = job["ActiveState"] not in STOPPED_STATES and not has_remained
+    has_remained = job.sub_state == "exited"
+    is_job_up = job.active_state not in STOPPED_STATES and not has_remained
     return TimerObservation(
         job=job_name,
         is_active=is_active,
-        is_elapsed=timer["SubState"] == "elapsed" or (is_active and has_remained),
+        is_elapsed=timer.sub_state == "elapsed" or (is_active and has_remained),
         stamp_s=stamp_s,
-        next_run_at_s=_parse_time_s(timer["NextElapseUSecRealtime"]),
-        is_running=is_job_up or job["Job"] not in {"", "0"},
-        began_at_s=_parse_time_s(job["ConditionTimestamp"]),  # each start sets it, even without conditions
+        next_run_at_s=_convert_time_s(timer.next_run_time_of_day_us),
+        is_running=is_job_up or job.has_job,
+        began_at_s=_convert_time_s(job.condition_time_of_day_us),  # each start sets it, even without conditions
         result=_name_result(job, is_timer_active=is_active),
-        booted_at_s=_parse_time_s(systemd["ActiveEnterTimestamp"]),
+        booted_at_s=_convert_time_s(init.activation_time_of_day_us),
     )
 
 
 def _name_result(job: UnitProperties, *, is_timer_active: bool) -> str:
     """Return the result of the last start. ``Result`` ignores one that has ended before its first command."""
-    if job["ConditionTimestamp"] and job["ConditionResult"] == "no":
+    if job.condition_time_of_day_us and not job.condition_result:
         return SKIPPED
-    if not is_timer_active and job["Result"] == SUCCESS and job["Type"] != "oneshot":
+    if not is_timer_active and job.result == SUCCESS and job.type != "oneshot":
         return UNKNOWN  # the timer's stop may have ended the job: for other types, SIGTERM counts as a success
-    return "assert" if job["AssertTimestamp"] and job["AssertResult"] == "no" else job["Result"]
+    return "assert" if job.assert_time_of_day_us and not job.assert_result else job.result
 
 
-def _parse_time_s(text: str) -> int:
-    """Return the time of day for a text such as "Mon 2026-01-05 03:00:00 UTC"; 0 for any other text."""
-    found = re.search(r"\S+ \S+(?= UTC)", text)
-    return int(datetime.fromisoformat(f"{found[0]}Z").timestamp()) if found else 0
+def _convert_time_s(time_of_day_us: int) -> int:
+    """Return the time of day in whole seconds; 0 if there is none."""
+    return 0 if time_of_day_us == _NEVER_US else time_of_day_us // 10**6
 
 
 def _read_stamp_s(name: str) -> float:

@@ -16,8 +16,8 @@ from hacore.core.operations.driver import Part, ServiceError, Starters
 from hacore.linux.file_access import read_head
 from hacore.services import engines, holds, quadlets
 from hacore.services.footprint import LocalSideEffects
-from hacore.services.systemctl import UnitProperties
-from hacore.services.unit.unit_reader import UnitReader, split_names
+from hacore.services.systemd import UnitProperties
+from hacore.services.unit.unit_reader import UnitReader
 
 _KIND_WITH_POLICY = re.compile(r"""(?m)^kind: *["']?(Pod|Deployment|DaemonSet)\b""")
 _OTHER_POLICY = re.compile(r"""(?m)^[^#\n]*\brestartPolicy: *["']?(Never|OnFailure)\b""")
@@ -25,10 +25,10 @@ _OTHER_POLICY = re.compile(r"""(?m)^[^#\n]*\brestartPolicy: *["']?(Never|OnFailu
 
 def name_hold(unit: UnitProperties) -> str:
     """Return the hold of a unit; "" if it is no Quadlet, or keeps its container in its own control group."""
-    cgroup_modes = re.findall(r" --cgroups[= ](\S+)", unit["ExecStart"])
-    if not quadlets.runs_containers(Path(unit["SourcePath"])) or cgroup_modes[-1:] == ["split"]:
+    cgroup_modes = [mode for command in unit.exec_start for mode in re.findall(r" --cgroups[= ](\S+)", command.line)]
+    if not quadlets.runs_containers(Path(unit.source_path)) or cgroup_modes[-1:] == ["split"]:
         return ""
-    return f"container:{unit['Id']}"
+    return f"container:{unit.id}"
 
 
 def list_holds(home: Path, reader: UnitReader) -> list[str]:
@@ -44,8 +44,8 @@ def list_lasting_holds(reader: UnitReader) -> list[str]:
     """Return the holds that are active for as long as the service runs. Those of jobs are not."""
     if reader.job:
         return []
-    pulled_in = split_names(reader.named, "Requires", "Wants", "BindsTo")
-    parts = (unit for name, unit in reader.properties.items() if name in pulled_in and unit["Type"] != "oneshot")
+    pulled_in = reader.named.dependencies
+    parts = (unit for name, unit in reader.properties.items() if name in pulled_in and unit.type != "oneshot")
     return [*filter(None, map(name_hold, (reader.named, *parts)))]
 
 
@@ -89,8 +89,8 @@ def check_starters(units: Iterable[UnitProperties]) -> Starters:
 
 def _find_yaml(unit: UnitProperties) -> str:
     """Return the file that a ``.kube`` unit plays; "" for any other unit."""
-    play = re.search(r" kube play .* (\S+) ; ignore_errors=", unit["ExecStart"])
-    return play[1] if play and name_hold(unit) else ""
+    files = [command.arguments[-1] for command in unit.exec_start if " kube play " in command.line]
+    return files[0] if files and name_hold(unit) else ""
 
 
 def _has_policy_always(file: str) -> bool:

@@ -7,10 +7,9 @@ If hacore is dead, or no longer manages the unit, systemd stops the hold and the
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection
 
-from hacore.services import systemctl
+from hacore.services import systemd
 from hacore.services.execution.helper_process import run
 
 HACORE_UNIT = "hacore.service"
@@ -26,7 +25,7 @@ def hold(sid: str, units: Collection[str]) -> None:
 def _create_hold(sid: str, unit: str) -> None:
     options = (f"--unit={name_hold(unit)}", f"--description=Leaves the stop of {unit} to hacore", "--collect")
     order = (f"--property=After={unit}", f"--property=Before={HACORE_UNIT}", "--remain-after-exit")
-    result = run(sid, ("systemd-run", "--no-block", *options, *order, "true"), systemctl.CALL_TIMEOUT_S)
+    result = run(sid, ("systemd-run", "--no-block", *options, *order, "true"), systemd.CALL_TIMEOUT_S)
     result.require_success(f"{unit} may be stopped out of order at a shutdown; systemd-run", sid)
 
 
@@ -37,7 +36,7 @@ def release(sid: str, units: Collection[str]) -> None:
 
 def stop_at_once(sid: str, units: Collection[str]) -> None:
     """Begin the stops of the units, even if they are queued behind other jobs. Raises ServiceError."""
-    systemctl.queue_stops(sid, units, "--job-mode=ignore-dependencies")
+    systemd.queue_stops(sid, units, "--job-mode=ignore-dependencies")
 
 
 def name_hold(unit: str) -> str:
@@ -47,8 +46,8 @@ def name_hold(unit: str) -> str:
 
 
 def _list_held(sid: str, units: Collection[str]) -> list[str]:
-    holds = systemctl.show(sid, [name_hold(unit) for unit in units], ["LoadState"])
-    return [unit for unit, properties in zip(units, holds, strict=True) if properties["LoadState"] == "loaded"]
+    holds = systemd.read_units(sid, [name_hold(unit) for unit in units])
+    return [unit for unit, properties in zip(units, holds, strict=True) if properties.load_state == "loaded"]
 
 
 def _find_later_units(sid: str) -> set[str]:
@@ -56,6 +55,6 @@ def _find_later_units(sid: str) -> set[str]:
     found, newest = set[str](), {HACORE_UNIT}
     while newest:
         found |= newest
-        later = systemctl.show(sid, sorted(newest), ["Before"])
-        newest = {name for properties in later for name in shlex.split(properties["Before"])} - found
+        later = systemd.read_units(sid, sorted(newest))
+        newest = {name for properties in later for name in properties.before} - found
     return found

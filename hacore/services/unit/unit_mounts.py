@@ -6,13 +6,9 @@ from collections.abc import Collection
 
 from hacore.core.evidence.units import MACHINE_TARGET
 from hacore.linux.shared_storage import MEMORY_FILESYSTEMS
-from hacore.services import systemctl
+from hacore.services import systemd
 from hacore.services.holds.mount import NETWORK_FILESYSTEMS
-from hacore.services.systemctl import UnitProperties
-from hacore.services.unit.unit_reader import split_names
-
-_DEPENDENCIES = ("Requires", "Wants", "BindsTo")
-_PROPERTIES = ("Id", "Where", "What", "Type", "Options", "FragmentPath", "WantedBy", "RequiredBy", "TriggeredBy")
+from hacore.services.systemd import UnitProperties
 
 
 def list_pulled_in_mounts(sid: str, units: Collection[str]) -> dict[str, str]:
@@ -20,25 +16,26 @@ def list_pulled_in_mounts(sid: str, units: Collection[str]) -> dict[str, str]:
 
     Raises :class:`ServiceError`.
     """
-    pulled_in = {name for unit in systemctl.show(sid, units, _DEPENDENCIES) for name in split_names(unit, *unit)}
+    pulled_in = {name for unit in systemd.read_units(sid, units) for name in unit.dependencies}
     names = sorted(name for name in pulled_in.difference(units) if name.endswith(".mount"))
-    return {f"mount:{mount['Where']}": mount["Id"] for mount in _show_mounts(sid, names)}
+    return {f"mount:{mount.where}": mount.id for mount in _read_mounts(sid, names)}
 
 
 def list_exclusive_mounts(sid: str, points: Collection[str]) -> list[str]:
     """Return the units for these mount points, except for network file systems, which any node may need."""
-    return [mount["Id"] for mount in _show_mounts(sid, points) if mount["Type"] not in NETWORK_FILESYSTEMS]
+    names = [systemd.name_mount_unit(point) for point in points]
+    return [mount.id for mount in _read_mounts(sid, names) if mount.type not in NETWORK_FILESYSTEMS]
 
 
-def _show_mounts(sid: str, names: Collection[str]) -> list[UnitProperties]:
-    """Return the mounts that need a declaration. systemctl takes a mount point for the name of its unit."""
-    return [mount for mount in systemctl.show(sid, names, _PROPERTIES) if _needs_declaration(mount)]
+def _read_mounts(sid: str, names: Collection[str]) -> list[UnitProperties]:
+    """Return the mounts that need a declaration."""
+    return [mount for mount in systemd.read_units(sid, names) if _needs_declaration(mount)]
 
 
 def _needs_declaration(mount: UnitProperties) -> bool:
-    if not mount["FragmentPath"]:  # systemd only observes such a mount
+    if not mount.fragment_path:  # systemd only observes such a mount
         return False
-    is_from_boot = any(map(MACHINE_TARGET.match, split_names(mount, "WantedBy", "RequiredBy")))
-    is_automatic_share = bool(mount["TriggeredBy"]) and not mount["What"].startswith("/dev/")
-    is_harmless = mount["Type"] in MEMORY_FILESYSTEMS or "ro" in mount["Options"].split(",")
+    is_from_boot = any(map(MACHINE_TARGET.match, (*mount.wanted_by, *mount.required_by)))
+    is_automatic_share = bool(mount.triggered_by) and not mount.what.startswith("/dev/")
+    is_harmless = mount.type in MEMORY_FILESYSTEMS or "ro" in mount.options.split(",")
     return not (is_from_boot or is_automatic_share or is_harmless)

@@ -3,8 +3,9 @@ means."""
 
 from __future__ import annotations
 
+import os
 import re
-import shlex
+import signal
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
@@ -26,15 +27,14 @@ from hacore.core.evidence.units import (
     list_parts,
     may_hide_restart,
 )
-from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.unit_starters import StartLinks, list_relevant
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import ControlGroup, find_root
 from hacore.linux.file_access import read_head
-from hacore.services import systemctl
+from hacore.services import systemd
 from hacore.services.service_processes import read_record, service_file, write_service_file
-from hacore.services.systemctl import STARTER_PROPERTIES, UnitProperties
+from hacore.services.systemd import Command, UnitProperties, merge_names
 from hacore.services.unit import start_condition, unit_hold
 
 T = TypeVar("T")
@@ -42,25 +42,6 @@ T = TypeVar("T")
 RECENT_RESTART_S = 60.0
 """For how long a restart by systemd counts as a failure. Older ones do not, so that adding a unit leaves it running."""
 ENABLED_LINKS = Path("/etc/systemd/system")
-
-_STOP_COMMANDS = ("ExecStop", "ExecStopPost")
-_START_COMMANDS = ("ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload")
-_FAILED_COMMAND = re.compile(r"path=(\S+) .* ignore_errors=no ;.* code=(exited|killed|dumped) ; status=([1-9]\S*) }")
-_DEPENDENCIES = ("Requires", "Wants", "BindsTo", "Upholds")
-# A trigger that started a unit only through OnFailure= or OnSuccess= once stayed active on the old node after a move.
-_STARTERS = (*STARTER_PROPERTIES, "OnFailureOf", "OnSuccessOf")
-_PROPERTIES = (
-    *("Id", "Names", "LoadState", "ActiveState", "SubState", "Job", "Result", "InvocationID"),
-    *("Type", "RemainAfterExit", "ExitType", "Slice", "MainPID", "NRestarts"),
-    *("ConditionResult", "ConditionTimestampMonotonic", "ExecMainStartTimestampMonotonic"),
-    *("StateChangeTimestampMonotonic", "FragmentPath", "SourcePath"),
-    *("ConsistsOf", "PartOf", "Triggers", "RemainAfterElapse", "Accept"),
-    *_STARTERS,
-    *_START_COMMANDS,
-    *_STOP_COMMANDS,
-    *_DEPENDENCIES,
-)
-_START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "DropInPaths", "Before", "ConsistsOf", *_STARTERS)
 
 
 @lru_cache(4096)
@@ -96,7 +77,7 @@ class UnitReader:
     def read(self) -> list[Unit]:
         """Return the unit and its own parts."""
         units = {unit.name: unit for unit in self.read_with_shared()}
-        return [units[name] for name in list_own_parts(self.named["Id"], self._links)]
+        return [units[name] for name in list_own_parts(self.named.id, self._links)]
 
     def read_with_restarts(self) -> list[Unit]:
         """Like :meth:`read`, but tell the first half of a `systemctl restart` from a stop or a crash."""
@@ -109,7 +90,7 @@ class UnitReader:
         stopping = [unit.name for unit in units if unit.state == "deactivating" and unit.has_job]
         if not stopping:
             return units
-        restarting = systemctl.list_starting(self.sid).intersection(stopping)
+        restarting = systemd.list_starting(self.sid).intersection(stopping)
         return [replace(unit, is_restarting=unit.name in restarting) for unit in units]
 
     def read_with_shared(self) -> list[Unit]:
@@ -120,12 +101,12 @@ class UnitReader:
         shown = self._show(dict.fromkeys(names))
         unit, *others = shown
         # systemd forgets a running job if the timer's file is changed or removed, so the configured one counts, too.
-        jobs = {unit: tuple(sorted({others[0], *split_names(shown[unit], "Triggers")}))} if self.job else {}
+        jobs = {unit: tuple(sorted({others[0], *shown[unit].triggers}))} if self.job else {}
 
         def list_wanted() -> list[str]:
-            self._links = {name: _parse_links(shown[name], jobs.get(name, ())) for name in shown}
+            self._links = {name: _make_links(shown[name], jobs.get(name, ())) for name in shown}
             sockets = list_activated_sockets(unit, self._links)
-            accepting = [name for name in sockets if name in shown and shown[name]["Accept"] == "yes"]
+            accepting = [name for name in sockets if name in shown and shown[name].accept]
             # Without a connection, such a socket has no instance, so one is made up to read the template.
             instances = {name: re.sub(r"(@.*)?\.socket$", "@hacore.service", name) for name in accepting}
             self._links = link_sockets(instances, self._links)
@@ -135,7 +116,7 @@ class UnitReader:
         self.properties = {name: shown[name] for name in (*list_parts(unit, self._links), *earlier)}
         root = find_root()
         return [
-            _parse_unit(properties, self._links[name], root, self._memories.get(name, UnitMemory()))
+            _make_unit(properties, self._links[name], root, self._memories.get(name, UnitMemory()))
             for name, properties in self.properties.items()
         ]
 
@@ -152,17 +133,14 @@ class UnitReader:
         return units
 
     def _show(self, names: Collection[str]) -> dict[str, UnitProperties]:
-        shown = systemctl.show(self.sid, names, _PROPERTIES)
-        if len(shown) != len(names) or not all(properties["Id"] and properties["ActiveState"] for properties in shown):
-            raise ServiceError(f"systemctl does not report whether {', '.join(names)} is active", self.sid)
-        return {properties["Id"]: properties for properties in shown}
+        return {properties.id: properties for properties in systemd.read_units(self.sid, names)}
 
 
 def read_start_links(sid: str, parts: Sequence[str]) -> dict[str, StartLinks]:
     """Return the links of these units, and of those that may start them. Raises OSError and ServiceError."""
 
     def show(names: Collection[str]) -> dict[str, StartLinks]:
-        return {unit["Id"]: _parse_start_links(unit) for unit in systemctl.show(sid, names, _START_PROPERTIES)}
+        return {unit.id: _make_start_links(unit) for unit in systemd.read_units(sid, names)}
 
     links: dict[str, StartLinks] = {}
     _complete(links, show, lambda: list_relevant(parts, links))
@@ -176,7 +154,7 @@ def _complete(
     while missing := [name for name in list_wanted() if name not in known]:
         known |= show(missing)
         if not known.keys() >= {*missing}:
-            raise OSError(f"systemctl does not report {', '.join(missing)}")
+            raise OSError(f"systemd does not report {', '.join(missing)}")
     return list_wanted()
 
 
@@ -185,10 +163,10 @@ def _list_cgroup_paths(properties: UnitProperties) -> tuple[str, str]:
 
     systemd prefixes names that the kernel uses (memory.service) with _.
     """
-    slice_name = properties["Slice"] or "system.slice"
+    slice_name = properties.slice or "system.slice"
     parts = [] if slice_name == "-.slice" else slice_name.removesuffix(".slice").split("-")
     slices = "".join(f"/{'-'.join(parts[: depth + 1])}.slice" for depth in range(len(parts)))
-    return f"{slices}/{properties['Id']}", f"{slices}/_{properties['Id']}"
+    return f"{slices}/{properties.id}", f"{slices}/_{properties.id}"
 
 
 def list_cgroups(properties: UnitProperties, root: Path) -> list[ControlGroup]:
@@ -204,64 +182,75 @@ def list_pids(properties: UnitProperties, root: Path | None) -> set[int]:
     return {pid for path in _list_cgroup_paths(properties) for pid in process_search.in_cgroup(processes, path)}
 
 
-def _read_age_s(properties: UnitProperties, event: str) -> float:
-    """Return how long ago an event of the unit was, such as ``StateChange``."""
-    return time.monotonic() - int(properties[f"{event}TimestampMonotonic"] or 0) / 1e6  # systemd's clock
+def _read_age_s(monotonic_us: int) -> float:
+    """Return how long ago a time of systemd's clock was."""
+    return time.monotonic() - monotonic_us / 1e6
 
 
-def split_names(properties: UnitProperties, *keys: str) -> tuple[str, ...]:
-    """Return the units that these properties list."""
-    return tuple(sorted({name for key in keys if properties[key] for name in shlex.split(properties[key])}))
+def _list_starters(properties: UnitProperties) -> tuple[str, ...]:
+    # A trigger that started a unit only through OnFailure= or OnSuccess= stayed active on the old node after a move.
+    return merge_names(properties.starters, properties.on_failure_of, properties.on_success_of)
 
 
-def _parse_links(properties: UnitProperties, jobs: tuple[str, ...]) -> UnitLinks:
+def _make_links(properties: UnitProperties, jobs: tuple[str, ...]) -> UnitLinks:
     return UnitLinks(
-        consists_of=split_names(properties, "ConsistsOf"),
-        part_of=split_names(properties, "PartOf"),
-        required_by=split_names(properties, "RequiredBy", "BoundBy"),
-        started_by=split_names(properties, *_STARTERS),
-        pulls_in=split_names(properties, *_DEPENDENCIES),
+        consists_of=merge_names(properties.consists_of),
+        part_of=merge_names(properties.part_of),
+        required_by=merge_names(properties.required_by, properties.bound_by),
+        started_by=_list_starters(properties),
+        pulls_in=merge_names(properties.dependencies, properties.upholds),
         jobs=jobs,
     )
 
 
-def _parse_unit(properties: UnitProperties, links: UnitLinks, root: Path | None, memory: UnitMemory) -> Unit:
-    pids, has_main = list_pids(properties, root), properties["ExitType"] != "cgroup"
-    main_pid = int(properties["MainPID"] or 0) if has_main else 0
-    has_unmet_condition = properties["ConditionResult"] == "no" and properties["ConditionTimestampMonotonic"] != "0"
-    has_restarted = properties["NRestarts"] not in {"", "0"}  # probes miss the state auto-restart, which lasts 0.1 s
+def _make_unit(properties: UnitProperties, links: UnitLinks, root: Path | None, memory: UnitMemory) -> Unit:
+    pids, has_main = list_pids(properties, root), properties.exit_type != "cgroup"
+    main_pid = properties.main_pid if has_main else 0
+    has_unmet_condition = properties.condition_time_of_day_us != 0 and not properties.condition_result
+    has_restarted = properties.restart_count > 0  # probes miss the state auto-restart, which lasts 0.1 s
     return Unit(
-        name=properties["Id"],
-        state=properties["ActiveState"],
-        sub_state=properties["SubState"],
-        result=properties["Result"],
-        has_job=properties["Job"] not in {"", "0"},
+        name=properties.id,
+        state=properties.active_state,
+        sub_state=properties.sub_state,
+        result=properties.result,
+        has_job=properties.has_job,
         links=links,
-        type=properties["Type"],
-        remains_after_exit=properties["RemainAfterExit"] == "yes",
-        was_skipped=has_unmet_condition or properties["LoadState"] in {"masked", "not-found"},
-        has_just_restarted=has_restarted and _read_age_s(properties, "ExecMainStart") < RECENT_RESTART_S,
-        invocation=properties["InvocationID"],
-        reload_pid=max(_find_command_pids(properties, "ExecReload"), default=0),
+        type=properties.type,
+        remains_after_exit=properties.remain_after_exit,
+        was_skipped=has_unmet_condition or properties.load_state in {"masked", "not-found"},
+        has_just_restarted=has_restarted and _read_age_s(properties.main_start_monotonic_us) < RECENT_RESTART_S,
+        invocation=properties.invocation_id.hex(),
+        reload_pid=max((command.pid for command in properties.exec_reload), default=0),
         pids=frozenset(pids),
         main_pid=main_pid,
         is_main_alive=bool(main_pid and process_search.find_process(main_pid)),
         top_processes=_list_top_processes(pids) if has_main and not main_pid else (),
-        command_pids=_find_command_pids(properties, *_START_COMMANDS),
+        command_pids=frozenset(command.pid for command in properties.start_commands),
         read_s=now_s(),
-        state_age_s=_read_age_s(properties, "StateChange"),
-        has_stop_command=bool(properties["ExecStop"]),
-        failed_stop_commands=tuple(
-            FailedCommand(key, program, status, was_killed=code == "killed")
-            for key in _STOP_COMMANDS
-            for program, code, status in _FAILED_COMMAND.findall(properties[key])
+        state_age_s=_read_age_s(properties.state_change_monotonic_us),
+        has_stop_command=bool(properties.exec_stop),
+        failed_stop_commands=(
+            *_list_failed("ExecStop", properties.exec_stop),
+            *_list_failed("ExecStopPost", properties.exec_stop_post),
         ),
         memory=memory,
     )
 
 
-def _find_command_pids(properties: UnitProperties, *keys: str) -> frozenset[int]:
-    return frozenset(int(pid) for key in keys for pid in re.findall(r" ; pid=(\d+) ; ", properties[key]))
+def _list_failed(setting: str, commands: Sequence[Command]) -> list[FailedCommand]:
+    return [
+        FailedCommand(setting, command.program, _describe_status(command), was_killed=command.code == os.CLD_KILLED)
+        for command in commands
+        if command.status and not command.ignores_errors
+    ]
+
+
+def _describe_status(command: Command) -> str:
+    """Return the exit code, or a signal such as 15/TERM."""
+    if command.code != os.CLD_EXITED:
+        with suppress(ValueError):  # most real-time signals have no name
+            return f"{command.status}/{signal.Signals(command.status).name.removeprefix('SIG')}"
+    return str(command.status)
 
 
 def _list_top_processes(pids: Collection[int]) -> tuple[TopProcess, ...]:
@@ -269,22 +258,21 @@ def _list_top_processes(pids: Collection[int]) -> tuple[TopProcess, ...]:
     return tuple(TopProcess(process.pid, process.session) for process in processes if process.parent not in pids)
 
 
-def _parse_start_links(properties: UnitProperties) -> StartLinks:
-    name, source = properties["Id"], properties["SourcePath"]
+def _make_start_links(properties: UnitProperties) -> StartLinks:
+    name, source = properties.id, properties.source_path
     enabled_for = {directory.stem for directory in ENABLED_LINKS.glob("*.*.*") if (directory / name).is_symlink()}
     if source.startswith("/etc/init.d/"):  # a generator makes these links from those in /etc/rc?.d
-        enabled_for |= {unit for unit in split_names(properties, "WantedBy") if unit.endswith(".target")}
-    aliases = split_names(properties, "Names")
-    if any(alias.startswith("dbus-") and (ENABLED_LINKS / alias).is_symlink() for alias in aliases):
+        enabled_for |= {unit for unit in properties.wanted_by if unit.endswith(".target")}
+    if any(alias.startswith("dbus-") and (ENABLED_LINKS / alias).is_symlink() for alias in properties.names):
         enabled_for.add("dbus.service")  # the bus activates it under that alias
     return StartLinks(
-        started_by=split_names(properties, *_STARTERS),
-        required_by=split_names(properties, "RequiredBy", "BoundBy"),
+        started_by=_list_starters(properties),
+        required_by=merge_names(properties.required_by, properties.bound_by),
         enabled_for=tuple(sorted(enabled_for)),
-        consists_of=split_names(properties, "ConsistsOf"),
-        is_active=properties["ActiveState"] not in STOPPED_STATES,
-        is_boot_target="default.target" in aliases,
-        is_managed=unit_hold.name_hold(name) in split_names(properties, "Before"),
+        consists_of=merge_names(properties.consists_of),
+        is_active=properties.active_state not in STOPPED_STATES,
+        is_boot_target="default.target" in properties.names,
+        is_managed=unit_hold.name_hold(name) in properties.before,
         has_start_condition=start_condition.is_in_force(properties),
         install_source=source if "[Install]" in read_head(Path(source)).splitlines() else "",
     )

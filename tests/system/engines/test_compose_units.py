@@ -12,9 +12,9 @@ from tests.system.engines.lab import LAB_MARKS, ONESHOT, EngineCluster, EngineMa
 pytestmark = LAB_MARKS
 
 FIND_PROJECT = """python3 -P <<'END'
-from hacore.admin.api.compose_units import PROPERTIES, find_project
-from hacore.services import systemctl
-project = find_project(systemctl.show("unit:app", ["app.service"], PROPERTIES)[0])
+from hacore.admin.api.compose_units import find_project
+from hacore.services import systemd
+project = find_project(systemd.read_units("unit:app", ["app.service"])[0])
 print(project and f"{project.name} {project.file}".strip())
 END"""
 FILE = "/srv/shop/docker-compose.yml"

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hacore.admin.importing.cib_mounts import name_mount_unit
+from hacore.services.systemd import name_mount_unit
 from tests.support.systemd_machine import PYTHON
 from tests.system.services.unit_machine import SLEEP, UnitMachine
 
@@ -40,7 +40,7 @@ def test_unit_passes_only_while_it_is_active(machine: UnitMachine) -> None:
     assert not machine.has_process("/bin/sleep 1000"), "hacore only watches"
 
 
-@pytest.mark.parametrize("directory", ["/", "/srv/my-data", "/.hidden/a b", "/srv/größe"])
-def test_imported_mount_has_the_name_that_systemd_requires(machine: UnitMachine, directory: str) -> None:
+@pytest.mark.parametrize("directory", ["/", "/srv/my-data", "/.hidden/a b", "/srv/größe", "/srv//a@b\\c/"])
+def test_mount_has_the_name_that_systemd_requires(machine: UnitMachine, directory: str) -> None:
     escaped = machine.run("systemd-escape", "--path", "--suffix=mount", directory).stdout.strip()
     assert name_mount_unit(directory) == escaped

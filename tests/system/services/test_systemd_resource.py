@@ -1,21 +1,15 @@
-"""Services of type ``unit``, with a real systemd, and with a systemctl that answers as it should not."""
+"""Services of type ``unit``, with a real systemd."""
 
 import re
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import nullcontext
-from functools import partial
-from pathlib import Path
 
 import pytest
 
-from hacore.linux import procfs
-from hacore.linux.procfs import read_file
-from hacore.services import systemctl
-from hacore.services.execution import helper_process
 from hacore.services.unit import KILL_WAIT_S
-from tests.support.service_handle import fails, open_local
+from tests.support.service_handle import fails
 from tests.support.systemd_machine import ROOT, UNITS
 from tests.system.services.unit_machine import INIT_SCRIPT, ONESHOT, SLEEP, UnitMachine
 
@@ -49,9 +43,6 @@ def write_wrapper(machine: UnitMachine, instance: str) -> None:
     """Write the empty it.service, which wants it@1.service, as Debian does for PostgreSQL."""
     machine.write_unit("it@.service", instance, "[Unit]\nPartOf=it.service\nBefore=it.service")
     machine.write_unit("it.service", f"{ONESHOT}\nExecStart=true", "[Unit]\nWants=it@1.service")
-
-
-# ------------------------------------------------------------------------------------------------ with a real systemd
 
 
 def test_details_have_the_control_group(machine: UnitMachine) -> None:
@@ -385,59 +376,3 @@ def test_unit_whose_file_is_gone_still_runs(machine: UnitMachine) -> None:
     machine.run_shell(f"rm {UNITS}/it.service; systemctl daemon-reload")
     assert machine.is_running()
     machine.stop_service(5)
-
-
-# --------------------------------------------------------------------------------- with a systemctl that is none
-
-
-INACTIVE_UNIT = "Id=it.service\\nActiveState=inactive\\nJob=\\nSlice=system.slice\\n"
-
-
-def install_systemctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str) -> None:
-    (tmp_path / "systemctl").write_text(f"#!/bin/sh\n{script}\n")
-    (tmp_path / "systemctl").chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-
-
-@pytest.mark.parametrize(
-    ("script", "message"),
-    [
-        ("exit 0", "systemctl does not report whether it.service is active"),
-        ("echo Id=it.service", "systemctl does not report whether it.service is active"),
-        (f"printf '{INACTIVE_UNIT}'; echo sorry >&2; exit 1", r"systemctl show: sorry \(exit code 1\)"),
-        (f"printf '{INACTIVE_UNIT}'; kill -9 $$", "systemctl show: Id=it.service|exit code -9"),
-        (f"printf '{INACTIVE_UNIT}'; exec sleep 1000", "timed out after 0.5 s"),
-        (f"printf '{INACTIVE_UNIT}'; sleep 1000 & trap '' TERM; wait; sleep 1000", "timed out after 0.5 s"),
-        ("exec 2>&-; exec >&-; exec sleep 1000", "timed out after 0.5 s"),
-    ],
-)
-def test_unclear_state_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, message: str) -> None:
-    install_systemctl(tmp_path, monkeypatch, script)
-    monkeypatch.setattr(systemctl, "CALL_TIMEOUT_S", 0.5)
-    monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
-    unit = open_local(tmp_path, "unit:it")
-    for unclear in (unit.probe, unit.start, partial(unit, "stop", 0)):
-        with fails(f"^unit:it: .*({message})"):
-            unclear()
-
-
-@pytest.mark.parametrize("state", ["refreshing", "maintenance", "somewhat-active"])
-def test_unknown_unit_state_is_not_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str) -> None:
-    install_systemctl(tmp_path, monkeypatch, f"printf '{INACTIVE_UNIT.replace('inactive', state)}'")
-    assert open_local(tmp_path, "unit:it").probe()
-
-
-def test_unreadable_control_groups_are_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """For example because /proc is mounted with hidepid."""
-    install_systemctl(tmp_path, monkeypatch, f"printf '{INACTIVE_UNIT}'")
-    unit = open_local(tmp_path, "unit:it")
-    assert not unit.probe()
-    monkeypatch.setattr(procfs, "read_file", lambda path: None if path == "/proc/1/cgroup" else read_file(path))
-    with fails(r"^unit:it: cannot read the control groups of processes"):
-        unit.probe()
-
-
-def test_missing_systemctl_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PATH", str(tmp_path))
-    with fails(r"^unit:it: cannot run systemctl: No such file"):
-        open_local(tmp_path, "unit:it").probe()

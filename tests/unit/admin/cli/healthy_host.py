@@ -15,6 +15,7 @@ from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.api.watchdog_checks import WatchdogStatus
 from hacore.core.documents.schema import RESOURCES, SETTINGS
 from hacore.node.config.machine import CONFIG_NAME
+from hacore.services import systemd
 from hacore.services.unit import unit_reader
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_record, make_report
@@ -23,9 +24,8 @@ SYSTEMCTL = """#!/bin/sh
 case "$*" in *StatusText*) cat {state}/hacore; exit;; esac
 case "$*" in "is-active hacore-takeover") exec grep -x active {state}/takeover;; esac
 case "$*" in is-*" pacemaker") exec grep -sx "${{1#is-}}" {state}/pacemaker;; esac
-case "$*" in *LoadState*) echo LoadState=loaded;; esac
-printf 'Id=web.service\\nActiveState=inactive\\n'
 """
+WEB_UNIT = systemd.UnitProperties(id="web.service", load_state="loaded", active_state="inactive", job=(0, "/"))
 FENCE_AGENT = 'echo "Status: $(cat {state}/power)"; test "$(cat {state}/power)" = ON'
 
 
@@ -48,6 +48,7 @@ class HealthyHost:
         patch.setenv("PATH", f"{path}:/usr/bin:/bin")
         patch.setattr(machine_checks, "CLOCKSOURCE_FILE", path / "clock")
         patch.setattr(machine_checks, "SYSTEMD_DIR", path)
+        patch.setattr(systemd, "read_units", lambda _, names: [WEB_UNIT for _ in names])
         patch.setattr(unit_reader, "ENABLED_LINKS", path)
         patch.setattr(machine_checks, "CHRONY_FILES", (path / "chrony.conf",))
         patch.setattr(machine_checks, "read_watchdog_status", lambda _: self.watchdog)
