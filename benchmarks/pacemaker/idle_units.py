@@ -2,10 +2,16 @@
 
 So they have Debian 13, systemd, the package, TLS and users. A machine's whole control group counts, because the
 questions about units also cost time in systemd and in short-lived programs.
+
+The argument is a directory with the sources of a build. The last line of the output has the figures, as JSON.
 """
 
 from __future__ import annotations
 
+import json
+import signal
+import sys
+import tempfile
 import time
 from collections import Counter
 from contextlib import ExitStack
@@ -15,7 +21,7 @@ from tests.support.machine import Machine
 from tests.system.deploy.machines import DeployedCluster, build_package
 
 UNITS_PER_NODE = 10
-SETTLE_S = 30.0
+SETTLE_S = 20.0
 IDLE_S = 60.0
 """A multiple of the intervals of the probes and of the searches for second copies."""
 
@@ -40,16 +46,15 @@ def start_units(cluster: DeployedCluster) -> None:
     nodes = {f"{node}{number}": node for node in cluster.machines for number in range(UNITS_PER_NODE)}
     write = "printf '[Service]\\nExecStart=/bin/sleep infinity\\n' > /etc/systemd/system/$name.service"
     cluster.run_on_all(f"for name in {' '.join(nodes)}; do {write}; done; systemctl daemon-reload")
-    additions = "".join(f"cluster.add('unit:{name}', '{node}')\n" for name, node in nodes.items())
-    script = f"from hacore import Cluster\ncluster = Cluster.open('/etc/hacore')\n{additions}"
-    cluster.run_ok("alpha", f"cd /; /usr/lib/hacore/bin/python <<END\n{script}END")
-    cluster.wait_for("the starts", lambda: len(_list_invocations(cluster)) == len(nodes))
+    services = "".join(f'[services."unit:{name}"]\nnode = "{node}"\n' for name, node in nodes.items())
+    cluster.run_ok("alpha", f"hacore apply - <<END\n{services}END")
+    assert len(_list_invocations(cluster)) == len(nodes), "a unit does not run on its node"
 
 
-def _list_invocations(cluster: DeployedCluster) -> list[str]:
+def _list_invocations(cluster: DeployedCluster) -> set[str]:
     """Return an id for the start of each unit that runs on its own node."""
     show = "systemctl show --state active --value --property InvocationID $(hostname)'?.service'"
-    return " ".join(cluster.run_on_all(show)).split()
+    return set(" ".join(cluster.run_on_all(show)).split())
 
 
 def watch_idle_nodes(cluster: DeployedCluster) -> dict[str, float]:
@@ -63,10 +68,14 @@ def watch_idle_nodes(cluster: DeployedCluster) -> dict[str, float]:
     return {name: 100 * time_s / IDLE_S / len(cluster.machines) for name, time_s in used_s.items()}
 
 
-def measure_idle_units(sources: Path, path: Path) -> dict[str, float]:
-    """Return the figures of the build in ``sources``. The machines keep their files in ``path``."""
-    with ExitStack() as cleanup:
-        cluster = DeployedCluster(path, cleanup, build_package(sources))
+def measure_build(sources: Path) -> dict[str, float]:
+    with tempfile.TemporaryDirectory() as path, ExitStack() as cleanup:
+        cluster = DeployedCluster(Path(path), cleanup, build_package(sources))
         cluster.deploy("3. The other nodes")
         start_units(cluster)
         return watch_idle_nodes(cluster)
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the cluster is removed
+    print(json.dumps(measure_build(Path(sys.argv[1]))))

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from benchmarks.builds import LAST_RELEASE, export_build
 from benchmarks.command_line import make_parser, run_benchmark
-from benchmarks.pacemaker import operations
+from benchmarks.pacemaker import idle_units, operations
 from benchmarks.pacemaker.clusters import build_pacemaker_root
 from benchmarks.pacemaker.table import (
     OLD,
@@ -40,7 +40,7 @@ from hacore.admin.cli.json_output import JsonOutput
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.processes import read_output
 
-TRIALS = tuple(operations.OPERATIONS)
+TRIALS = (*operations.OPERATIONS, "units")
 UNSET_VARIABLES = {"PYTHONDONTWRITEBYTECODE", "HACORE_RESULTS_DIR", "MAKEFLAGS", "MAKELEVEL"}
 
 
@@ -62,6 +62,9 @@ def measure(cell: Cell, revision: str) -> dict[str, float]:
     """Return the figures of one run, with the clusters of a revision. Raises CalledProcessError."""
     with tempfile.TemporaryDirectory() as path:
         build = export_build(revision, Path(path))
+        if cell[0] == "units":  # only the package is that of the revision
+            output = _run([sys.executable, "-m", idle_units.__name__, str(build)], ROOT)
+            return dict(json.loads(output.splitlines()[-1]))
         return dict(json.loads(_run([sys.executable, "-P", operations.__file__, *cell], build, PYTHONPATH=path)))
 
 

@@ -148,6 +148,9 @@ SPEED_ROWS = (
     FigureRow("status", "`status` with 300 services", "status_s", "s", NO_WORSE_COMMAND, OLD),
     FigureRow("memory", "disk writes of an idle node, with etcd", "disk", "kB/s"),
     FigureRow("memory", "memory of an idle node without etcd, PSS", "pss", "MiB", NO_WORSE, OLD),
+    FigureRow("units", "idle CPU with 30 units, without etcd", "cpu", "%", 0.5, OLD),
+    FigureRow("units", "idle CPU with 30 units, with etcd", "cpu_with_etcd", "%"),
+    FigureRow("units", "idle CPU with 30 units, of systemd alone", "cpu_of_systemd", "%"),
 )
 
 
