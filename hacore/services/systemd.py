@@ -30,7 +30,7 @@ RUNTIME_UNITS = Path("/run/systemd/system")
 Names = tuple[str, ...]
 
 
-class Command(Struct, frozen=True, array_like=True):
+class UnitCommand(Struct, frozen=True, array_like=True):
     """A line such as ``ExecStart=``, and its last run. The numbers are 0 until it has begun or ended."""
 
     program: str
@@ -110,13 +110,13 @@ class UnitProperties(Struct, frozen=True, kw_only=True, rename="pascal"):
     environment: tuple[str, ...] = ()
     environment_files: tuple[tuple[str, bool], ...] = ()
     """Each with whether it may be missing."""
-    exec_condition: tuple[Command, ...] = ()
-    exec_start_pre: tuple[Command, ...] = ()
-    exec_start: tuple[Command, ...] = ()
-    exec_start_post: tuple[Command, ...] = ()
-    exec_reload: tuple[Command, ...] = ()
-    exec_stop: tuple[Command, ...] = ()
-    exec_stop_post: tuple[Command, ...] = ()
+    exec_condition: tuple[UnitCommand, ...] = ()
+    exec_start_pre: tuple[UnitCommand, ...] = ()
+    exec_start: tuple[UnitCommand, ...] = ()
+    exec_start_post: tuple[UnitCommand, ...] = ()
+    exec_reload: tuple[UnitCommand, ...] = ()
+    exec_stop: tuple[UnitCommand, ...] = ()
+    exec_stop_post: tuple[UnitCommand, ...] = ()
 
     # Of a socket:
     accept: bool = False
@@ -149,7 +149,7 @@ class UnitProperties(Struct, frozen=True, kw_only=True, rename="pascal"):
         return merge_names(self.requires, self.wants, self.binds_to)
 
     @property
-    def start_commands(self) -> tuple[Command, ...]:
+    def start_commands(self) -> tuple[UnitCommand, ...]:
         """The commands that may leave processes for the unit: those of a start and of a reload."""
         return *self.exec_start_pre, *self.exec_start, *self.exec_start_post, *self.exec_reload
 
@@ -167,7 +167,8 @@ def has_systemd() -> bool:
 def name_mount_unit(point: str) -> str:
     """Return the name of the unit for a mount point (man 5 systemd.unit, "String escaping")."""
     escaped = _escape(os.path.normpath(point).strip("/"), rb"\A\.|[^\w:./]")
-    return f"{escaped.replace('/', '-') or '-'}.mount"
+    stem = escaped.replace("/", "-") or "-"
+    return f"{stem}.mount"
 
 
 def _escape(text: str, pattern: bytes) -> str:

@@ -34,7 +34,7 @@ from hacore.linux.control_group import ControlGroup, find_root
 from hacore.linux.file_access import read_head
 from hacore.services import systemd
 from hacore.services.service_processes import read_record, service_file, write_service_file
-from hacore.services.systemd import Command, UnitProperties, merge_names
+from hacore.services.systemd import UnitCommand, UnitProperties, merge_names
 from hacore.services.unit import start_condition, unit_hold
 
 T = TypeVar("T")
@@ -237,7 +237,7 @@ def _make_unit(properties: UnitProperties, links: UnitLinks, root: Path | None, 
     )
 
 
-def _list_failed(setting: str, commands: Sequence[Command]) -> list[FailedCommand]:
+def _list_failed(setting: str, commands: Sequence[UnitCommand]) -> list[FailedCommand]:
     return [
         FailedCommand(setting, command.program, _describe_status(command), was_killed=command.code == os.CLD_KILLED)
         for command in commands
@@ -245,7 +245,7 @@ def _list_failed(setting: str, commands: Sequence[Command]) -> list[FailedComman
     ]
 
 
-def _describe_status(command: Command) -> str:
+def _describe_status(command: UnitCommand) -> str:
     """Return the exit code, or a signal such as 15/TERM."""
     if command.code != os.CLD_EXITED:
         with suppress(ValueError):  # most real-time signals have no name
