@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+import jeepney
 import pytest
 import tomlkit
 
@@ -55,7 +56,7 @@ mkdir -p etc/hacore usr/lib/python3/dist-packages
 printf '#!/bin/sh\\nexec python3 -P -m hacore "$@"\\n' > usr/local/bin/hacore
 chmod +x usr/local/bin/hacore
 mkdir -p opt/hacore/bin && ln -sf /usr/local/bin/hacore opt/hacore/bin/ # for the unit of an older $checkout
-cp -ru srv/hacore/hacore* "$metadata"/*.dist-info "$tomlkit" usr/lib/python3/dist-packages/
+cp -ru srv/hacore/hacore* "$metadata"/*.dist-info "$jeepney" "$tomlkit" usr/lib/python3/dist-packages/
 cp srv/hacore/packaging/systemd/hacore.service usr/lib/systemd/system/
 echo 'export HACORE_DIR=/etc/hacore' > etc/profile.d/hacore.sh
 """
@@ -67,8 +68,8 @@ class LabMachine(NetworkResettingMachine):
     def __init__(self, name: str, path: Path, command_prefix: Sequence[str], root: Path, prepare: str) -> None:
         write_metadata(path, "hacore", (BUILD / "pyproject.toml").read_text())
         prepare = _INSTALL_HACORE + prepare
-        library = Path(tomlkit.__file__).parent  # Debian's is too old
-        super().__init__(name, path, command_prefix, root, prepare, checkout=BUILD, metadata=path, tomlkit=library)
+        libraries = {"jeepney": Path(jeepney.__file__).parent, "tomlkit": Path(tomlkit.__file__).parent}  # as pinned
+        super().__init__(name, path, command_prefix, root, prepare, checkout=BUILD, metadata=path, **libraries)
 
 
 class EngineMachine(LabMachine):
