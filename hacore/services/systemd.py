@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Iterable
-from contextlib import closing
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -154,6 +154,9 @@ class UnitProperties(Struct, frozen=True, kw_only=True, rename="pascal"):
         return *self.exec_start_pre, *self.exec_start, *self.exec_start_post, *self.exec_reload
 
 
+_PROPERTY_NAMES = frozenset(UnitProperties.__struct_encode_fields__)
+
+
 def merge_names(*lists: Iterable[str]) -> Names:
     """Return the names in any of the lists, sorted."""
     return tuple(sorted(set[str]().union(*lists)))
@@ -189,7 +192,7 @@ def read_units(sid: str, names: Collection[str]) -> list[UnitProperties]:
 def _read_unit(bus: SystemdBus, sid: str, name: str) -> UnitProperties:
     valid_name = _escape(name, rb"[^\w:.@\\-]")  # as systemctl does for a start or a stop
     try:
-        return msgspec.convert(bus.read_unit(valid_name), UnitProperties)
+        return msgspec.convert(bus.read_unit(valid_name, _PROPERTY_NAMES), UnitProperties)
     except msgspec.ValidationError as error:
         raise ServiceError(f"systemd does not report whether {name} is active: {error}", sid) from None
 
@@ -210,12 +213,12 @@ def find_automatic(sid: str, units: Collection[str]) -> set[str]:
     return {unit.id for unit in read_units(sid, units) if unit.starters or unit.bus_name}
 
 
-def _open_bus(sid: str) -> closing[SystemdBus]:
-    from hacore.services.systemd_bus import SystemdBus  # noqa: PLC0415 - few commands and nodes need jeepney
+def _open_bus(sid: str) -> AbstractContextManager[SystemdBus]:
+    from hacore.services.systemd_bus import open_bus  # noqa: PLC0415 - few commands and nodes need jeepney
 
     if not has_systemd():
         raise ServiceError("this machine was not booted with systemd", sid)
-    return closing(SystemdBus(sid, CALL_TIMEOUT_S))
+    return open_bus(sid, CALL_TIMEOUT_S)
 
 
 # -------------------------------------------------------------------------------------------------------- commands

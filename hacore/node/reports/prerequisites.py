@@ -42,6 +42,8 @@ CHECK_PAUSE_S = 8.0
 PAUSE_FACTOR = 200
 MAX_PAUSE_S = 300.0
 """While their files are unchanged, expensive checks pause for PAUSE_FACTOR times their duration, and at most this."""
+MIN_DURATION_S = 0.025
+"""A quicker check pauses as if it took this long. Otherwise it would only be repeated more often, at the same cost."""
 PATIENCE_S = 3.0
 """How long a report waits for the checks, and how long the other checks wait for a slow one."""
 OVERDUE_S = 12.0
@@ -90,7 +92,7 @@ class _PartCheck:
             return lack
         # A change may not be complete yet, as between `systemctl mask` and its reload, so one more check follows.
         if self._files and not has_changed:
-            pause_s = PAUSE_FACTOR * service_count * (now_s() - began_s)
+            pause_s = PAUSE_FACTOR * service_count * max(now_s() - began_s, MIN_DURATION_S)
             self._valid_until_s = now_s() + min(pause_s, MAX_PAUSE_S)
         return None
 

@@ -76,12 +76,43 @@ def read_units(machine: UnitMachine, *names: str) -> list[systemd.UnitProperties
 def test_systemd_has_each_property(machine: UnitMachine) -> None:
     """A wrong name would go unnoticed, because its property would just have the default."""
     script = """
-from hacore.services.systemd_bus import SystemdBus
-for kind in ("service", "socket", "timer", "mount"):
-    print(*SystemdBus("unit:it", 10).read_unit(f"it.{kind}"))
+from hacore.services import systemd, systemd_bus
+with systemd_bus.open_bus("unit:it", 10) as bus:
+    for kind in ("service", "socket", "timer", "mount"):
+        print(*bus.read_unit(f"it.{kind}", systemd.UnitProperties.__struct_encode_fields__))
 """
     reported = machine.run(*PYTHON, "-c", script).stdout.split()
-    assert {*systemd.UnitProperties.__struct_encode_fields__}.issubset(reported)
+    assert {*reported} == {*systemd.UnitProperties.__struct_encode_fields__}
+
+
+def test_each_property_is_found_when_all_others_are_skipped(machine: UnitMachine) -> None:
+    machine.start_unit("Environment=A=größe B=\nExecStart=/bin/sh -c 'exec sleep 1000' Id ''")
+    script = """
+import jeepney
+from hacore.services import systemd_bus
+unit = jeepney.DBusAddress("/org/freedesktop/systemd1/unit/it_2eservice", "a.b", "org.freedesktop.DBus.Properties")
+with systemd_bus.open_bus("unit:it", 10) as bus:
+    answer = bus._ask(jeepney.new_method_call(unit, "GetAll", "s", ("",)))
+for key, (_, value) in jeepney.Message.from_buffer(answer).body[0].items():
+    print(key, systemd_bus._decode_properties(answer, [key]) == {key: value})
+"""
+    results = dict(map(str.split, machine.run(*PYTHON, "-c", script).stdout.splitlines()))
+    assert "MainPID" in results
+    assert {*results.values()} == {"True"}
+
+
+def test_threads_get_their_own_answers_and_leave_no_connection(machine: UnitMachine) -> None:
+    script = """
+import os
+from concurrent.futures import ThreadPoolExecutor
+from hacore.services import systemd
+names, files = [f"it{number}.service" for number in range(200)], os.listdir("/proc/self/fd")
+with ThreadPoolExecutor(20) as threads:
+    assert [*threads.map(lambda name: systemd.read_units(name, [name])[0].id, names)] == names
+assert os.listdir("/proc/self/fd") == files
+"""
+    done = machine.run(*PYTHON, "-c", script, check=False)
+    assert done.returncode == 0, done.stderr
 
 
 def test_names_are_those_of_systemctl(machine: UnitMachine) -> None:
@@ -232,6 +263,22 @@ def test_query_is_repeated_after_a_closed_connection(unit: ServiceHandle) -> Non
     lengths = iter([0, 20])
     with serve(lambda call: iter([SIGNAL, describe_unit(call, "active")[: next(lengths, None)]])):
         assert unit.probe()
+
+
+def test_query_that_waits_for_its_turn_has_its_own_deadline(unit: ServiceHandle, tmp_path: Path) -> None:
+    def ask(timeout_s: float) -> None:
+        with systemd_bus.open_bus(unit.sid, timeout_s) as bus:
+            bus.list_jobs()
+
+    with socket.create_server(systemd_bus.PRIVATE_SOCKET, family=socket.AF_UNIX) as server:
+        first = OperationThread(tmp_path, unit.sid, partial(ask, 3 * MAX_WAIT_S))
+        first.start()
+        with server.accept()[0]:
+            with fails("has not answered within 0.1 s"):
+                ask(0.1)
+            assert first.is_alive()
+            first.cancelled.set()
+            first.join()
 
 
 def test_query_can_be_cancelled(unit: ServiceHandle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
