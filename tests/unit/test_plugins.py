@@ -288,3 +288,8 @@ def test_store_of_the_guide_is_selected_in_the_configuration(install: Install, t
     (tmp_path / CONFIG_NAME).write_text(f"{settings}paht = 1")
     with pytest.raises(ConfigError, match="unknown key paht"):
         load_config(tmp_path)
+
+
+def test_jeepney_is_imported_only_for_a_query() -> None:
+    script = "import sys, hacore.node.runtime.lrm_host, hacore.services.unit; print(*sys.modules)"
+    assert "jeepney" not in read_output(sys.executable, "-c", script).split()
