@@ -9,10 +9,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from pathlib import Path
 from typing import TypeAlias
 
-from hacore import __version__
 from hacore.linux.clock import now_s
 from tests.system.deploy.machines import NAMES
 from tests.system.sites.power import FIRMWARE_S
@@ -116,19 +114,6 @@ def networkd(site: Site, watch: Watch, _: ExitStack) -> None:
     """Restart systemd-networkd, as an update of systemd does."""
     site.run_on([ACTIVE], "systemctl restart systemd-networkd")
     watch.wait_until_served()
-
-
-def update(package: Path, site: Site, watch: Watch, _: ExitStack) -> None:
-    """Install the package on one node after the other. No server may be restarted."""
-    find_servers = "systemctl show --property MainPID,InvocationID postgresql@17-main shop"
-    servers = site.cluster.run_ok(ACTIVE, find_servers)
-    (site.cluster.shared / "new.deb").write_bytes(package.read_bytes())
-    for node in site.nodes:
-        site.cluster.run_ok(node, "apt-get install -y /srv/shared/new.deb")
-    watch.wait_until_served()
-    assert site.cluster.running_versions() == dict.fromkeys(site.nodes, __version__)
-    if site.cluster.run_ok(ACTIVE, find_servers) != servers:
-        watch.report(Failure.INTERRUPTED, "a server was restarted")
 
 
 YEAR: list[Event] = [

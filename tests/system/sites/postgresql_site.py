@@ -102,3 +102,7 @@ class ReleasedSite(PostgresqlSite):
     def copy_examples(self) -> None:
         super().copy_examples()
         self.copy_with_own_addresses(Path(__file__).with_name("postgresql-0.3.toml"), "postgresql.toml")
+
+
+class ReleasedPairSite(ReleasedSite, PairSite):
+    """The pair, with the package and the cluster file of release 0.3.0."""

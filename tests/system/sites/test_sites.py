@@ -27,9 +27,10 @@ from tests.system.sites.file_server_site import GROUP, NFS_ROOT, FileServerSite,
 from tests.system.sites.haproxy_site import HaproxySite
 from tests.system.sites.mount_client import MountClient
 from tests.system.sites.namespace_site import SITES_ROOT
-from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedSite
+from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedPairSite, ReleasedSite
 from tests.system.sites.results import Failure, Result
 from tests.system.sites.site import ACTIVE, Site
+from tests.system.sites.updates import update
 from tests.system.sites.watch import Watch
 
 pytestmark = [
@@ -88,6 +89,11 @@ def _take_turn(request: pytest.FixtureRequest) -> Iterator[None]:
 def keeper(tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[SiteKeeper]:
     with closing(SiteKeeper(tmp_path_factory, package)) as keeper:
         yield keeper
+
+
+@pytest.fixture(scope="session")
+def old_package(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build_package(export_build(RELEASE_0_3, tmp_path_factory.mktemp("release")))
 
 
 @pytest.fixture
@@ -156,12 +162,18 @@ class TestHaproxy:
         judge(HaproxySite, event)
 
 
+@require("the git history with release 0.3.0", is_met=HAS_RELEASE)
 class TestUpdate:
-    @require("the git history with release 0.3.0", is_met=HAS_RELEASE)
-    @pytest.mark.parametrize("release", [RELEASE_0_3], ids=["postgresql-update"])
-    def test_cell(self, judge: Judge, keeper: SiteKeeper, package: Path, release: str, tmp_path: Path) -> None:
-        keeper.package = build_package(export_build(release, tmp_path))
-        judge(ReleasedSite, partial(events.update, package))
+    @pytest.fixture
+    def keeper(self, tmp_path_factory: pytest.TempPathFactory, old_package: Path) -> Iterator[SiteKeeper]:
+        """Each test begins with a site of its own, which has the old package."""
+        with closing(SiteKeeper(tmp_path_factory, old_package)) as keeper:
+            yield keeper
+
+    @pytest.mark.parametrize("kind", [ReleasedSite, ReleasedPairSite], ids=["postgresql-update", "pair-update"])
+    def test_cell(self, judge: Judge, keeper: SiteKeeper, package: Path, kind: type[Site]) -> None:
+        judge(kind, partial(update, package, kind.nodes))
+        assert not keeper.run(kind, events.power_loss, "updated-power_loss").surprise
 
 
 class TestFiles:
