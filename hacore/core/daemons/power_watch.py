@@ -112,8 +112,15 @@ class PowerWatch:
     ) -> list[float]:
         """Return how long it takes until each watched node is late, unless it renews its locks."""
         watched = self._list_watched(snapshot, nodes, online)
-        ages_s = (self._tracker.unchanged_s(key, now_s) for node in watched for key in _list_own_locks(snapshot, node))
-        return [self._late_s - age_s for age_s in ages_s]
+        keys = [(node, key) for node in watched for key in _list_own_locks(snapshot, node)]
+        return [self._late_s - self._measure_silence_s(node, key, now_s) for node, key in keys]
+
+    def _measure_silence_s(self, node: str, lock_key: str, now_s: float) -> float:
+        """Return the time since the lock was renewed, or since a heartbeat that came after a missed renewal."""
+        lock_age_s = self._tracker.unchanged_s(lock_key, now_s)
+        heartbeat_age_s = self._tracker.unchanged_s(heartbeat_key(node), now_s)
+        # A machine with such heartbeats is on. If its device were asked, only a wrong answer could have an effect.
+        return heartbeat_age_s if lock_age_s - heartbeat_age_s >= self._late_s else lock_age_s
 
     def _list_watched(self, snapshot: Snapshot, nodes: Collection[str], online: Collection[str]) -> list[str]:
         """Return those of the nodes whose devices this CRM asks. Only one CRM asks each, so sessions remain free."""
@@ -129,7 +136,8 @@ class PowerWatch:
         if tracker.unextended_s(agent_lock_key(node), now_s) < self._late_s:
             return False
         has_missed = any(
-            tracker.unchanged_s(key, now_s) >= self._late_s and tracker.silent_s(key, now_s) < self._last_query_s
+            self._measure_silence_s(node, key, now_s) >= self._late_s
+            and tracker.silent_s(key, now_s) < self._last_query_s
             for key in _list_own_locks(snapshot, node)
         )
         return has_missed and not has_departed(snapshot, node) and not _is_marked(snapshot, node)

@@ -107,3 +107,23 @@ def test_no_device_is_asked_about_a_node_that_works_or_has_shut_down() -> None:
     cluster.wait_for_power_off(name, 60)
     cluster.run(30)
     assert cluster.queries == []
+
+
+@pytest.mark.thorough
+def test_no_device_is_asked_while_the_store_takes_no_writes() -> None:
+    cluster = DeviceCluster()
+    for node in cluster.nodes.values():
+        node.store_is_full = True
+    cluster.run(TIMING.offline_s)
+    cluster.queries.clear()
+    cluster.power_off(cluster.find_service_off_master()[1])
+    cluster.run(TIMING.offline_s)
+    assert cluster.queries == []
+
+
+def test_node_whose_crm_still_writes_heartbeats_is_asked_at_most_once() -> None:
+    cluster = DeviceCluster()
+    _, name = cluster.find_service_off_master()
+    cluster.pause(name, "lrm", TIMING.outage_s)
+    cluster.run(TIMING.outage_s)
+    assert len(cluster.queries) <= 1
