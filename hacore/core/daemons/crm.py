@@ -179,7 +179,7 @@ class NodeWatch:
         silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
         departed = frozenset(node for node in nodes if has_departed(snapshot, node))
         found_off = self.power.find_off(snapshot, now_s)
-        online = frozenset(node for node in nodes if self._is_online(node, silent_s[node], now_s))
+        online = frozenset(node for node in nodes if self._is_online(snapshot, node, silent_s[node], now_s))
         online -= departed | found_off
         switched_off = {node for node in departed if is_switched_off(snapshot, node)}
         silent = frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s)
@@ -210,16 +210,17 @@ class NodeWatch:
         tracker = self.tracker
         return min(tracker.silent_s(heartbeat_key(node), now_s), tracker.unextended_s(agent_lock_key(node), now_s))
 
-    def _is_online(self, node: str, silent_s: float, now_s: float) -> bool:
+    def _is_online(self, snapshot: Snapshot, node: str, silent_s: float, now_s: float) -> bool:
         """Whether the node's heartbeat has changed recently, or a recent outage of the store explains why it has not.
 
         Nodes reach the store again at different times, which must not count as their failure.
         """
         timing = self.timing
-        return self.tracker.has_changed_within(heartbeat_key(node), timing.offline_s, now_s) or (
-            now_s - self._last_outage_s < timing.isolation_s
-            and node in self.observations.online
-            and silent_s < timing.offline_s
+        limit_s = timing.offline_s
+        if read_lrm_heartbeat_s(snapshot, node) > -inf:  # the node's CRM may have left out a later one
+            limit_s += timing.fresh_heartbeat_s
+        return self.tracker.has_changed_within(heartbeat_key(node), limit_s, now_s) or (
+            now_s - self._last_outage_s < timing.isolation_s and node in self.observations.online and silent_s < limit_s
         )
 
     def _has_expired(self, snapshot: Snapshot, node: str, now_s: float) -> bool:
@@ -486,7 +487,8 @@ class Crm(Daemon):
     def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.power_offs.forget_outdated(snapshot, self.now_s)
         observations = self._observe_nodes(snapshot)
-        yield from self.watch.power.query_late_nodes(snapshot, self._get_devices(), observations.online, self.now_s)
+        devices = self._get_devices() if self.granted else {}  # while the store takes no writes, each node is late
+        yield from self.watch.power.query_late_nodes(snapshot, devices, observations.online, self.now_s)
         needs_votes = self._is_master and self._may_fence_live_node(snapshot)
         votes = (yield from ask(CountVotes())) if needs_votes else None
         self.uncounted_time.observe(self.now_s, holds=needs_votes and votes is None)

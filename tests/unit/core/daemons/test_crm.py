@@ -203,6 +203,13 @@ def test_new_member_is_online_from_its_second_heartbeat_until_its_departure(crm:
     assert crm.observe(103).departed == {"n4"}
 
 
+@pytest.mark.parametrize(("by", "until_s"), [("crm", 105), ("lrm", 105.85)])
+def test_node_is_online_as_long_as_if_its_crm_had_left_out_no_heartbeat(crm: CrmBench, by: str, until_s: float) -> None:
+    crm.put(heartbeat_key("n2"), {"by": by, "at_s": 1})
+    crm.observe(100)
+    assert ["n2" in crm.observe(at_s).online for at_s in (until_s - 0.01, until_s + 0.01)] == [True, False]
+
+
 def test_node_that_a_takeover_has_switched_off_is_lost_until_its_next_heartbeat(crm: CrmBench) -> None:
     crm.put(heartbeat_key("n2"), {DEPARTED: True, SWITCHED_OFF: True})
     crm.put(heartbeat_key("n3"), {DEPARTED: True})
