@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult
+from hacore.core.documents.progress import is_stalled
 from hacore.core.documents.rules import NO_RULES, CompiledRules
 from hacore.core.documents.schema import RULES, CheckReport, dump, status_summary_of, update_of
 from hacore.core.manager.node_checks import NO_REPORT, read_checks
@@ -149,6 +150,7 @@ class NodeChecks:
     """The checks of one LRM, kept for its whole process run."""
 
     def __init__(self, timing: Timing) -> None:
+        self._timing = timing
         self._min_interval_s = timing.round_s / 2
         """Each round writes to the store, so rounds for regular runs are this far apart, whatever the checks are."""
         self._early_s = EARLY_SHARE * self._min_interval_s
@@ -219,8 +221,9 @@ class NodeChecks:
                 frozenset(_identify_start(job) for job in starts if name in self.rules.checks_of(job.sid)),
                 snapshot[RULES].revision,
             )
-            online = frozenset(node for node in passing if node_states.get(node) == "online")
-            is_awaited = questions.adds_to(local.questions, online)
+            online = [node for node in passing if node_states.get(node) == "online"]
+            working = frozenset(node for node in online if not is_stalled(snapshot, node, "lrm", self._timing))
+            is_awaited = questions.adds_to(local.questions, working)
             if name in self._running:
                 local.is_awaited |= is_awaited  # the run that answers the question must follow this one at once
                 continue

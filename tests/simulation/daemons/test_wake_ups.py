@@ -132,10 +132,15 @@ def test_start_that_is_requested_during_a_run_of_its_check_follows_the_next_run_
     assert cluster.wait_until(10, lambda: starts_s) < 2 * AT_ONCE_S
 
 
-def test_confirming_run_does_not_wait_for_a_node_that_is_off() -> None:
+@pytest.mark.parametrize("fault", ["power", "lrm"])
+def test_confirming_run_does_not_wait_for_a_node_that_is_off_or_has_no_lrm(fault: str) -> None:
     cluster = EtcdLikeCluster()
     cluster.need_checks(10)
-    cluster.power_off("n3")
+    if fault == "power":
+        cluster.power_off("n3")
+    else:
+        cluster.nodes["n3"].disabled_daemons.add("lrm")
+        cluster.kill("n3", "lrm")
     cluster.run(40)
     cluster.wait_for_check()
     cluster.run(1)
