@@ -100,8 +100,13 @@ class LrmRound(Struct):
     is_retrying: bool = False
     """Whether the round before has tried to keep the lease without the store."""
     was_interrupted: bool = False
-    work_until_s: float = inf
-    """When further work must wait for the next renewal; inf until this round publishes, or starts a worker."""
+    first_work_s: float = inf
+    """When this round has first published, or started a worker."""
+    has_spawned: bool = False
+    is_spawn_owed: bool = False
+    """Whether the round before had no time for its ready job. Outcomes then wait, because they are published first."""
+    owes_spawn: bool = False
+    """The same, of this round."""
     is_start_cleared: bool = False
     """Whether a start no longer waits for node checks, so that the next round is due at once."""
     next_check_s: float = inf
@@ -110,7 +115,9 @@ class LrmRound(Struct):
     """When the next round must begin, if this one has tried to keep the lease without the store."""
 
     def make_next(self) -> LrmRound:
-        return LrmRound(is_recovering=self.was_interrupted, is_retrying=self.retry_s < inf)
+        return LrmRound(
+            is_recovering=self.was_interrupted, is_retrying=self.retry_s < inf, is_spawn_owed=self.owes_spawn
+        )
 
 
 class Publication(Struct):
@@ -199,8 +206,9 @@ class Lrm(Daemon):
             self.now_s = yield from ask(Clock())
             self.quorate = False
             return
-        outcomes = yield from ask(CollectOutcomes())
-        self.jobs.outcomes += self.defects.take_notices(outcomes)
+        if self.round.has_spawned or not self.round.is_spawn_owed:
+            outcomes = yield from ask(CollectOutcomes())
+            self.jobs.outcomes += self.defects.take_notices(outcomes)
         answer = yield from ask(Read(self._list_keys()))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
@@ -288,6 +296,8 @@ class Lrm(Daemon):
             self.shutdown.count_unguarded_round(has_stops_left=self._has_untried_stops())
         if self.state == "lost.killing":  # reads nothing, so one changed document would end every sleep at once
             return Sleep(sleep.until_s)
+        is_job_left = self.quorate and self._is_round_late() and self.jobs.ready_job is not None
+        self.round.owes_spawn = is_job_left and not self.round.has_spawned
         # In other modes, the LRM releases its lock as soon as no worker is left.
         checks = self.jobs.find_routine_checks(self.duties) if self.duties.lrm_status.mode == "active" else frozenset()
         due_s = self.now_s if self._has_work_left() else min(self.round.retry_s, self.round.next_check_s)
@@ -307,7 +317,7 @@ class Lrm(Daemon):
         """Whether the round has ended before a start, a stop or a publication that only waits for the next one."""
         if self.round.is_start_cleared:
             return True
-        is_cut_short = self.quorate and self.granted and self._is_renewal_due(self.now_s)
+        is_cut_short = self.quorate and self.granted and self._is_round_late()
         job = self.jobs.stops.next_job if self._must_stop() else self.jobs.ready_job
         return is_cut_short and (self.services.has_news or (job is not None and not is_check(job)))
 
@@ -386,7 +396,7 @@ class Lrm(Daemon):
         protocol.LOCK_LEFT_BEHIND: lambda lrm: Lock.from_document(lrm.snapshot[lrm._lock_key]).owner == lrm.node,
         protocol.WATCHDOG_DEFECT: lambda lrm: WATCHDOG in DEFECTS_REPORT.read(lrm.snapshot, lrm.node),
         protocol.RELEASE_PUBLISHED: lambda lrm: lrm.publication.is_release_published,
-        protocol.ROUND_LATE: lambda lrm: lrm._is_renewal_due(lrm.now_s),
+        protocol.ROUND_LATE: lambda lrm: lrm._is_round_late(),
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
         protocol.NOTHING_GUARDED: lambda lrm: (
             lrm.duties.has_nothing_guarded() and not lrm.services.running and not lrm.services.has_news
@@ -425,19 +435,22 @@ class Lrm(Daemon):
     }
 
     def _is_renewal_due(self, now_s: float) -> bool:
-        """Whether further work must wait for the next round."""
-        return now_s > self.round.work_until_s
-
-    def _record_work(self, *, is_publication: bool = False) -> None:
-        """Let the round work for ``round_s`` from now on, unless it has an earlier limit.
-
-        If the first work is a publication, that time begins with the next step, within what the lease allows: see
-        :data:`~hacore.core.protocol.durations.CALLS_PER_ROUND`.
-        """
+        """Whether the round has worked for ``round_s``, so that further work must wait for the next one."""
         # Counted from the beginning of the round, three calls of 0.2 s left time for one start per round.
-        is_first_publication = is_publication and self.round.work_until_s == inf
-        budget_s = self.timing.heartbeat_s if is_first_publication else self.timing.round_s
-        self.round.work_until_s = min(self.round.work_until_s, self.now_s + budget_s)
+        return now_s > self.round.first_work_s + self.timing.round_s
+
+    def _is_round_late(self) -> bool:
+        """Whether a further step, with its calls to the store, must wait. Each round may take one step."""
+        if self.round.first_work_s == inf:
+            return False
+        # A step and the end of the round take as many calls as its beginning. Renewals that are further apart than
+        # those of an idle LRM would shorten the outage that the node survives.
+        calls_s = self.round.first_work_s - self.round_start_s
+        is_store_slow = self.now_s + calls_s > self.round_start_s + self.timing.heartbeat_s
+        return is_store_slow or self._is_renewal_due(self.now_s)
+
+    def _record_work(self) -> None:
+        self.round.first_work_s = min(self.round.first_work_s, self.now_s)
 
     def _can_move_services(self) -> bool:
         must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
@@ -582,7 +595,7 @@ class Lrm(Daemon):
 
     @performs(protocol.PUBLISH)
     def _publish(self) -> RequestGenerator[None]:
-        self._record_work(is_publication=True)
+        self._record_work()
         self.publication.is_release_published = False
         chosen = self.publication.status
         status = self.services.make_status(chosen.mode, chosen.generation, self.duties)
@@ -620,7 +633,7 @@ class Lrm(Daemon):
         is_of_this_boot = is_from_this_boot(self.snapshot, COPIES_REPORT.key(self.node), self.node)
         yield from self.copies.restore(published, is_of_this_boot=is_of_this_boot)
         is_fresh = self.quorate and self.public_state != "lost_agent_lock"
-        renewal_s = min(self.round.work_until_s, self.now_s + self.timing.round_s)
+        renewal_s = min(self.round.first_work_s, self.now_s) + self.timing.round_s
         yield from self.copies.run_round(self.duties, self.now_s, renewal_s, is_fresh=is_fresh)
         return COPIES_REPORT.make_writes(self.snapshot, self.node, self.copies.reports)
 
@@ -653,6 +666,7 @@ class Lrm(Daemon):
     @performs(protocol.SPAWN_WORKER)
     def _spawn_worker(self) -> RequestGenerator[None]:
         self._record_work()
+        self.round.has_spawned = True
         if self.jobs.chosen_job is None:
             return  # an exception has interrupted the round before the choice
         jobs = [self.jobs.chosen_job, *self.jobs.further_jobs]

@@ -32,7 +32,7 @@ from hacore.core.protocol.immutable import Immutable
 
 CALLS_PER_ROUND = 6
 """Store calls of an LRM from one renewal to the next, in addition to those within its time for work: renew and read
-before that time; publish, read, heartbeat and read after it. That time is at most heartbeat_s, and begins with the
+before that time; publish, read, heartbeat and read after it. That time is round_s, and begins with the
 round's first work, so a slow store cannot use it up (row lrm.active.round_late)."""
 CALLS_PER_EXTENSION = 3
 """Store calls that may delay an extension after that: a CRM answers at the end of its round."""

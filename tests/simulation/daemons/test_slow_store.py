@@ -9,7 +9,7 @@ import pytest
 
 from hacore.core.protocol.durations import CALLS_PER_ROUND, PRESETS, Timing
 from hacore.core.protocol.locks import agent_lock_key
-from hacore.core.protocol.requests import Transact
+from hacore.core.protocol.requests import CollectOutcomes, Health, ProgressNotice, Transact
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator
@@ -19,8 +19,8 @@ pytestmark = pytest.mark.thorough
 
 DELAYS = [("default", 0.2), ("default", 0.55), ("default", 1.1), ("fast", 0.17), ("fast", 0.25)]
 """The longest ones are just below max_call_s."""
-SPAWN_S = 0.5
-"""How long a very busy node takes to start a worker."""
+SPAWN_S = 0.15
+"""How long a busy node takes to start a thread."""
 
 
 class SlowCluster(SimulatedCluster):
@@ -75,10 +75,36 @@ def test_guests_start_as_fast_as_their_workers_allow(preset: str, delay_s: float
 
 @pytest.mark.parametrize(("preset", "delay_s"), DELAYS)
 def test_busy_lrm_renews_within_what_the_timing_assumes(preset: str, delay_s: float) -> None:
-    cluster = SlowCluster(preset, delay_s, [f"proc:s{number}" for number in range(40)])
+    cluster = SlowCluster(preset, delay_s, [f"proc:s{number}" for number in range(60)])
     cluster.sim.thread_start_s = SPAWN_S
     cluster.power_off("n3")
     cluster.wait_for_running(*cluster.resources, within_s=300)
     call_s = delay_s + 0.02
-    assert cluster.find_longest_gap_s() <= cluster.timing.heartbeat_s + CALLS_PER_ROUND * call_s + SPAWN_S
+    threads_s = 2 * SPAWN_S  # the last worker of a batch, and a search for copies
+    assert cluster.find_longest_gap_s() <= cluster.timing.heartbeat_s + CALLS_PER_ROUND * call_s + threads_s
     assert cluster.boot_numbers()[:2] == [1, 1]
+
+
+@pytest.mark.parametrize("delay_s", [0.2, 0.3, 0.38])
+def test_busy_lrm_renews_as_often_as_an_idle_one(delay_s: float) -> None:
+    """Otherwise it would not survive the whole of ``outage_s``."""
+    sids = [f"proc:s{number}" for number in range(12)]
+    cluster = SlowCluster("default", delay_s, sids)
+    for number, sid in enumerate(sids):
+        cluster.sim.schedule(0.7 * number, cluster.stop_by_hand, sid, "n3")
+    cluster.run(20)
+    assert cluster.find_longest_gap_s() < cluster.timing.heartbeat_s + 0.1
+
+
+@pytest.mark.parametrize("delay_s", [0.55, 1.1])
+def test_news_in_each_round_does_not_keep_a_job_waiting(delay_s: float) -> None:
+    cluster = SlowCluster("default", delay_s, ["proc:s0", "proc:s1"])
+    lrm = cluster.get_daemon("n3", "lrm")
+
+    def flap(process: SimProcess, _: CollectOutcomes) -> None:
+        if process is lrm:
+            lrm.outcomes.append(ProgressNotice("proc:s1", {"": Health("suspect", f"at {cluster.sim.now}")}))
+
+    cluster.on_request(CollectOutcomes, flap)
+    cluster.request("proc:s0", "stopped")
+    cluster.wait_for_end("proc:s0", within_s=60)

@@ -129,7 +129,7 @@ RELEASE_PUBLISHED = local_fact(
 )
 ROUND_LATE = local_fact(
     "ROUND_LATE",
-    "The round has worked for round_s without its first publication, or for heartbeat_s: the lock must be renewed.",
+    "The round has worked for round_s, or has worked and has no time for more calls: the lock must be renewed.",
 )
 RESULTS_NEW = local_fact(
     "RESULTS_NEW",

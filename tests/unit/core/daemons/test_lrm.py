@@ -147,7 +147,7 @@ class LrmBench(DaemonBench[Lrm]):
 
     def read(self, *facts: Fact, at_s: float | None = None) -> None:
         if at_s is not None:
-            self.daemon.round.work_until_s = inf
+            self.daemon.round.first_work_s = inf
         super().read(*facts, at_s=at_s)
 
     def assign(self, state: str, sids: Sequence[str] = (WEB,), node: str = "n1", **fields: Any) -> None:
@@ -541,27 +541,31 @@ def test_only_a_boot_withdraws_side_effects(lrm: LrmBench, key: str, is_kept: bo
     assert bool(lrm.get(OWN_STATUS).get("side_effects")) == is_kept
 
 
-@pytest.mark.parametrize(
-    ("steps", "until_s"),
-    [
-        ({110: SPAWN_WORKER}, 112),
-        ({110: PUBLISH}, 113),
-        ({110: PUBLISH, 110.5: SPAWN_WORKER}, 112.5),
-        ({110: PUBLISH, 110.5: PUBLISH}, 112.5),
-        ({110: PUBLISH, 112: SPAWN_WORKER}, 113),
-        ({110: SPAWN_WORKER, 111: PUBLISH}, 112),
-    ],
-)
-def test_time_for_work_begins_with_the_first_work(lrm: LrmBench, steps: dict[float, Any], until_s: float) -> None:
+@pytest.mark.parametrize("action", [PUBLISH, SPAWN_WORKER], ids=str)
+@pytest.mark.parametrize(("first_work_s", "until_s"), [(100, 102), (100.25, 102.25), (101, 102), (101.5, 101.5)])
+def test_round_is_late_after_round_s_of_work_or_before_calls_would_delay_the_renewal(
+    lrm: LrmBench, action: Any, first_work_s: float, until_s: float
+) -> None:
     """round_s is 2, heartbeat_s is 3, and the round has begun at 100 s."""
-    for at_s, action in steps.items():
-        lrm.now_s = at_s
-        assert not lrm.finds(ROUND_LATE)
-        lrm.perform(action)
+    lrm.now_s = first_work_s
+    lrm.read()
+    lrm.perform(action)
     lrm.now_s = until_s
     assert not lrm.finds(ROUND_LATE)
     lrm.now_s += 0.1
     assert lrm.finds(ROUND_LATE)
+
+
+def test_round_is_late_only_after_some_work(lrm: LrmBench) -> None:
+    lrm.now_s = 110
+    assert not lrm.finds(ROUND_LATE)
+
+
+def test_batch_has_its_time_however_long_the_round_has_lasted(lrm: LrmBench) -> None:
+    lrm.assign("stopped", list_sids(6))
+    lrm.now_s = 110
+    lrm.spawn()
+    assert lrm.list_spawned() == list_sids(6)
 
 
 def test_batch_ends_when_the_renewal_is_due(lrm: LrmBench) -> None:
