@@ -57,6 +57,8 @@ class FenceDevices(Struct):
     power_on_behaviours: Sequence[str] = ()
     """Those for a power-on, if they are others."""
     device: Device = Device("fence_ipmilan", is_off_credible=True)
+    min_late_s: float = 0.0
+    """How long a late power-off takes at least."""
 
     def make_handlers(self) -> dict[type, Callable[[SimProcess, Any], object]]:
         return {
@@ -110,7 +112,8 @@ class FenceDevices(Struct):
             yield max(0.0, request.until_s - sim.read_clock(process.node))
         else:
             doubt = explain_doubtful_switch(self.device, was_off=not was_on)
-            switch_s = sim.rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
+            limits_s = (self.min_late_s, MAX_LATE_S) if behaviour == "late" else (0.0, MAX_SWITCH_S)
+            switch_s = sim.rng.uniform(*limits_s)
             sim.checker.on_power_cut(node, was_on=was_on)
             sim.schedule(switch_s, self._switch_off, node)
             yield switch_s + sim.rng.uniform(0, MAX_STATUS_S)

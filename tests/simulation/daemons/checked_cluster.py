@@ -22,6 +22,7 @@ class CheckedCluster(SimulatedCluster):
 
     def __init__(self, *sids: str, **options: Any) -> None:
         super().__init__(*sids, timing=TIMING, **options)
+        self.wait_until(30, lambda: all(self.read_record(sid).get("running") for sid in self.sids))
         self.checker = OperationChecker(self.sim, LIMIT_S)
         self.sim.observers.append(self.checker)
         self.sim.ends_slow_shutdowns = False

@@ -491,6 +491,7 @@ def cut_off_the_target_of_a_live_move(**options: Any) -> None:
     cluster.on_row("n1/worker", "worker.moving.done", lambda _: cluster.cut(target))
     cluster.give_command(f"migrate vm:1 {target}")
     cluster.wait_for_state("vm:1", "new")
+    cluster.block_stops("vm:1")  # otherwise the kill could come just before a start elsewhere
     cluster.run(40)
 
 

@@ -121,6 +121,7 @@ def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
     """A slow device: the lock has expired, the node has rejoined, is switched off after all, and rejoins again."""
     options = {"crm": StaleAnswerCrm} if trusts_stale_answers else {}
     cluster, sid, name = start_with_devices("late", seed=2, **options)
+    cluster.sim.fence_devices.min_late_s = cluster.timing.lock_ttl_s
     cluster.sim.max_off_time_s = 5.0
     cluster.cut(name)
     cluster.wait_for_move(sid, name, 60)

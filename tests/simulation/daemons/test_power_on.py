@@ -124,6 +124,7 @@ def test_failed_power_on_is_reported_and_not_repeated(behaviour: str) -> None:
 def test_power_off_that_comes_after_the_failover_is_undone() -> None:
     cluster = FencedCluster(seed=2)
     cluster.devices.behaviours = ["late"]
+    cluster.devices.min_late_s = cluster.timing.lock_ttl_s
     cluster.devices.power_on_behaviours = ["works"]
     cluster.cut(cluster.victim)
     cluster.wait_for_move(cluster.sid, cluster.victim, 60)

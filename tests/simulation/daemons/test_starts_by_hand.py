@@ -60,6 +60,7 @@ def test_failed_stop_is_reported_until_the_service_ends(cluster: SimulatedCluste
     cluster.start_by_hand(SID, NODE)
     wait_for_reports(cluster, "found", "stuck")
     assert list_codes(cluster) == [WarningCode.SECOND_COPY_RUNNING]
+    cluster.wait_until(10, lambda: not cluster.get_daemon(NODE, "lrm").machine.services.running)  # between two tries
     cluster.services.stuck.clear()
     if end == "gone":
         cluster.stop_by_hand(SID, NODE)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from itertools import pairwise
+from unittest.mock import patch
 
 import pytest
 
+from hacore.core.daemons.crm import Crm
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.durations import PRESETS, Timing
@@ -48,8 +50,10 @@ class EtcdLikeCluster(SimulatedCluster):
         return times_s
 
     def count_writes(self) -> int:
+        """Return the number of writes, including the heartbeats that CRMs leave out, whose number varies."""
         writes_s = self.record_times_s(Transact)
-        self.run(WATCH_S)
+        with patch.object(Crm, "is_redundant", return_value=False):
+            self.run(WATCH_S)
         return len(writes_s)
 
     def measure_stop_s(self) -> float:

@@ -141,7 +141,7 @@ def test_data_of_an_older_store_outlasts_a_reboot() -> None:
     disk = room.sim.nodes["n1"].disk
     room.boot("n1")
     room.wait_for_rejoin()
-    (aside,) = (path for path in disk if path.startswith(f"{DATA_DIRECTORY}."))
+    (aside,) = (path for path in disk if path.startswith(f"{DATA_DIRECTORY}.old"))
     data = disk[aside]
     room.run(10)
     room.shut_down("n1", "reboot")
