@@ -151,9 +151,9 @@ class Contest:
         self._report(entry, f"{step} has failed; see {LOG}")
 
     def _report(self, entry: Entry, text: str) -> None:
-        line = f"{now_s() - self._began_s:5.0f} s  {entry.site}, {TITLES[entry.system]}: {text}"
-        print(line)
-        print(line, file=sys.stderr)
+        line = f"{now_s() - self._began_s:5.0f} s  {entry.site}, {TITLES[entry.system]}: {text}\n"
+        for stream in (sys.stdout, sys.stderr):
+            stream.write(line)  # in one piece, because the other cluster reports, too
 
 
 def _run_at_random_moment(entry: Entry, name: str, site: Site, watch: Watch, repairs: ExitStack) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import defaultdict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +15,7 @@ from tests.system.sites.site import Site
 from tests.system.sites.watch import Watch
 
 INTERVAL_S = 0.1
+CLIENT_NICENESS = -10
 LATE_S = 1.0
 """A write that takes longer counts as missed. So does one whose first packet is lost: TCP repeats that after 1 s."""
 
@@ -48,6 +50,8 @@ class FineWatch(Watch):
         return outages
 
     def _write(self, client: Client) -> None:
+        # For this thread and what it starts. A real client has its own computer, and does not wait for a booting node.
+        os.nice(CLIENT_NICENESS)
         with ThreadPoolExecutor(round(2 * REQUEST_TIMEOUT_S / INTERVAL_S)) as pool:
             writes = []
             while not self._stopped.wait(INTERVAL_S):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -27,9 +27,10 @@ def collect_posts(address: str, port: int) -> Iterator[list[bytes]]:
             """Print no line per request."""
 
         def _answer(self, body: bytes) -> None:
-            self.send_response(HTTPStatus.OK)
-            self.end_headers()
-            self.wfile.write(body)
+            with suppress(ConnectionError):  # the client may have given up
+                self.send_response(HTTPStatus.OK)
+                self.end_headers()
+                self.wfile.write(body)
 
     with ThreadingHTTPServer((address, port), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
