@@ -47,8 +47,9 @@ def start_units(cluster: DeployedCluster) -> None:
     write = "printf '[Service]\\nExecStart=/bin/sleep infinity\\n' > /etc/systemd/system/$name.service"
     cluster.run_on_all(f"for name in {' '.join(nodes)}; do {write}; done; systemctl daemon-reload")
     services = "".join(f'[services."unit:{name}"]\nnode = "{node}"\n' for name, node in nodes.items())
-    cluster.run_ok("alpha", f"hacore apply - <<END\n{services}END")
-    assert len(_list_invocations(cluster)) == len(nodes), "a unit does not run on its node"
+    cluster.machines["alpha"].write("/root/cluster.toml", services)
+    cluster.run_ok("alpha", "hacore apply /root/cluster.toml")
+    cluster.wait_for("each unit on its node", lambda: len(_list_invocations(cluster)) == len(nodes))
 
 
 def _list_invocations(cluster: DeployedCluster) -> set[str]:
