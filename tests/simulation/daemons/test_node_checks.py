@@ -201,7 +201,8 @@ def test_no_restart_without_the_store_while_the_check_fails() -> None:
     cluster.lose_store()
     cluster.run(15)
     cluster.crash(APP)
-    cluster.assert_left_alone(30)
+    cluster.run(30)
+    assert cluster.actions == ["stop n1"], "the cleanup after the crash, and no start"
     cluster.repair("n1")
     cluster.wait_for_app("n1")
 
