@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from itertools import pairwise
-from unittest.mock import patch
 
 import pytest
 
-from hacore.core.daemons.crm import Crm
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.durations import PRESETS, Timing
@@ -50,11 +48,11 @@ class EtcdLikeCluster(SimulatedCluster):
         return times_s
 
     def count_writes(self) -> int:
-        """Return the number of writes, including the heartbeats that CRMs leave out, whose number varies."""
-        writes_s = self.record_times_s(Transact)
-        with patch.object(Crm, "is_redundant", return_value=False):
-            self.run(WATCH_S)
-        return len(writes_s)
+        """Return the number of the LRMs' writes. That of the CRMs varies, because they leave out some heartbeats."""
+        writers: list[str] = []
+        self.on_request(Transact, lambda process, _: writers.append(process.kind))
+        self.run(WATCH_S)
+        return writers.count("lrm")
 
     def measure_stop_s(self) -> float:
         """Return the time until the stop of the service begins."""
