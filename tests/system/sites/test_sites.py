@@ -12,13 +12,11 @@ from typing import TypeAlias
 import msgspec
 import pytest
 
-from benchmarks.builds import export_build
 from hacore.linux.systemd_units import run_program
 from tests.support.etcd.network import needs_namespaces
 from tests.support.machine import needs_machines
 from tests.support.needs import needs, require
 from tests.support.repository import ROOT
-from tests.system.deploy.machines import build_package
 from tests.system.sites import events
 from tests.system.sites.cells import gather_services, run_cell
 from tests.system.sites.container_site import ContainerSite
@@ -30,6 +28,7 @@ from tests.system.sites.namespace_site import SITES_ROOT
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedPairSite, ReleasedSite
 from tests.system.sites.results import Failure, Result
 from tests.system.sites.site import ACTIVE, Site
+from tests.system.sites.site_packages import RELEASE_0_3, provide_release_package
 from tests.system.sites.updates import update
 from tests.system.sites.watch import Watch
 
@@ -42,7 +41,6 @@ pytestmark = [
 
 Judge: TypeAlias = Callable[[type[Site], Event], None]
 
-RELEASE_0_3 = "4a59b715"
 HAS_RELEASE = run_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
 
 
@@ -92,8 +90,8 @@ def keeper(tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[
 
 
 @pytest.fixture(scope="session")
-def old_package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return build_package(export_build(RELEASE_0_3, tmp_path_factory.mktemp("release")))
+def old_package() -> Path:
+    return provide_release_package()
 
 
 @pytest.fixture
