@@ -178,8 +178,8 @@ BUGS = {
     ),
     "further starts of a batch are only checks": PlantedBug(
         JobQueue._list_batch,
-        "ready = [job for",
-        "ready = [replace(job, state=job.state.replace('started', 'watch')) for",
+        "batch.append(job)",
+        "batch.append(replace(job, state=job.state.replace('started', 'watch')))",
         "lrm.active.job batch: job_kind is watch, not start",
         scenarios.start_many_services,
     ),

@@ -12,10 +12,10 @@ from typing import NamedTuple
 import pytest
 
 from hacore.core.documents import shape
+from hacore.core.evidence import reset
 from hacore.core.membership import (
     departure,
     etcd_member,
-    generations,
     recovery,
     shape_changes,
     takeover_steps,
@@ -99,9 +99,7 @@ BUGS = {
         "lost_majority",
         nodes=3,
     ),
-    "a silent device counts as off": Bug(
-        generations, "is_reported_off", 'state == "off"', 'state != "on"', "lone_boot"
-    ),
+    "a silent device counts as off": Bug(reset, "shows_power_loss", 'state == "off"', 'state != "on"', "lone_boot"),
     "a lone voter needs no evidence": Bug(
         takeover_steps, "TakeoverSteps._observe_working_member", "len(voters) > 1", "len(voters) > 0", "lone_boot"
     ),

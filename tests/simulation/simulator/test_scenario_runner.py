@@ -9,6 +9,7 @@ import pytest
 
 from hacore.core.daemons import assignments
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.table import Table
 from hacore_lab.sim import scenario_runner
 from hacore_lab.sim.scenario_format import Scenario, read_scenario
@@ -199,8 +200,9 @@ def test_new_service_waits_for_its_node() -> None:
 @pytest.mark.parametrize("seed", range(2))
 def test_recovery_without_fencing_is_detected(seed: int) -> None:
     scenario = make_scenario(("network node2 off",))
+    timing = Timing(missed_rounds=5)  # otherwise the node may have killed its services just before the early start
     with pytest.raises(ViolationError) as caught:
-        complete(scenario, seed, tables={**TABLES, "service": RECOVER_WITHOUT_FENCE})
+        complete(scenario, seed, tables={**TABLES, "service": RECOVER_WITHOUT_FENCE}, timing=timing)
     assert caught.value.name in {"SingleOwner", "FenceBeforeRecover", "ServicesGuarded"}
     assert "STARTS ct:2" in "".join(caught.value.__notes__)
 
