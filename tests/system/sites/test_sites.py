@@ -29,7 +29,7 @@ from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, Release
 from tests.system.sites.results import Failure, Result
 from tests.system.sites.site import ACTIVE, Site
 from tests.system.sites.site_packages import RELEASE_0_3, provide_release_package
-from tests.system.sites.updates import update
+from tests.system.sites.updates import fail_over_and_back, update
 from tests.system.sites.watch import Watch
 
 pytestmark = [
@@ -172,6 +172,12 @@ class TestUpdate:
     def test_cell(self, judge: Judge, keeper: SiteKeeper, package: Path, kind: type[Site]) -> None:
         judge(kind, partial(update, package, kind.nodes))
         assert not keeper.run(kind, events.power_loss, "updated-power_loss").surprise
+
+    def test_pair_fails_over_between_two_versions(self, keeper: SiteKeeper, package: Path) -> None:
+        """The standby is updated first. It takes over, and the old version rejoins it and gets the services back."""
+        assert not keeper.run(ReleasedPairSite, partial(update, package, ["beta"]), "mixed-update").surprise
+        assert not keeper.run(ReleasedPairSite, fail_over_and_back, "mixed-power_loss").surprise
+        assert not keeper.run(ReleasedPairSite, partial(update, package, ["alpha"]), "mixed-update").surprise
 
 
 class TestFiles:

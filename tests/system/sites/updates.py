@@ -15,6 +15,7 @@ from hacore.admin.explain.vocabulary import NodeState
 from hacore.linux.clock import now_s
 from tests.support.processes import run_in_background
 from tests.system.deploy.machines import HOWTO, STEPS, read_block
+from tests.system.sites.events import power_loss
 from tests.system.sites.manager import shows_running
 from tests.system.sites.results import Failure
 from tests.system.sites.site import ACTIVE, Site
@@ -51,6 +52,18 @@ def update(package: Path, nodes: Sequence[str], site: Site, watch: Watch, _: Exi
         watch.report(Failure.INTERRUPTED, "a server was restarted")
     if _list_init_pids(site) != init_pids:
         watch.report(Failure.INTERRUPTED, "a machine was restarted")
+
+
+def fail_over_and_back(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Cut the power of ACTIVE, and move the services back after its return.
+
+    A cell must end with a standby that is known to be ready, and a node of release 0.3.0 reports no readiness.
+    """
+    power_loss(site, watch, repairs)
+    site.cluster.wait_for("all nodes", site.manager.are_nodes_online)
+    for sid in site.services:
+        site.manager.move(sid, ACTIVE)
+    watch.wait_until_served()
 
 
 def _update_node(site: Site, node: str) -> None:
