@@ -92,8 +92,12 @@ class ConditionKeeper:
         if duties is None:
             return
         managed = self._list_managed(duties)
+        granted = start_condition.list_granted()
         for owner, users in managed.by_owner.items():
-            self._update_permission(owner, users)
+            # Most units belong to other nodes. Without a permission here, none of their files needs to be read.
+            changes = [decide_permission(duties, user.sid, is_started=True) for user in users]
+            if owner in granted or PermissionChange.GRANT in changes:
+                self._update_permission(owner, users)
         if managed != self._managed or now_s() >= self._due_s or _read_directory_times() != self._directory_times:
             self._drop_ins.start()
 
