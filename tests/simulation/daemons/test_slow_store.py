@@ -34,12 +34,17 @@ class SlowCluster(SimulatedCluster):
         self.sim.store_delay_s = delay_s
         self.run(5)
         self.renewals_s = defaultdict[str, list[float]](list)
-        self.on_request(Transact, self._record_renewal)
+        self.flapping_sid = ""
+        """A service of n3 that has a new health whenever its LRM collects outcomes."""
+        self.on_request(Transact | CollectOutcomes, self._follow)
 
-    def _record_renewal(self, process: SimProcess, request: Transact) -> None:
+    def _follow(self, process: SimProcess, request: Transact | CollectOutcomes) -> None:
         node = process.node.name
-        if agent_lock_key(node) in request.writes:
-            self.renewals_s[node].append(self.sim.now)
+        if isinstance(request, Transact):
+            if agent_lock_key(node) in request.writes:
+                self.renewals_s[node].append(self.sim.now)
+        elif self.flapping_sid and node == "n3":
+            process.outcomes.append(ProgressNotice(self.flapping_sid, {"": Health("suspect", f"at {self.sim.now}")}))
 
     def count_running(self) -> int:
         return sum(len(node.running) for node in self.nodes.values())
@@ -88,10 +93,9 @@ def test_busy_lrm_renews_within_what_the_timing_assumes(preset: str, delay_s: fl
 @pytest.mark.parametrize("delay_s", [0.2, 0.3, 0.38])
 def test_busy_lrm_renews_as_often_as_an_idle_one(delay_s: float) -> None:
     """Otherwise it would not survive the whole of ``outage_s``."""
-    sids = [f"proc:s{number}" for number in range(12)]
-    cluster = SlowCluster("default", delay_s, sids)
-    for number, sid in enumerate(sids):
-        cluster.sim.schedule(0.7 * number, cluster.stop_by_hand, sid, "n3")
+    cluster = SlowCluster("default", delay_s, ["proc:s0", "proc:s1"])
+    cluster.flapping_sid = "proc:s1"
+    cluster.request("proc:s0", "stopped")
     cluster.run(20)
     assert cluster.find_longest_gap_s() < cluster.timing.heartbeat_s + 0.1
 
@@ -99,12 +103,6 @@ def test_busy_lrm_renews_as_often_as_an_idle_one(delay_s: float) -> None:
 @pytest.mark.parametrize("delay_s", [0.55, 1.1])
 def test_news_in_each_round_does_not_keep_a_job_waiting(delay_s: float) -> None:
     cluster = SlowCluster("default", delay_s, ["proc:s0", "proc:s1"])
-    lrm = cluster.get_daemon("n3", "lrm")
-
-    def flap(process: SimProcess, _: CollectOutcomes) -> None:
-        if process is lrm:
-            lrm.outcomes.append(ProgressNotice("proc:s1", {"": Health("suspect", f"at {cluster.sim.now}")}))
-
-    cluster.on_request(CollectOutcomes, flap)
+    cluster.flapping_sid = "proc:s1"
     cluster.request("proc:s0", "stopped")
     cluster.wait_for_end("proc:s0", within_s=60)
