@@ -1,4 +1,4 @@
-"""Queries to systemd: to a real one that is in trouble, and to a stand-in that answers as it should not."""
+"""Queries to systemd: to a real one with injected faults, and to a stand-in that answers as it should not."""
 
 import os
 import signal

@@ -20,7 +20,7 @@ def provide_package(directory: Path) -> Path:
 
 
 def provide_release_package() -> Path:
-    """Return the package of release 0.3.0. It is built once, and kept beside the machines' roots."""
+    """Return the package of release 0.3.0. It is built once, and cached with the machines' roots."""
     package = BUILD_DIR.with_name(f"hacore_{RELEASE_0_3}.deb")
     if not package.exists():
         with TemporaryDirectory(dir=package.parent) as directory:
