@@ -196,23 +196,37 @@ class StatusReader:
 
     def _watch_master(self) -> tuple[Snapshot, bool]:
         """Return all documents, and whether a master is active. Waits for a renewal, at most for ``offline_s``."""
+        self._forget_old_reads()
+        snapshot, is_active = self._read_master()
+        if is_active is None:
+            self.read_health()  # the status needs that anyway, and the master renews its lock meanwhile
+            self._forget_old_reads()
+            snapshot, is_active = self._read_master()
+        pause_s = FIRST_PAUSE_S
+        while is_active is None:
+            time.sleep(pause_s)
+            pause_s = min(2 * pause_s, POLL_INTERVAL_S)
+            snapshot, is_active = self._read_master()
+        return snapshot, is_active
+
+    def _forget_old_reads(self) -> None:
         if now_s() - self._read_s > MAX_WATCH_GAP_S:
             self._tracker = ChangeTracker()
-        pause_s = 0.0
-        while True:
-            snapshot, self._read_s = read_unchecked(self.store), now_s()
-            self._tracker.observe(snapshot, (MANAGER_LOCK_KEY,), self._read_s)
-            limit_s = timing_or_default(DocumentFilter().apply(Snapshot({SETTINGS: snapshot[SETTINGS]}, 0))).offline_s
-            if not (master := Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner):
-                return snapshot, False
-            if self._tracker.has_changed_within(MANAGER_LOCK_KEY, limit_s, self._read_s):
-                return snapshot, True
-            if self._tracker.unchanged_s(MANAGER_LOCK_KEY, self._read_s) >= limit_s:
-                return snapshot, False
-            # The answer to a ping would only show that a thread runs. A renewal shows that rounds reach the store.
-            wake_crm(self._directory, snapshot, master)
-            pause_s = min(max(FIRST_PAUSE_S, 2 * pause_s), POLL_INTERVAL_S)
-            time.sleep(pause_s)
+
+    def _read_master(self) -> tuple[Snapshot, bool | None]:
+        """Return all documents, and whether a master is active. If that is unknown, wake it, and return None."""
+        snapshot, self._read_s = read_unchecked(self.store), now_s()
+        self._tracker.observe(snapshot, (MANAGER_LOCK_KEY,), self._read_s)
+        limit_s = timing_or_default(DocumentFilter().apply(Snapshot({SETTINGS: snapshot[SETTINGS]}, 0))).offline_s
+        if not (master := Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner):
+            return snapshot, False
+        if self._tracker.has_changed_within(MANAGER_LOCK_KEY, limit_s, self._read_s):
+            return snapshot, True
+        if self._tracker.unchanged_s(MANAGER_LOCK_KEY, self._read_s) >= limit_s:
+            return snapshot, False
+        # The answer to a ping would only show that a thread runs. A renewal shows that rounds reach the store.
+        wake_crm(self._directory, snapshot, master)
+        return snapshot, None
 
 
 RELAY_VARIABLE = "HACORE_RELAY"

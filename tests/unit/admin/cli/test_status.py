@@ -196,6 +196,18 @@ def test_old_renewal_does_not_show_an_active_master(busy_cluster: FakeCluster, m
     assert not reader.read(with_power=False).master.active
 
 
+@pytest.mark.usefixtures("fast_master_watch")
+@pytest.mark.parametrize(("max_gap_s", "is_active"), [(3.0, True), (1.0, False)], ids=["quick", "slow"])
+def test_renewal_during_the_health_check(
+    busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, max_gap_s: float, is_active: bool
+) -> None:
+    """The master may have ended since a renewal at the beginning of a slow check."""
+    monkeypatch.setattr(status_reader, "read_health", lambda _: busy_cluster.put_manager_lock("node2", 7, 31, 7.51))
+    monkeypatch.setattr(status_reader, "MAX_WATCH_GAP_S", max_gap_s)
+    reader = status_reader.StatusReader(busy_cluster.directory, busy_cluster.store)
+    assert reader.read(with_power=False).master.active is is_active
+
+
 @pytest.mark.parametrize(("age_s", "text"), [(0.4, "0 s"), (119, "119 s"), (7100, "118 min"), (1e6, "12 days")])
 def test_format_age(age_s: float, text: str) -> None:
     assert format_age(age_s) == text
