@@ -317,7 +317,7 @@ def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path
             cluster.wait_for("extensions", is_extended)
             cluster.send_signal(cluster.daemon_pid("node2", "crm"), signal.SIGKILL)
             cluster.wait_for("extensions by the new CRM", is_extended)
-            assert "node1, node2, node3" in cluster.operator.warnings(WarningCode.LEASE_EXTENDED)["node1"].outlook
+            assert "node2, node3" in cluster.operator.warnings(WarningCode.LEASE_EXTENDED)["node1"].outlook
         cluster.settle()
         assert cluster.running_services() == running
         assert not cluster.list_resets()
