@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.daemons.crm import EXPIRY_DELAY_S, Crm
+from hacore.core.daemons.crm import CUT_REPORT_S, EXPIRY_DELAY_S, Crm
 from hacore.core.documents.node_reports import CHECKS_REPORT
+from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.progress import REFRESH_S, describe_stall
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import (
@@ -21,7 +22,9 @@ from hacore.core.documents.schema import (
     Commands,
     CrashLoop,
     FenceDevice,
+    LrmStatus,
     NodeFailure,
+    PowerRecord,
     Resource,
     ServiceRecord,
     Settings,
@@ -36,6 +39,7 @@ from hacore.core.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY
 from hacore.core.protocol.requests import (
     JSON,
     CollectLeaseRequests,
+    CollectPowerOnOutcomes,
     CollectPowerOutcomes,
     CollectPowerReports,
     CountVotes,
@@ -44,8 +48,11 @@ from hacore.core.protocol.requests import (
     LeaseMessage,
     PendingSignals,
     PowerOff,
+    PowerOn,
+    PowerOnOutcome,
     PowerOutcome,
     PowerReport,
+    Problem,
     QueryPower,
     Read,
     RowFired,
@@ -76,6 +83,8 @@ from hacore.core.protocol.tables.crm_table import (
     MARK_WRITTEN,
     POWER_OFF,
     POWER_OFF_DUE,
+    POWER_ON,
+    POWER_ON_DUE,
     POWERED_OFF,
     RELEASE_MANAGER_LOCK,
     RENEW_MANAGER_LOCK,
@@ -148,8 +157,8 @@ class CrmBench(DaemonBench[Crm]):
         assert self.list_events() == ["power_off_asked"]
         return self.get_first(PowerOff)
 
-    def answer(self, request: PowerOff, failure: str = "") -> None:
-        self.answers[CollectPowerOutcomes] = [PowerOutcome("n2", request.revision, not failure, failure)]
+    def answer(self, request: PowerOff, failure: str = "", level: int = 0) -> None:
+        self.answers[CollectPowerOutcomes] = [PowerOutcome("n2", request.revision, not failure, failure, level)]
         self.read()
         del self.answers[CollectPowerOutcomes]
 
@@ -338,6 +347,20 @@ def test_fresh_heartbeat_of_the_lrm_is_enough(idle: CrmBench, age_s: float, by: 
     assert has_skipped_heartbeat(idle, age_s=age_s, by=by) == is_skipped
 
 
+def test_heartbeat_of_the_lrm_is_fresh_for_a_whole_round_if_the_timing_has_slack() -> None:
+    crm = CrmBench(replace(TIMING, offline_s=9, offline_delay_s=12))
+    crm.answers[WallClock] = 1000.0
+    crm.perform(HEARTBEAT)
+    assert has_skipped_heartbeat(crm, age_s=TIMING.round_s)
+    assert not has_skipped_heartbeat(crm, age_s=TIMING.round_s + 0.1)
+
+
+def test_heartbeat_of_the_lrm_does_not_replace_that_of_a_departing_crm(idle: CrmBench) -> None:
+    assert has_skipped_heartbeat(idle)
+    idle.signal("shutdown")
+    assert not idle.daemon.is_redundant({heartbeat_key("n1"): {"at_s": 1000.0, DEPARTED: True}})
+
+
 def test_progress_is_written_as_often_as_without_the_lrm(idle: CrmBench) -> None:
     idle.answers[WallClock] += REFRESH_S
     assert [has_skipped_heartbeat(idle) for _ in range(2)] == [False, True]
@@ -514,6 +537,15 @@ def test_node_is_lost_as_soon_as_its_device_reports_off(crm: CrmBench) -> None:
     assert "found_off" in crm.list_events()
 
 
+def test_no_device_is_asked_while_the_store_refuses_writes(crm: CrmBench) -> None:
+    crm.put(SETTINGS, Settings(fencing={"n2": [[FenceDevice("fence_ipmilan")]]}))
+    crm.put(MANAGER_LOCK_KEY, Lock("n1"))
+    for is_granted in (False, True):
+        crm.daemon.granted = is_granted
+        crm.observe(104)
+        assert bool(crm.list_asked(QueryPower)) == is_granted
+
+
 def test_crm_does_not_wake_up_early_during_an_outage(crm: CrmBench) -> None:
     crm.put(SETTINGS, WITH_DEVICE)
     crm.answers[Transact] = TIMEOUT
@@ -595,7 +627,7 @@ def test_power_off_counts_from_its_answer_until_the_lock_changes(fencing: CrmBen
     assert (fencing.finds(POWERED_OFF), fencing.holds(POWER_OFF_DUE)) == (False, False)
     fencing.answer(request)
     assert fencing.check(POWERED_OFF, FENCE_LOCK_DUE) == (True, False)
-    assert fencing.list_events() == ["powered_off"]
+    assert fencing.list_asked(EmitEvent) == [EmitEvent("powered_off", {"node": "n2", "was_off": True})]
     assert fencing.get_checks(LOCK_UNTOUCHED) == {LOCK: fencing.get_revision(LOCK)}
     fencing.put_lock(2)
     assert not fencing.finds(POWERED_OFF)
@@ -645,6 +677,97 @@ def test_power_off_of_a_holder_is_forgotten_even_if_the_write_has_no_answer(fenc
     fencing.answers[Transact] = TIMEOUT
     fencing.write(Decision({}, {}, (), "", "", holders=frozenset({"n2"})))
     assert not fencing.observe(110).powered_off
+
+
+# ---------------------------------------------------------------------------------------- power cuts and power-ons
+
+CUT = power_cut_key("n2")
+TWO_LEVELS = [[FenceDevice("fence_ipmilan")], [FenceDevice("fence_apc")]]
+SWITCHED_ON = PowerRecord("switched_on", switched_on_s=1000, switched_on_by="n1")
+
+
+@pytest.mark.parametrize("state", ["on", "commanded"])
+def test_power_cut_is_recorded_once_with_its_level_and_cause(fencing: CrmBench, state: str) -> None:
+    fencing.perform(CHOOSE_NODE_TO_POWER_OFF)
+    fencing.put(STATUS, {**fencing.get(STATUS), "power": {"n2": PowerRecord(state)}})
+    fencing.read()
+    fencing.perform(POWER_OFF)
+    fencing.answer(fencing.get_first(PowerOff), level=2)
+    assert fencing.list_asked(EmitEvent) == [
+        EmitEvent("power_cut", {"node": "n2", "level": 2}),
+        EmitEvent("powered_off", {"node": "n2", "was_off": False}),
+    ]
+    fencing.perform(HEARTBEAT)
+    assert fencing.get(CUT) == dump(PowerCut("n1", 0.1, 2, is_commanded=state == "commanded"))
+    fencing.read()
+    assert CUT not in fencing.report()
+
+
+def test_record_of_a_power_cut_is_retried_for_a_limited_time(fencing: CrmBench) -> None:
+    fencing.answer(fencing.power_off(), level=1)
+    fencing.observe(109.5 + CUT_REPORT_S)
+    assert CUT in fencing.report()
+    fencing.observe(110 + CUT_REPORT_S)
+    assert CUT not in fencing.report()
+
+
+def decide_power_on(crm: CrmBench, node: str) -> None:
+    """Try to write the decision to switch the node on, whose second level of devices has cut its power."""
+    crm.put(SETTINGS, Settings(fencing={"n2": TWO_LEVELS, "n3": TWO_LEVELS}))
+    crm.put(power_cut_key(node), PowerCut("n1", 900, 2))
+    crm.read()
+    power = crm.get(STATUS).get("power", {}) | {node: dump(SWITCHED_ON)}
+    status = crm.get(STATUS) | {"power": power}
+    crm.write(Decision({STATUS: status}, {}, (), "", "", power_ons={node: SWITCHED_ON}))
+
+
+def test_recorded_power_on_is_requested_once_from_the_level_that_has_cut_the_power(crm: CrmBench) -> None:
+    decide_power_on(crm, "n2")
+    assert crm.finds(POWER_ON_DUE)
+    crm.perform(POWER_ON)
+    assert crm.asked == [EmitEvent("power_on_asked", {"node": "n2"}), PowerOn("n2", 220, dump(TWO_LEVELS), 2)]
+    assert not crm.finds(POWER_ON_DUE)
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+def test_power_on_without_an_answer_of_the_store_is_due_only_if_it_was_written(crm: CrmBench, is_written: bool) -> None:
+    crm.answers[Transact] = TIMEOUT
+    decide_power_on(crm, "n2")
+    if is_written:
+        crm.put_status(power={"n2": SWITCHED_ON})
+    assert crm.finds(POWER_ON_DUE) == is_written
+
+
+@pytest.mark.parametrize(("key", "value"), [(SETTINGS, WITH_DEVICE), (RESOURCES, "damaged")])
+def test_power_on_needs_its_devices_and_valid_documents(crm: CrmBench, key: str, value: object) -> None:
+    decide_power_on(crm, "n2")
+    assert crm.finds(POWER_ON_DUE)
+    crm.put(key, value)
+    assert not crm.finds(POWER_ON_DUE)
+
+
+@pytest.mark.parametrize("owner", ["n1", "n3", ""])
+def test_power_on_is_forgotten_unless_the_manager_lock_was_kept(crm: CrmBench, owner: str) -> None:
+    crm.put(MANAGER_LOCK_KEY, Lock(owner, 1))
+    decide_power_on(crm, "n2")
+    crm.perform(TAKE_MANAGER_LOCK)
+    assert crm.finds(POWER_ON_DUE) == (owner == "n1")
+
+
+def test_outcomes_are_collected_until_each_power_on_has_one(crm: CrmBench) -> None:
+    decide_power_on(crm, "n2")
+    decide_power_on(crm, "n3")
+    crm.read()
+    crm.perform(POWER_ON, POWER_ON)
+    for outcome, event in (
+        (PowerOnOutcome("n2"), EmitEvent("powered_on", {"node": "n2"})),
+        (PowerOnOutcome("n3", "no route"), EmitEvent("power_on_failed", {"node": "n3", "reason": "no route"})),
+    ):
+        crm.answers[CollectPowerOnOutcomes] = [outcome]
+        crm.read()
+        assert crm.list_asked(EmitEvent) == [event]
+    crm.read()
+    assert not crm.list_asked(CollectPowerOnOutcomes)
 
 
 # ------------------------------------------------------------------------------------- unusual documents and timing
@@ -725,6 +848,16 @@ def test_one_stuck_service_is_enough_to_count_votes(crm: CrmBench) -> None:
     assert crm.observe_all(101).votes == votes
 
 
+@pytest.mark.parametrize("recover_stuck", [False, True])
+def test_votes_are_counted_for_a_failed_service_that_cannot_be_stopped(crm: CrmBench, recover_stuck: bool) -> None:
+    problem = Problem("target is busy", 1, is_cleanup=True, is_lasting=True)
+    crm.put(SETTINGS, Settings(recover_stuck=recover_stuck))
+    crm.put("lrm/n2", LrmStatus(results={"7": "unknown"}, problems={WEB: problem}))
+    crm.answers[CountVotes] = Votes(3, {"n1": 1})
+    crm.enter("master")
+    assert (crm.observe_all(101).votes is not None) == recover_stuck
+
+
 def test_failed_stop_waits_for_the_votes_but_not_for_ever(crm: CrmBench) -> None:
     def decide(at_s: float) -> str:
         crm.observe_all(at_s)
@@ -770,3 +903,10 @@ def test_fault_is_remembered_without_a_failback_delay() -> None:
     crm = CrmBench(replace(TIMING, failback_delay_s=0))
     crm.put_status(failures={"n1": {"": 1, "fault hang": 1}})
     assert [len(crm.observe(at_s).forgotten_failures) for at_s in (100, 7299, 7300)] == [0, 0, 2]
+
+
+def test_repeated_failure_of_a_service_counts_without_a_failback_delay() -> None:
+    crm = CrmBench(replace(TIMING, failback_delay_s=0))
+    crm.assign("started", "n2", failures={"n1": {WEB: 2}})
+    assert [len(crm.observe(at_s).overcome_failures) for at_s in (100, 159, 160)] == [0, 0, 1]
+    assert [len(crm.observe(at_s).forgotten_failures) for at_s in (7299, 7300)] == [0, 1]

@@ -52,6 +52,14 @@ def test_device_must_have_reported_on_when_its_node_was_last_alive(
     assert history.has_been_on() == counts
 
 
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_saved_report_changes_only_after_a_sign_of_life(is_saved: bool) -> None:
+    assert PowerHistory(on_s=10).counts_after_boot(is_saved=is_saved) == is_saved
+    assert PowerHistory().counts_after_boot(is_saved=is_saved) == is_saved
+    assert PowerHistory(on_s=10, alive_s=20).counts_after_boot(is_saved=is_saved)
+    assert not PowerHistory(alive_s=20).counts_after_boot(is_saved=is_saved)
+
+
 @pytest.mark.parametrize(
     ("levels", "is_covered"),
     [
