@@ -1,5 +1,6 @@
 """The jobs and conditions that an LRM derives from the master's records."""
 
+from math import inf
 from typing import Any
 
 import pytest
@@ -231,6 +232,14 @@ def test_only_a_managed_service_of_another_node_is_a_second_copy() -> None:
     assert not duties.is_managed("proc:0")
 
 
+def test_stopped_service_is_searched_for_on_its_own_node_only_if_that_node_is_unguarded() -> None:
+    duties = node_duties(record_in("stopped"), STARTED)
+    assert duties.forbidden_services == []
+    unguarded = replace(duties, unguarded_nodes=frozenset({"n1"}))
+    assert unguarded.forbidden_services == ["proc:0"]
+    assert [unguarded.make_copy_job(f"proc:{number}").is_unwatched for number in range(3)] == [True, False, False]
+
+
 def test_record_without_a_node_does_not_make_a_service_belong_here() -> None:
     duties = node_duties(record_in(UNREADABLE, ""), configured={})
     assert not duties.belongs_here("proc:0")
@@ -248,11 +257,11 @@ def test_new_services_and_proposals_of_other_nodes_are_searched_for() -> None:
 
 def test_job_has_the_releases_and_declarations_of_its_service() -> None:
     record = record_in("started", released_by=["n2"], recovered=True)
-    resource = Resource("n1", shared_storage=False, version=3, health={"tcp": "80"})
+    resource = Resource("n1", shared_storage=False, version=3, health={"tcp": "80"}, check_version=4)
     duties = node_duties(record, configured={"proc:0": resource})
     start, watch = (make_job(duties, executed=it, restart=it) for it in (False, True))
     assert (start.released_by, start.is_recovered, start.shared_storage) == (("n2",), True, False)
-    assert (start.version, start.checks) == (3, {"": {"tcp": "80"}})
+    assert (start.version, start.checks, start.check_version) == (3, {"": {"tcp": "80"}}, 4)
     assert watch == replace(start, state="watch", released_by=(), restart=True)
     move = duties.make_job("proc:removed", record_in("migrate", target="n2"), executed=False, tries=0)
     assert move == Job("7", "proc:removed", "migrate", {}, "n2", here=False)
@@ -307,6 +316,24 @@ def test_stop_of_a_locked_service_awaits_no_dependents() -> None:
     assert not duties.find_earlier_stops(Job("7", "proc:0", "request_stop", {}))
 
 
+@pytest.mark.parametrize(
+    ("dependent", "lrm_status", "is_awaited"),
+    [
+        (record_in("relocate"), LrmStatus(is_leaving=True), True),
+        (record_in("relocate"), LrmStatus(), False),
+        (record_in("relocate"), LrmStatus(is_leaving=True, results={"7": "stuck"}), False),
+        (record_in("relocate", "n2"), LrmStatus(is_leaving=True), False),
+        (record_in("migrate"), LrmStatus(is_leaving=True), False),
+    ],
+)
+def test_move_for_a_shutdown_awaits_the_local_stops_of_services_that_start_later(
+    dependent: ServiceRecord, lrm_status: LrmStatus, is_awaited: bool
+) -> None:
+    rule = StartOrder(["proc:1", "proc:removed"], ["proc:0"])
+    duties = node_duties(record_in("relocate"), dependent, lrm_status=lrm_status, start_orders=[rule])
+    assert duties.find_earlier_stops(make_job(duties)) == ({"proc:1": inf} if is_awaited else {})
+
+
 # ----------------------------------------------------------------------------------------------------- side effects
 
 
@@ -319,6 +346,11 @@ def test_each_job_has_what_its_service_holds_and_what_is_unrelated_to_it() -> No
     duties = node_duties(STARTED, lrm_status=appeared, configured=configured)
     for job in (make_job(duties), *duties.shutdown_jobs):
         assert (job.holds, job.unrelated) == (("container:own",), ("mount:/dismissed", "mount:/of-another"))
+
+
+def test_job_has_the_holds_that_are_proposed_for_its_service() -> None:
+    duties = node_duties(STARTED, configured={"proc:0": Resource("n1", proposed_holds=["mount:/srv"])})
+    assert make_job(duties).proposed_holds == ("mount:/srv",)
 
 
 def test_search_for_a_new_service_includes_what_it_holds() -> None:

@@ -242,6 +242,14 @@ def test_lrm_that_resumes_its_own_deadline_reports_no_crash(first: Refused) -> N
     assert (deadline.at_s, host.list_events()) == (120, [])
 
 
+def test_crash_is_reported_also_if_the_first_resume_has_no_answer() -> None:
+    host, deadline = ScriptedHost(), WatchdogDeadline(TIMING)
+    for answer, events in ((NO_ANSWER, []), (Accepted(107), ["lrm_resumed"])):
+        host.answers[ResumeWatchdog] = answer
+        host.serve(deadline.resume())
+        assert host.list_events() == events
+
+
 @pytest.mark.parametrize(
     ("refusals_s", "can_open"), [((), True), ((100, 129), None), ((100, 115, 130), False), ((100, 130), None)]
 )

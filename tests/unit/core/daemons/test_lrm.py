@@ -9,7 +9,14 @@ import pytest
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.daemons.job_queue import SLOW_JOB_S
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
+from hacore.core.daemons.shutdown import PEER_DELAY_S
+from hacore.core.documents.node_reports import (
+    CHECKS_REPORT,
+    COPIES_REPORT,
+    DEFECTS_REPORT,
+    DEVICES_REPORT,
+    PRESENCE_REPORT,
+)
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import (
     ADMITTED,
@@ -18,9 +25,11 @@ from hacore.core.documents.schema import (
     RULES,
     SETTINGS,
     STATUS,
+    UPDATE,
     Admitted,
     CopyReport,
     Disarm,
+    FenceDevice,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -47,6 +56,8 @@ from hacore.core.protocol.requests import (
     FindServices,
     HangingJob,
     HangNotice,
+    HoldsReport,
+    HoldState,
     Job,
     KeepAlive,
     KillServices,
@@ -57,14 +68,16 @@ from hacore.core.protocol.requests import (
     PendingSignals,
     Purpose,
     Read,
+    RequestGenerator,
     ResumeWatchdog,
+    RowsDecided,
     Sleep,
     Spawn,
     StopCopy,
     Transact,
     WallClock,
 )
-from hacore.core.protocol.table import Fact
+from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, MAINTENANCE_REQUESTED, QUORATE, RESTART_REQUESTED
 from hacore.core.protocol.tables import lrm_table as table
 from hacore.core.protocol.tables.lrm_table import (
@@ -370,6 +383,18 @@ def test_dropped_peer_is_needed_until_the_deadline_rests_on_the_new_lock(lrm: Lr
         assert lrm.get_first(AskPeers).peers == peers
 
 
+@pytest.mark.parametrize(("error", "peers"), [("", ("n1",)), ("timed out", ("n1", "n2"))])
+def test_last_of_two_nodes_lists_only_itself_unless_its_device_fails(
+    lrm: LrmBench, error: str, peers: tuple[str, ...]
+) -> None:
+    lrm.put(SETTINGS, Settings(fencing={"n1": [[FenceDevice("fence_ipmilan")]]}))
+    lrm.put(DEVICES_REPORT.key("n2"), {"n1": [error]})
+    lrm.put_status(nodes={"n1": "online", "n2": "unknown"})
+    lrm.read()
+    lrm.perform(LIST_PEERS, RENEW_LOCK)
+    assert lrm.get_lock(LOCK).peers == peers
+
+
 # ------------------------------------------------------------------------------------------------ without the store
 
 
@@ -439,6 +464,14 @@ def test_kill_discards_the_success_of_a_start(lrm: LrmBench) -> None:
     lrm.answers[FindResetReasons] = ("storage",)
     lrm.perform(KILL_SERVICES)
     assert lrm.check(RESULTS_NEW, RESET_NEEDED) == (False, True)
+
+
+def test_kill_discards_the_version_of_the_checks_that_have_passed(lrm: LrmBench) -> None:
+    lrm.put(RESOURCES, {WEB: Resource("n1", check_version=2)})
+    lrm.run_jobs()
+    assert lrm.jobs.services[WEB].report.get_check_version(lrm.daemon.duties) == 2
+    lrm.perform(KILL_SERVICES, PUBLISH)
+    assert not lrm.get(OWN_STATUS).get("check_versions")
 
 
 def test_kill_before_the_first_read_verifies_nothing() -> None:
@@ -556,6 +589,15 @@ def test_round_is_late_after_round_s_of_work_or_before_calls_would_delay_the_ren
     assert lrm.finds(ROUND_LATE)
 
 
+def test_further_work_does_not_postpone_the_end_of_a_round(lrm: LrmBench) -> None:
+    for now_s in (100, 100.5):
+        lrm.now_s = now_s
+        lrm.read()
+        lrm.perform(PUBLISH)
+    lrm.now_s = 102.25
+    assert lrm.finds(ROUND_LATE)
+
+
 def test_round_is_late_only_after_some_work(lrm: LrmBench) -> None:
     lrm.now_s = 110
     assert not lrm.finds(ROUND_LATE)
@@ -574,6 +616,79 @@ def test_batch_ends_when_the_renewal_is_due(lrm: LrmBench) -> None:
     lrm.delay_s = 1
     lrm.perform(CHOOSE_JOB, SPAWN_WORKER)
     assert lrm.list_spawned() == list_sids(3)
+
+
+def test_slow_store_lets_publications_and_starts_take_turns(lrm: LrmBench) -> None:
+    lrm.put_own(mode="active")
+    lrm.spawn()
+    lrm.assign("started", (WEB, "proc:next"))
+    lrm.finish()
+    lrm.delay_s = 0.5  # leaves time for one step per round
+    lrm.run_round(100)
+    assert (lrm.get(OWN_STATUS)["results"], lrm.list_spawned()) == ({"7": "success"}, [])
+    lrm.run_round(lrm.now_s)
+    order = [type(request) for request in lrm.asked if isinstance(request, CollectOutcomes | Spawn)]
+    assert (order[0], order[-1]) == (Spawn, CollectOutcomes)
+
+
+def run_one_step(lrm: LrmBench, action: Action, *, at_s: float = 102.75, failing: type | None = None) -> Sleep:
+    """Run a round that begins at 101 s, and whose only step is at ``at_s``. By default, that makes the round late.
+
+    ``failing``: the type of the requests that fail from that step on.
+    """
+
+    def run_steps() -> RequestGenerator[None]:
+        yield from ()
+        lrm.now_s = at_s
+        lrm.read(JOB_READY)
+        if failing:
+            lrm.answers[failing] = TIMEOUT
+        lrm.perform(action)
+        lrm.read(JOB_READY)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(lrm.daemon, "run_steps", run_steps)
+        return lrm.run_round(101)
+
+
+@pytest.mark.parametrize(
+    ("left", "is_due"), [("start", True), ("stop", True), ("result", True), ("check", False), ("nothing", False)]
+)
+def test_next_round_follows_a_late_one_at_once_unless_only_checks_are_left(
+    lrm: LrmBench, left: str, is_due: bool
+) -> None:
+    if left == "stop":
+        lrm.assign("freeze")
+        lrm.shut_down()
+    elif left == "result":
+        lrm.run_jobs()
+    elif left == "check":
+        lrm.put(OWN_STATUS, STARTED)
+    elif left == "nothing":
+        lrm.remove_services()
+    assert run_one_step(lrm, SPAWN_WORKER).until_s == (102.75 if is_due else 104)
+
+
+@pytest.mark.parametrize(
+    ("at_s", "failing", "until_s"), [(101, None, 104), (102.75, Read, 103), (102.75, Transact, 103)]
+)
+def test_next_round_keeps_its_time_if_the_last_one_was_not_late_or_the_store_has_failed(
+    lrm: LrmBench, at_s: float, failing: type | None, until_s: float
+) -> None:
+    assert run_one_step(lrm, PUBLISH, at_s=at_s, failing=failing).until_s == until_s
+
+
+@pytest.mark.parametrize("excuse", ["", "no job", "spawned", "not late", "outage"])
+def test_outcomes_wait_only_after_a_round_that_had_no_time_for_any_job(lrm: LrmBench, excuse: str) -> None:
+    if excuse == "no job":
+        lrm.remove_services()
+    action = SPAWN_WORKER if excuse == "spawned" else PUBLISH
+    run_one_step(
+        lrm, action, at_s=101 if excuse == "not late" else 102.75, failing=Read if excuse == "outage" else None
+    )
+    lrm.daemon.round = lrm.daemon.round.make_next()
+    lrm.read()
+    assert bool(lrm.list_asked(CollectOutcomes)) == bool(excuse)
 
 
 def test_upkeep_waits_for_a_renewal_that_is_due(lrm: LrmBench) -> None:
@@ -753,7 +868,7 @@ def test_guarded_lrm_postpones_its_shutdown_for_an_arriving_service(lrm: LrmBenc
     assert not lrm.daemon.postpones_shutdown()
     lrm.reassign("migrate", node="n2", target="n1")
     lrm.answers[PendingSignals] = frozenset({"shutdown"})
-    lrm.run_round(101)
+    assert lrm.run_round(101).until_s == 101 + TIMING.round_s
     assert not lrm.daemon.is_shutting_down
     lrm.enter("lost_agent_lock")
     assert not lrm.daemon.postpones_shutdown()
@@ -761,6 +876,29 @@ def test_guarded_lrm_postpones_its_shutdown_for_an_arriving_service(lrm: LrmBenc
     lrm.answers[Read] = TIMEOUT
     lrm.read()
     assert not lrm.daemon.postpones_shutdown()
+
+
+def test_moves_wait_briefly_for_the_shutdowns_of_other_nodes(lrm: LrmBench) -> None:
+    lrm.put(SETTINGS, Settings("migrate"))
+    lrm.read()
+    lrm.answers[PendingSignals] = frozenset({"shutdown"})
+    for elapsed_s in (0, PEER_DELAY_S - 0.5, PEER_DELAY_S):
+        lrm.run_round(101 + elapsed_s)
+        assert lrm.daemon.is_shutting_down == (elapsed_s == PEER_DELAY_S)
+
+
+@pytest.mark.parametrize("is_quorate", [False, True])
+def test_only_new_documents_show_that_a_move_is_still_to_come(lrm: LrmBench, is_quorate: bool) -> None:
+    lrm.assign("relocate", target="n2")
+    lrm.shut_down("migrate")
+    if not is_quorate:
+        lrm.answers[Read] = TIMEOUT
+    assert [lrm.finds(POLICY_MIGRATE, at_s) for at_s in (108, 108.5)] == [True, is_quorate]
+
+
+def test_moves_are_given_up_if_the_master_requests_none(lrm: LrmBench) -> None:
+    lrm.shut_down("migrate")
+    assert [lrm.finds(POLICY_MIGRATE, at_s) for at_s in (108, 108.5)] == [True, False]
 
 
 # --------------------------------------------------------------------------------------------- checks and searches
@@ -784,6 +922,13 @@ def test_start_follows_at_once_when_its_node_check_has_passed(lrm: LrmBench) -> 
         lrm.run_round(now_s)
     assert not lrm.get(CHECKS_REPORT.key("n1"))
     assert CHECKS_REPORT.prefix not in lrm.list_asked(Read)[-1].prefixes
+
+
+def test_lrm_with_a_node_check_wakes_up_for_its_next_run_and_for_the_answers_of_other_nodes(lrm: LrmBench) -> None:
+    lrm.put(RULES, {"gateway": NodeCheck([WEB], CheckOfNode("ping", interval_s=1))})
+    sleep = lrm.run_round(101)
+    assert 101 < sleep.until_s <= 102
+    assert {*sleep.wake_on} == {*Lrm.wake_on, CHECKS_REPORT.prefix, UPDATE}
 
 
 def test_search_for_a_new_service_waits_for_its_worker_and_is_repeated(lrm: LrmBench) -> None:
@@ -841,6 +986,98 @@ def test_service_does_not_start_while_its_copy_is_being_stopped(lrm: LrmBench, c
     lrm.perform(HEARTBEAT)
     assert lrm.get_first(EmitEvent).fields["to"] == event
     assert lrm.finds(JOB_READY)
+
+
+@pytest.mark.parametrize(
+    ("state", "owner", "is_unwatched"), [("stopped", "", True), ("stopped", "n2", False), ("started", "", False)]
+)
+def test_search_shows_whether_the_node_of_a_stopped_service_is_unguarded(
+    lrm: LrmBench, state: str, owner: str, is_unwatched: bool
+) -> None:
+    lrm.assign(state, node="n2")
+    lrm.put("lock/agent/n2", Lock(owner))
+    lrm.put("lrm/n2", LrmStatus("active"))
+    lrm.beat()
+    assert [job.is_unwatched for job in lrm.get_first(FindCopies).jobs] == [is_unwatched]
+
+
+@pytest.mark.parametrize(
+    ("record", "unseen"),
+    [
+        (ServiceRecord("started", "n2", "7", running=True), ("mount:/unseen",)),
+        (ServiceRecord("started", "n2", "7"), ()),
+        (ServiceRecord("started", "n1", "7", running=True), ()),
+        (None, ()),
+    ],
+)
+def test_search_ignores_the_holds_that_a_service_lacks_where_it_runs(
+    lrm: LrmBench, record: ServiceRecord | None, unseen: tuple[str, ...]
+) -> None:
+    lrm.put(RESOURCES, {WEB: Resource("n2", holds=["mount:/seen", "mount:/unseen"])})
+    lrm.put_status(services={WEB: record} if record else {})
+    lrm.put("lrm/n2", LrmStatus(holds={WEB: HoldsReport({"mount:/seen": HoldState.ACTIVE})}))
+    lrm.read()
+    assert lrm.daemon.duties.make_copy_job(WEB).unseen_holds == unseen
+
+
+def test_copy_that_the_last_stop_has_found_is_reported_before_the_lock_is_released(lrm: LrmBench) -> None:
+    lrm.assign("stopped")
+    lrm.shut_down_unguarded()
+    lrm.answers[CollectOutcomes] = (Outcome(f"shutdown {WEB}", WEB, "success", unstarted_parts=(WEB,)),)
+    lrm.read()
+    lrm.perform(RELEASE_LOCK)
+    assert [event.fields["to"] for event in lrm.list_asked(EmitEvent)] == ["found", "stopped"]
+
+
+def test_trace_has_each_verdict_of_the_gate_only_when_it_changes(lrm: LrmBench) -> None:
+    def list_verdicts(fact: Fact, at_s: float) -> list[list[str]]:
+        lrm.read(fact, at_s=at_s)
+        return [[decision.row for decision in request.decided] for request in lrm.list_asked(RowsDecided)]
+
+    lrm.jobs.services[WEB].is_copy_stopping = True
+    assert list_verdicts(JOB_READY, 100) == [["gate.due.second_copy"]]
+    assert list_verdicts(JOB_READY, 100) == []
+    lrm.jobs.services[WEB].is_copy_stopping = False
+    assert list_verdicts(JOB_READY, 100) == [["gate.due.ready"]]
+    lrm.run_jobs()
+    assert list_verdicts(JOB_READY, 101) == list_verdicts(JOB_READY, 105) == []
+    lrm.jobs.services[WEB].is_copy_stopping = True
+    assert list_verdicts(UPKEEP_READY, 106) == [["gate.due.second_copy"]]
+
+
+@pytest.mark.parametrize(("has_worked", "count"), [(False, 4), (True, 2)])
+def test_stops_of_copies_end_when_the_renewal_is_due(lrm: LrmBench, has_worked: bool, count: int) -> None:
+    def stop_slowly(_: StopCopy) -> None:
+        lrm.now_s += 0.5
+
+    lrm.assign("started", list_sids(6), node="n2")
+    lrm.answers |= {FindCopies: [Outcome("", sid, "running") for sid in list_sids(6)], StopCopy: stop_slowly}
+    lrm.beat()
+    del lrm.answers[FindCopies]
+    if has_worked:
+        lrm.perform(PUBLISH)
+    lrm.now_s = 101
+    lrm.beat()
+    assert len(lrm.list_asked(StopCopy)) == count
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+def test_report_shows_whether_a_copy_is_on_the_node_of_its_service(node: str) -> None:
+    lrm = LrmBench()
+    lrm.assign("stopped", node=node)
+    lrm.answer_search("running")
+    lrm.beat()
+    lrm.beat()
+    assert COPIES_REPORT.read(lrm.snapshot, "n1")[WEB].is_on_own_node == (node == "n1")
+
+
+def test_end_of_a_copy_is_reported_even_if_its_service_was_removed_meanwhile(lrm: LrmBench) -> None:
+    find_copy(lrm)
+    lrm.beat()
+    lrm.remove_services()
+    lrm.answer_search("success")
+    lrm.beat()
+    assert lrm.get_first(EmitEvent).fields["to"] == "stopped"
 
 
 def test_hang_is_reported_only_after_a_successful_read(lrm: LrmBench) -> None:
