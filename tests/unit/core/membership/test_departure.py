@@ -20,6 +20,7 @@ from tests.unit.core.membership.scripted_machine import (
     B,
     ScriptedMachine,
     as_learner,
+    make_member,
 )
 
 COMMIT_CLAIM = f"commit {CLAIM_KEY}"
@@ -125,6 +126,23 @@ def test_departure_waits_for_an_obstacle_that_may_end(machine: ScriptedMachine, 
     machine.run(leave_pair(Takeover()))
     assert machine.effects == []
     assert machine.list_asked(Pause)
+
+
+def test_learner_of_a_failed_invitation_is_removed_before_the_departure(machine: ScriptedMachine) -> None:
+    machine.members = [OWN, PEER, as_learner(THIRD)]
+    machine.run(leave_pair(Takeover()))
+    assert machine.has_done(f"RemoveEtcdMember id-c through {A}", COMMIT_CLAIM, REMOVAL)
+
+
+@pytest.mark.parametrize("obstacle", ["services", "no member"])
+def test_machine_that_cannot_leave_removes_no_learner(machine: ScriptedMachine, obstacle: str) -> None:
+    if obstacle == "services":
+        machine.put({STATUS: FROZEN})
+        machine.members = [OWN, PEER, as_learner(THIRD)]
+    else:
+        machine.members = [PEER, THIRD, as_learner(make_member("d", "192.0.2.4"))]
+    machine.run(leave_pair(Takeover()))
+    assert machine.effects == []
 
 
 @pytest.mark.parametrize("members", [[OWN], [OWN, PEER, THIRD]])

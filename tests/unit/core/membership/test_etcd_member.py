@@ -15,6 +15,7 @@ from hacore.core.membership.etcd_member import (
     HOLD_FILE,
     OUTDATED_DIRECTORY,
     OUTDATED_FILE,
+    REJOIN_FILE,
     SETTINGS_FILE,
     UNIT_FILE,
 )
@@ -36,6 +37,7 @@ from tests.unit.core.membership.scripted_machine import (
 ENDPOINTS = [PEER.client_url]
 REMOVAL = f"RemoveEtcdMember id-a through {B}"
 PUT_ASIDE = "RenamePath hacore hacore.old1"
+OLD_DIRECTORY = f"{DATA_DIRECTORY}.old1"
 
 
 @pytest.mark.parametrize(
@@ -193,6 +195,55 @@ def test_disposable_data_replaces_the_last_copy(machine: ScriptedMachine) -> Non
     machine.files[f"{OUTDATED_DIRECTORY}/member/wal"] = "older"
     machine.run(etcd_member.begin_rejoin(is_disposable=True))
     assert machine.files[f"{OUTDATED_DIRECTORY}/member/wal"] == "old"
+
+
+def test_repeated_rejoin_keeps_the_copy_from_before_the_first_one(machine: ScriptedMachine) -> None:
+    machine.run(etcd_member.begin_rejoin(is_disposable=True))
+    assert machine.has_done("WriteFile hacore.rejoining", "RenamePath hacore hacore.outdated")
+    machine.files[LOG_FILE] = "of a learner"
+    machine.run(etcd_member.begin_rejoin(is_disposable=True))
+    assert PUT_ASIDE in machine.effects
+    assert machine.run(etcd_member.find_old_copy()) == OUTDATED_DIRECTORY
+    assert machine.files[f"{OUTDATED_DIRECTORY}/member/wal"] == "old"
+
+
+@pytest.mark.parametrize(
+    ("noted", "directories", "found"),
+    [
+        (OLD_DIRECTORY, [DATA_DIRECTORY, OLD_DIRECTORY, OUTDATED_DIRECTORY], OLD_DIRECTORY),
+        (OLD_DIRECTORY, [OUTDATED_DIRECTORY], ""),
+        ("", [OUTDATED_DIRECTORY], OUTDATED_DIRECTORY),  # as release 0.3.0 has left it
+        ("", [OUTDATED_DIRECTORY, DATA_DIRECTORY], ""),
+        ("", [OUTDATED_DIRECTORY, OLD_DIRECTORY], ""),
+        ("", [], ""),
+    ],
+)
+def test_old_copy_is_the_noted_one_or_else_the_only_data(
+    machine: ScriptedMachine, noted: str, directories: list[str], found: str
+) -> None:
+    machine.files = {f"{directory}/member/wal": "data" for directory in directories}
+    if noted:
+        machine.files[REJOIN_FILE] = noted
+    assert machine.run(etcd_member.find_old_copy()) == found
+
+
+def test_note_of_a_rejoin_is_removed_durably_and_once(machine: ScriptedMachine) -> None:
+    machine.files[REJOIN_FILE] = OUTDATED_DIRECTORY
+    for effects in (["RemovePath hacore.rejoining", "sync /var/lib/etcd"], []):
+        machine.run(etcd_member.finish_rejoin())
+        assert machine.effects == effects
+
+
+@pytest.mark.parametrize("has_learner", [False, True])
+def test_old_copy_is_back_on_disk_before_its_note_is_removed(machine: ScriptedMachine, has_learner: bool) -> None:
+    machine.run(etcd_member.begin_rejoin(is_disposable=True))
+    if has_learner:
+        machine.files[LOG_FILE] = "of a learner"
+    machine.run(etcd_member.restore_old_copy(OUTDATED_DIRECTORY))
+    restoration = "RenamePath hacore.outdated hacore"
+    assert machine.has_done("stop etcd", restoration, "sync /var/lib/etcd", "RemovePath hacore.rejoining")
+    assert (PUT_ASIDE in machine.effects) == has_learner
+    assert machine.files[LOG_FILE] == "old"
 
 
 def test_unit_obeys_the_hold_the_mark_and_the_decision(machine: ScriptedMachine) -> None:

@@ -15,7 +15,13 @@ from hacore.core.documents.shape import WITHDRAWN
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member, recovery
-from hacore.core.membership.etcd_member import CURRENT_FILE, DECISION_FILE, OUTDATED_FILE, SETTINGS_FILE
+from hacore.core.membership.etcd_member import (
+    CURRENT_FILE,
+    DECISION_FILE,
+    OUTDATED_DIRECTORY,
+    OUTDATED_FILE,
+    SETTINGS_FILE,
+)
 from hacore.core.membership.generations import DEVICES_FILE
 from hacore.core.membership.machine_requests import (
     AskRevision,
@@ -25,7 +31,7 @@ from hacore.core.membership.machine_requests import (
     QueryDevices,
     RecordCommand,
 )
-from hacore.core.membership.recovery import CreateStore
+from hacore.core.membership.recovery import ConfirmOldCopy, CreateStore
 from hacore.core.protocol.locks import heartbeat_key
 from hacore_lab.sim.cluster_state import MemoryStore
 from tests.unit.core.membership.scripted_machine import (
@@ -44,6 +50,7 @@ from tests.unit.core.membership.scripted_machine import (
 
 REPLICA = record_key("drbd:r0")
 DECISION = "WriteFile takeover"
+RESTORATION = "RenamePath hacore.outdated hacore"
 RELEASE = ["sync /etc/etcd", "RemovePath hacore-etcd-held", "start --no-block etcd"]
 
 
@@ -175,6 +182,54 @@ def test_recovery_is_refused_while_another_machine_may_run(survivor: Survivor, s
     with pytest.raises(RefusedError, match=sign):
         survivor.recover()
     assert survivor.effects == RELEASE
+
+
+@pytest.fixture
+def rejoining(survivor: Survivor) -> Survivor:
+    """A survivor that had put its data aside for a rejoin. Its member votes again once that data is back."""
+    survivor.before.clear()
+    survivor.run(etcd_member.begin_rejoin(is_disposable=True))
+    survivor.before[RESTORATION] = survivor.lists.clear
+    survivor.before[DECISION] = lambda: survivor.before.update({"RemovePath takeover": survivor.serve_alone})
+    survivor.lists[A] = [as_learner(OWN), PEER]
+    survivor.answers[ConfirmOldCopy] = None
+    return survivor
+
+
+@pytest.mark.parametrize("has_learner", [False, True])
+def test_unfinished_rejoin_is_recovered_from_the_old_copy(rejoining: Survivor, has_learner: bool) -> None:
+    if has_learner:
+        rejoining.files[LOG_FILE] = "of a learner"
+    rejoining.recover()
+    assert rejoining.list_asked(ConfirmOldCopy) == [ConfirmOldCopy(OUTDATED_DIRECTORY)]
+    assert rejoining.has_done(RESTORATION, DECISION)
+    assert rejoining.files[LOG_FILE] == "old"
+
+
+@pytest.mark.parametrize("progress", ["vote", "decision"])
+def test_old_copy_does_not_replace_a_member_that_votes_or_is_being_recovered(
+    rejoining: Survivor, progress: str
+) -> None:
+    rejoining.files[LOG_FILE] = "new"
+    if progress == "vote":
+        del rejoining.lists[A]
+    else:
+        rejoining.run(etcd_member.record_decision(may_be_old=False, generation=7))
+    rejoining.recover()
+    assert rejoining.files[LOG_FILE] == "new"
+
+
+@pytest.mark.parametrize("obstacle", [*SIGNS_OF_LIFE, "not confirmed", "has no data"])
+def test_refused_recovery_leaves_the_old_copy_aside(rejoining: Survivor, obstacle: str) -> None:
+    if obstacle == "not confirmed":
+        rejoining.answers[ConfirmOldCopy] = RefusedError(obstacle)
+    elif obstacle == "has no data":
+        rejoining.remove(SETTINGS_FILE)
+    else:
+        rejoining.let_peer_show(obstacle)
+    with pytest.raises(RefusedError, match=obstacle):
+        rejoining.recover()
+    assert rejoining.effects == []
 
 
 def test_member_that_only_etcd_lists_is_asked_too(survivor: Survivor) -> None:

@@ -8,12 +8,13 @@ from msgspec.structs import replace
 from hacore.core.daemons.takeover import PairObservation, PairSettings, Takeover
 from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.power_cuts import PowerCut, power_cut_of
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, Disarm, Settings, Status
 from hacore.core.documents.shape import ETCD_KEY, WITHDRAWN
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.membership import etcd_member
-from hacore.core.membership.etcd_member import CURRENT_FILE, DECISION_FILE, HOLD_FILE, OUTDATED_FILE
+from hacore.core.membership.etcd_member import CURRENT_FILE, DECISION_FILE, HOLD_FILE, OUTDATED_FILE, REJOIN_FILE
 from hacore.core.membership.generations import save_credible_devices
 from hacore.core.membership.machine_requests import (
     CallStore,
@@ -23,11 +24,12 @@ from hacore.core.membership.machine_requests import (
     PingNodes,
     QueryDevices,
     RecordTakeover,
+    TakeoverCause,
     WriteFile,
 )
 from hacore.core.membership.takeover_steps import CALL_TIMEOUT_S, MESSAGES, TakeoverSteps, read_note
 from hacore.core.protocol.locks import DEPARTED, heartbeat_key, is_switched_off
-from hacore.core.protocol.requests import WORKED_FILE
+from hacore.core.protocol.requests import WORKED_FILE, WallClock
 from tests.unit.core.membership.scripted_machine import (
     DEVICE,
     FORCED,
@@ -95,6 +97,12 @@ def test_member_that_confirms_a_call_is_noted_once(daemon: Daemon) -> None:
     daemon.run_round()
     assert [write.path for write in daemon.list_asked(WriteFile)] == [WORKED_FILE]
     assert daemon.reports == []
+
+
+def test_rejoin_ends_before_the_member_is_noted(daemon: Daemon) -> None:
+    daemon.files[REJOIN_FILE] = etcd_member.OUTDATED_DIRECTORY
+    daemon.run_round()
+    assert daemon.has_done("RemovePath hacore.rejoining", "WriteFile current.json")
 
 
 def test_note_shows_that_the_cluster_is_paused(daemon: Daemon) -> None:
@@ -247,6 +255,14 @@ def test_takeover_continues_the_same_store_without_the_peer(
     [record] = daemon.list_asked(RecordTakeover)
     assert record.cause.fault.startswith(fault)
     assert record.cause.finding == "switched off"
+
+
+@pytest.mark.parametrize(("level", "cut"), [(2, PowerCut("a", 1000.1, 2, is_commanded=True)), (0, None)])
+def test_takeover_records_a_power_cut_unless_the_peer_was_off(daemon: Daemon, level: int, cut: PowerCut | None) -> None:
+    daemon.answers[WallClock] = 1000.123
+    daemon.run(etcd_member.record_decision(may_be_old=False, cause=TakeoverCause(level=level, is_commanded=True)))
+    daemon.run_round()
+    assert [power_cut_of(daemon.snapshot, node) for node in "ab"] == [None, cut]
 
 
 def test_peer_that_answers_after_the_hold_is_not_switched_off(daemon: Daemon) -> None:
