@@ -16,6 +16,8 @@ from hacore.core.protocol.requests import (
     CanMigrate,
     EmitEvent,
     Flush,
+    HoldsReport,
+    HoldState,
     Job,
     Migrate,
     Observation,
@@ -369,9 +371,22 @@ def test_member_that_an_upgrade_has_stopped_has_not_failed(is_start: bool) -> No
     assert (EmitEvent("member_failed", {"sid": "proc:web", "member": "proc:db"}) in asked) == is_start
 
 
-def test_outcome_has_the_side_effects_of_the_last_probe() -> None:
-    outcome, _ = run_probed("watch", Observation("running", side_effects=("mount:/srv",)))
-    assert outcome.side_effects == ("mount:/srv",)
+def test_outcome_has_the_side_effects_and_holds_of_the_last_probe() -> None:
+    holds = HoldsReport({"container:db": HoldState.ACTIVE})
+    outcome, _ = run_probed("watch", Observation("running", side_effects=("mount:/srv",), holds=holds))
+    assert (outcome.side_effects, outcome.holds) == (("mount:/srv",), holds)
+
+
+@pytest.mark.parametrize(("state", "events"), [("watch", ["service_started"]), ("new", [])])
+def test_only_a_job_that_keeps_its_service_running_reports_the_end_of_a_start(state: str, events: list[str]) -> None:
+    _, asked = run_probed(state, Observation("running", completes_start=True))
+    assert [request.event for request in select(asked, EmitEvent)] == events
+
+
+def test_member_that_can_be_restored_is_repaired_even_in_a_crash_loop() -> None:
+    found = Observation("broken", "ip:web", is_repairable=True, is_restorable=True)
+    outcome, asked = run_probed("watch", found, Observation("running"), crash_looping=True)
+    assert (outcome.code, select(asked, RestartMembers)) == ("success", [RestartMembers("proc:web", CONFIG)])
 
 
 def test_failed_repair_completes_a_crash_loop() -> None:

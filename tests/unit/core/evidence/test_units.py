@@ -24,6 +24,7 @@ from hacore.core.evidence.units import (
     list_parts,
     list_unbound,
     record_lost_disk,
+    record_lost_hold,
     record_stop_failure,
     record_stop_progress,
     record_stop_request,
@@ -121,6 +122,17 @@ def test_stop_ends_other_triggers_unless_they_only_need_the_machine(between: str
 def test_service_that_starts_with_the_unit_and_wants_it_is_a_part() -> None:
     links = BACKUP | {"dump.service": UnitLinks(started_by=("db.service",))}
     assert list_parts("db.service", links) == ["db.service", "dump.service"]
+
+
+@pytest.mark.parametrize(("started_by", "is_part"), [((), True), (("multi-user.target",), False)])
+def test_daemon_that_starts_the_unit_and_that_the_unit_needs_is_no_part_if_the_boot_starts_it(
+    started_by: tuple[str, ...], is_part: bool
+) -> None:
+    links = {
+        "db.service": UnitLinks(started_by=("docker.service",), pulls_in=("docker.service",)),
+        "docker.service": UnitLinks(started_by=("db.service", *started_by)),
+    }
+    assert ("docker.service" in list_parts("db.service", links)) == is_part
 
 
 def test_instances_of_one_target_are_no_parts_of_each_other() -> None:
@@ -272,6 +284,11 @@ def test_failed_stop_command_counts_unless_the_daemon_had_crashed_or_was_killed(
 def test_kernel_decides_about_a_daemon_whose_stop_command_has_failed_without_its_disk() -> None:
     assert find_state(after_failed_stop(replace(DAEMON, memory=record_lost_disk(DAEMON)))) == "stopped"
     assert find_state(after_failed_stop(replace(SCRIPT, memory=record_lost_disk(SCRIPT)))) == "broken"
+
+
+def test_failed_stop_command_does_not_count_after_the_loss_of_a_hold() -> None:
+    assert find_state(after_failed_stop(SCRIPT)) == "broken"
+    assert find_state(after_failed_stop(replace(SCRIPT, memory=record_lost_hold(SCRIPT)))) == "stopped"
 
 
 @pytest.mark.parametrize(
