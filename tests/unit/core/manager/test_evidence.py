@@ -14,10 +14,12 @@ from hacore.core.documents.schema import (
     Command,
     Disarm,
     LrmStatus,
+    PowerRecord,
     Resource,
     ServiceRecord,
     admitted_of,
     dump,
+    machine_key,
     status_of,
 )
 from hacore.core.documents.service_facts import collect_facts
@@ -140,6 +142,38 @@ def test_overdue_node_is_powered_off_for_a_frozen_service(obstacle: str) -> None
     state = begin_round(cluster)
     state.own_node = "n1" if obstacle == "master" else "n3"
     assert nodes.next_to_power_off(state) == ("" if obstacle else "n1")
+
+
+@pytest.mark.parametrize(
+    ("condition", "record", "requested", "is_needed"),
+    [
+        ("lost", ServiceRecord("fence", "n1", "7"), "started", True),
+        ("lost", ServiceRecord("fence", "n1", "7"), "stopped", False),
+        ("lost", ServiceRecord("fence", "n1", "7"), None, False),
+        ("lost", ServiceRecord("migrate", "n2", "7", target="n1"), "started", True),
+        ("lost", ServiceRecord("new", "n2", "7"), "started", True),
+        ("lost", ServiceRecord("freeze", "n2", "7"), "started", False),
+        ("lost", ServiceRecord("freeze", "n1", "7"), "stopped", True),
+        ("booted", ServiceRecord("freeze", "n1", "7"), "stopped", False),
+        ("booted", ServiceRecord("fence", "n1", "7"), "started", True),
+        ("commanded", ServiceRecord("fence", "n1", "7"), "stopped", True),
+        ("online", ServiceRecord("fence", "n1", "7"), "stopped", True),
+    ],
+)
+def test_marked_node_that_may_be_booting_is_powered_off_only_for_a_service_or_an_operator(
+    condition: str, record: ServiceRecord, requested: Any, is_needed: bool
+) -> None:
+    cluster = make_cluster("lost" if condition in {"lost", "commanded"} else "online")
+    cluster.give_devices("n1")
+    cluster.add("proc:idle", "stopped", "n1", "6", resource=Resource("n1", "stopped"))
+    cluster.status.nodes["n1"] = "fence"
+    cluster.status.services[WEB] = record
+    if requested:
+        cluster.resources[WEB] = Resource(record.node, requested)
+    if condition == "commanded":
+        cluster.status.power["n1"] = PowerRecord("commanded")
+    state = begin_round(cluster, {machine_key("n1"): {}} if condition == "booted" else {})
+    assert nodes.next_to_power_off(state) == ("n1" if is_needed else "")
 
 
 # ---------------------------------------------------------------------------------------------------------- records
