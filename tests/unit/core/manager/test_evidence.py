@@ -17,6 +17,7 @@ from hacore.core.documents.schema import (
     PowerRecord,
     Resource,
     ServiceRecord,
+    StuckNode,
     admitted_of,
     dump,
     machine_key,
@@ -30,6 +31,7 @@ from hacore.core.manager.round import _build_decision
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.services import ACTIONS, FACTS, ServiceStep
 from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Health, ServiceDescription, Votes
 from hacore.core.protocol.table import CompiledTable, Fact
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table
@@ -44,6 +46,7 @@ from hacore.core.protocol.tables.service_table import (
     NODE_OVERDUE,
     REBALANCE,
     RECORD_RELEASE,
+    RECORD_RUNNING,
     RELEASE_OUTDATED,
     REPORT_BLOCKED,
     REPORT_FOUND_ELSEWHERE,
@@ -112,6 +115,35 @@ def test_confirmation_is_passed_on() -> None:
     state = begin_round(make_cluster("lost"))
     state.powered_off.add("n1")
     assert _build_decision(state).confirmed_off == {"n1"}
+
+
+def test_power_on_is_passed_on() -> None:
+    state = begin_round(make_cluster("fenced"))
+    state.power_ons["n1"] = PowerRecord("switched_on")
+    assert _build_decision(state).power_ons == {"n1": PowerRecord("switched_on")}
+
+
+def test_power_off_does_not_count_for_the_node_of_an_added_service() -> None:
+    cluster = make_cluster("off")
+    cluster.resources[WEB] = Resource("n1")
+    assert cluster.decide().holders == {"n1"}
+
+
+@pytest.mark.parametrize(("state", "is_asked"), [("started", True), ("stopped", False)])
+def test_search_needs_an_expired_node_on_which_the_service_was_left_running(state: str, is_asked: bool) -> None:
+    cluster = make_cluster("online")
+    cluster.status.services[WEB] = ServiceRecord(state, "n1", "7")
+    left_running = cluster.decide_status().left_running
+    cluster = make_cluster("expired")
+    cluster.status.left_running = left_running
+    cluster.add(WEB, "new", "n2")
+    assert ("n1" in begin_round(cluster).collect_reports(WEB, "7", "n2")) == is_asked
+
+
+def test_only_a_stuck_node_without_an_obstacle_is_evacuated() -> None:
+    state = begin_round(ClusterState())
+    state.status.stuck = {"n1": StuckNode([WEB]), "n2": StuckNode(["proc:db"], "the store would lose its quorum")}
+    assert [state.node_condition(node).is_evacuated for node in ("n1", "n2", "n3")] == [True, False, False]
 
 
 def test_power_off_does_not_count_for_a_node_that_has_received_a_service() -> None:
@@ -416,6 +448,24 @@ def test_start_has_not_succeeded_before_the_service_is_healthy(state: str) -> No
 def test_start_is_recorded_when_nothing_of_earlier_attempts_is_left(rest: dict[str, Any]) -> None:
     fields: dict[str, Any] = {"running": True, **rest}
     assert FACTS[START_RECORDED](begin_step(ClusterState(), **fields)) == (not rest)
+
+
+def test_successful_start_ends_the_failure_of_a_command_and_that_on_its_node() -> None:
+    reason = Reason(Cause.OTHER, WEB, "it has exited")
+    step = begin_step(ClusterState(), has_failed_command=True)
+    step.round_state.status.failed_starts = {WEB: {"n1": reason, "n2": reason}}
+    ACTIONS[RECORD_RUNNING](step)
+    assert not step.new.has_failed_command
+    assert step.round_state.status.failed_starts == {WEB: {"n2": reason}}
+
+
+@pytest.mark.parametrize(("state", "answer"), [("relocate", ""), ("request_stop", "stuck")])
+def test_move_of_a_service_that_cannot_be_stopped_stays_unanswered(state: str, answer: str) -> None:
+    cluster = ClusterState(lrms={"n1": LrmStatus(results={"7": "stuck"})})
+    cluster.add(WEB, state)
+    round_state = begin_round(cluster)
+    round_state.unstoppable = {WEB}
+    assert ServiceStep(round_state, WEB).answer == answer
 
 
 @pytest.mark.parametrize(
