@@ -7,6 +7,7 @@ import pytest
 from hacore.core.documents.checks import LONG_START_S
 from hacore.core.evidence.observations import Leftover, Observations, PendingStart, Processes, Unknown
 from hacore.core.operations.driver import MoveFailedError, NotInstalledError, ServiceError, StartRefusedError
+from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import Busy, Job, Migrate, Probe, Start
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import START_WAIT_S
@@ -230,6 +231,13 @@ def test_member_that_has_not_started_leaves_no_permission_of_a_later_one(kind: t
     assert node.permissions == {"ocf:db": False}
 
 
+def test_killed_member_leaves_no_permission_of_a_later_one() -> None:
+    node: Any = PermittingNode("disk", "db")
+    node.shown = {"disk": RUNS, "db": RUNS}
+    Service(node, node.sid, node.config).kill()
+    assert node.permissions == {"ocf:db": False}
+
+
 def test_start_that_no_monitor_confirms_has_failed() -> None:
     node = ScriptedNode()
     node.show_after("start db", db=ERROR)
@@ -277,6 +285,12 @@ def test_failed_stop_leaves_the_earlier_parts_running(shop: ScriptedNode) -> Non
 def test_only_a_sign_of_the_part_outweighs_its_stop(node: ScriptedNode, shown: Observations, code: str) -> None:
     node.show_after("stop db", db=shown)
     assert node.answer("request_stop") == code
+
+
+def test_failed_stop_names_what_is_left(node: ScriptedNode) -> None:
+    node.show_after("stop db", db=[Leftover("a mount")])
+    assert node.answer("request_stop") == "stuck"
+    assert "a mount" in str(node.failure)
 
 
 def test_part_that_is_started_again_during_the_stop_of_an_earlier_one_is_noticed(shop: ScriptedNode) -> None:
