@@ -238,6 +238,19 @@ def test_killed_member_leaves_no_permission_of_a_later_one() -> None:
     assert node.permissions == {"ocf:db": False}
 
 
+def test_member_that_a_repair_has_stopped_is_recorded_again_only_after_its_claim(shop: ScriptedNode) -> None:
+    recorded: list[set[str]] = []
+    shop.shown["app"] = [*BROKEN, Leftover("a mount")]
+    shop.effects["claim app"] = lambda: recorded.append({*shop.started.parts})
+    assert shop.work("watch") == ("success", "stop app, start app")
+    assert recorded == [{"ocf:disk", "ocf:db"}]
+
+
+def test_timeout_of_a_start_does_not_count_for_the_next_job(shop: ScriptedNode) -> None:
+    shop.supervision.services[shop.sid].has_start_timed_out = True
+    assert not shop.run("watch").has_start_timed_out
+
+
 def test_start_that_no_monitor_confirms_has_failed() -> None:
     node = ScriptedNode()
     node.show_after("start db", db=ERROR)
