@@ -117,6 +117,7 @@ class ScriptedNode:
         """All that the last job has begun."""
         self.problems: list[str] = []
         self.notices: list[dict[str, str]] = []
+        self.events: list[str] = []
         self.failure: ServiceError | None = None
         self.restart_lrm()
 
@@ -129,6 +130,7 @@ class ScriptedNode:
     def run(self, state: str, **more: Any) -> Outcome:
         """Run a job to its end. The logs then have only its entries."""
         self.calls, self.tasks, self.problems, self.notices = [], [], [], []
+        self.events = []
         host: Any = self
         job = Job("1", self.sid, state, {**self.config}, **more)
         operations = JobOperations(host, self.supervision, job)
@@ -140,7 +142,8 @@ class ScriptedNode:
             Stop: operations.stop,
             Flush: operations.flush,
             Migrate: operations.migrate,
-            **dict.fromkeys((RowFired, EmitEvent, CanMigrate), bool),
+            EmitEvent: lambda request: self.events.append(request.event),
+            **dict.fromkeys((RowFired, CanMigrate), bool),
         }
         answering = {kind: partial(self._answer, handler) for kind, handler in handlers.items()}
         try:

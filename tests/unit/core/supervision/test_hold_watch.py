@@ -1,12 +1,14 @@
 """A worker examines the holds of its service. Real ones are in tests/system/engines/test_declared_containers.py."""
 
+from typing import Any
+
 import pytest
 
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown, Unmonitored
 from hacore.core.evidence.side_effects import Footprint
-from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import HoldState, Outcome
+from hacore.core.operations.driver import Config, Starters
+from hacore.core.protocol.requests import NO_HOLDS, HoldState, Outcome
 from tests.unit.core.supervision.scripted_node import BROKEN, PLAIN, RUNS, ScriptedNode
 
 SHOP = "container:shop"
@@ -175,3 +177,15 @@ def test_later_part_records_the_loss_of_its_disk_before_its_stop(failed: str, is
     node.run("watch")
     before_stop = node.calls[: node.calls.index("stop app")]
     assert ("lose disk of app" in before_stop) == is_recorded
+
+
+def test_adopted_service_without_holds_has_no_report_of_them() -> None:
+    assert ScriptedNode(db=RUNS).run("new").holds == NO_HOLDS
+
+
+def test_report_names_what_else_would_start_an_undeclared_side_effect(node: ScriptedNode) -> None:
+    machine: Any = node.side_effects
+    machine.footprints[PLAIN] = Footprint(appeared=(SHOP,))
+    machine.held[SHOP] = Leftover("a container")
+    machine.check_starters = lambda names: Starters(tuple(f"Docker restarts {name}" for name in names))
+    assert f"Docker restarts {SHOP}" in str(node.run("watch").holds.starter)

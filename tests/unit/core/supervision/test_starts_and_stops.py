@@ -246,6 +246,17 @@ def test_member_that_a_repair_has_stopped_is_recorded_again_only_after_its_claim
     assert recorded == [{"ocf:disk", "ocf:db"}]
 
 
+def test_end_of_a_slow_start_is_reported_by_a_check_but_that_of_a_repair_is_not() -> None:
+    node = ScriptedNode("db", "app")
+    node.show_after("start app", app=[*RUNS, PendingStart()])
+    assert (node.answer("started"), node.events) == ("success", ["service_starting"])
+    node.effects.clear()
+    node.shown["app"] = RUNS
+    assert (node.answer("watch"), node.events) == ("success", ["service_started"])
+    node.shown["app"] = BROKEN
+    assert (node.answer("watch"), node.events) == ("success", ["member_failed"])
+
+
 def test_timeout_of_a_start_does_not_count_for_the_next_job(shop: ScriptedNode) -> None:
     shop.supervision.services[shop.sid].has_start_timed_out = True
     assert not shop.run("watch").has_start_timed_out
