@@ -19,6 +19,7 @@ from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, Kil
 from hacore.linux.clock import now_s
 from hacore.node.runtime import service_killer
 from hacore.node.runtime.service_killer import ServiceKiller
+from hacore.services.execution.__init__ import OperationThread
 from hacore.services.footprint import LocalSideEffects
 
 NEW, OLD = {"name": "new"}, {"name": "old"}
@@ -414,3 +415,16 @@ def test_stopped_guest_that_runs_is_a_lasting_reason(node: FakeNode, monkeypatch
 
 def test_search_for_shared_storage_is_a_safety_task(node: FakeNode) -> None:
     assert list(node.killer.safety_tasks) == ["search for shared storage"]
+
+
+def test_kill_waits_for_a_thread_that_begins_late(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    class LateThread(OperationThread):
+        def start(self) -> None:
+            """Leave the start to the first wait."""
+
+        def wait(self, until_s: float | None) -> bool:
+            super().start()
+            return super().wait(until_s)
+
+    monkeypatch.setattr(service_killer, "OperationThread", LateThread)
+    assert node.kill_all(JOB)
