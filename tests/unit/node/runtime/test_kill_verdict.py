@@ -19,7 +19,7 @@ from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, Kil
 from hacore.linux.clock import now_s
 from hacore.node.runtime import service_killer
 from hacore.node.runtime.service_killer import ServiceKiller
-from hacore.services.execution.__init__ import OperationThread
+from hacore.services.execution import OperationThread
 from hacore.services.footprint import LocalSideEffects
 
 NEW, OLD = {"name": "new"}, {"name": "old"}
