@@ -9,6 +9,7 @@ import pytest
 from hacore.core.documents.notices import NOTICES
 from hacore.core.protocol.requests import EmitEvent
 from hacore.linux.own_process import own_command
+from hacore.linux.procfs import read_file
 from hacore.node.config.machine import CONFIG_NAME, URLS_FILE
 from hacore.node.reports import log
 from hacore.node.reports.log import Notifier
@@ -78,6 +79,11 @@ def test_cluster_reports_the_states_of_its_services(tmp_path: Path) -> None:
         assert ("crm", "service_state") in {(event["daemon"], event["event"]) for event in events}
 
 
+def count_notifying_processes(cluster: ProcessCluster) -> int:
+    commands = [read_file(f"/proc/{pid}/cmdline") or b"" for pid in cluster.find_processes()]
+    return len([command for command in commands if b"\0daemon\0notify\0" in command])
+
+
 @pytest.mark.slow
 def test_file_alone_reports_the_loss_of_the_sender_and_its_return(tmp_path: Path) -> None:
     port = free_port()
@@ -95,9 +101,9 @@ def test_file_alone_reports_the_loss_of_the_sender_and_its_return(tmp_path: Path
         cluster.wait_for("the end", lambda: json.loads(posts[-1])["type"] == "success")
         assert len(posts) <= 3
 
-        count = len(cluster.find_processes())
+        cluster.wait_for("a process on each node", lambda: count_notifying_processes(cluster) == len(cluster.nodes))
         (cluster.directory / URLS_FILE).unlink()
-        cluster.wait_for("the end of the processes", lambda: len(cluster.find_processes()) <= count - 3)
+        cluster.wait_for("the end of the processes", lambda: not count_notifying_processes(cluster))
 
 
 @pytest.mark.slow
