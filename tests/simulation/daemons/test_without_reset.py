@@ -94,17 +94,17 @@ def test_false_declaration_allows_a_late_write(shared_storage: bool, is_detectab
 
 
 @pytest.mark.thorough
-def test_fault_runs_notice_a_kill_of_undeclared_services(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("seed", [3, 12])
+def test_fault_runs_notice_a_kill_of_undeclared_services(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """With every service taken for declared, detection alone decides, and misses storage."""
 
-    def run_seeds() -> None:
-        for seed in (4, 12):
-            FaultRun(seed, fault_kinds=("cut", "shared_storage")).run(converge=False)
+    def run_faults() -> None:
+        FaultRun(seed, fault_kinds=("cut", "shared_storage")).run(converge=False)
 
-    run_seeds()
+    run_faults()
     monkeypatch.setattr(Resource, "is_safe_to_kill", lambda *_: True)
     with violates("NoLateWrite"):
-        run_seeds()
+        run_faults()
 
 
 def test_storage_that_is_mounted_just_before_the_kill_causes_a_reset() -> None:
