@@ -59,12 +59,13 @@ class PowerWatch:
 
     def __init__(self, node: str, timing: Timing, tracker: ChangeTracker) -> None:
         self._node = node
-        self._timing = timing
         self._tracker = tracker
         self._late_s = float(min_offline_s(timing))
         """A lock that is unchanged for this long has missed a renewal."""
         self._last_query_s = (self._late_s + timing.offline_delay_s) / 2
         """After this much silence no query begins, so that the device is free again for a power-off."""
+        self._fresh_s = timing.offline_s + timing.fresh_heartbeat_s
+        """How long an answer counts. If that were shorter, an earlier heartbeat would make the node online again."""
         self._queries: dict[str, PowerQuery] = {}
         self._announced = frozenset[str]()
         """The nodes that were off at the last read."""
@@ -84,7 +85,7 @@ class PowerWatch:
             if query.report is None or self._has_been_alive(snapshot, node, query.asked_s, now_s):
                 continue
             # During an outage of the store, the machine may boot, and may even be what ends that outage.
-            is_fresh = now_s - query.report.ended_s < self._timing.offline_s
+            is_fresh = now_s - query.report.ended_s < self._fresh_s
             if (is_fresh or _is_marked(snapshot, node)) and query.shows_off():
                 off.add(node)
         return frozenset(off)

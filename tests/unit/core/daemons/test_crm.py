@@ -537,6 +537,19 @@ def test_node_is_lost_as_soon_as_its_device_reports_off(crm: CrmBench) -> None:
     assert "found_off" in crm.list_events()
 
 
+def test_heartbeat_from_before_an_off_never_makes_the_node_online_again(crm: CrmBench) -> None:
+    crm.put(SETTINGS, Settings(fencing={"n2": [[FenceDevice("fence_ipmilan")]]}))
+    crm.put(MANAGER_LOCK_KEY, Lock("n1"))
+    late_s = 100 + TIMING.heartbeat_s + TIMING.call_timeout_s + EXPIRY_DELAY_S
+    crm.run_round(102)
+    crm.put(heartbeat_key("n2"), {"by": "lrm", "at_s": 1000.0})
+    crm.observe(late_s - 2 * EXPIRY_DELAY_S)
+    crm.observe(late_s)
+    crm.answers[CollectPowerReports] = [PowerReport("n2", ("off",), (True,), late_s)]
+    for step in range(1, 100):
+        assert "n2" not in crm.observe(late_s + step / 10).online
+
+
 def test_no_device_is_asked_while_the_store_refuses_writes(crm: CrmBench) -> None:
     crm.put(SETTINGS, Settings(fencing={"n2": [[FenceDevice("fence_ipmilan")]]}))
     crm.put(MANAGER_LOCK_KEY, Lock("n1"))

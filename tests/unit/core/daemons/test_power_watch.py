@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.daemons.power_watch import PowerWatch
 from hacore.core.documents.schema import STATUS, FenceDevice, Status, dump
@@ -128,10 +129,10 @@ def test_new_silence_begins_with_the_first_level() -> None:
 
 
 def test_level_that_has_reported_off_is_asked_again_when_its_answer_is_old() -> None:
-    bench = WatchBench([BMC], [OTHER_BMC], timing=EXACT_TIMING)
+    bench = WatchBench([BMC], [OTHER_BMC], timing=replace(EXACT_TIMING, offline_delay_s=15.5))
     bench.read(102.5, "n2")
     bench.answer(102.5, "off")
-    assert [bench.is_asked(now_s) for now_s in (106.75, 107)] == [False, True]
+    assert [bench.is_asked(now_s) for now_s in (107.75, 108)] == [False, True]
     assert bench.queries[-1].devices == dump([BMC])
 
 
@@ -211,7 +212,7 @@ def test_old_answer_counts_only_for_a_fencing_that_has_begun(is_marked: bool) ->
     bench.read(102.5, "n2")
     bench.answer(102.7, "off")
     bench.put(STATUS, dump(Status(nodes={"n2": "fence" if is_marked else "online"})))
-    assert bool(bench.read(102.8 + TIMING.offline_s, "n2")) == is_marked
+    assert bool(bench.read(102.8 + TIMING.offline_s + TIMING.fresh_heartbeat_s, "n2")) == is_marked
 
 
 @pytest.mark.parametrize("case", ["no lock", "departed", "marked", "extends its lease"])
