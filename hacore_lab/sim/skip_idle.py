@@ -6,8 +6,7 @@ until the next fault or command.
 
 All scheduled events are delayed by the skipped time, and the clocks of the nodes do not count it, so no daemon can
 observe it. Some timers are longer: the master forgets a removed node after an hour, and a hang, a defect or the failure
-of a service after two. In runs that skip idle time, it may remember these for ever. A service may then also wait for
-ever to return to a node on which it has failed twice.
+of a service after two. In runs that skip idle time, it may remember these for ever.
 """
 
 from __future__ import annotations
@@ -17,6 +16,7 @@ from typing import Any
 
 from hacore.core.daemons.defects import LRM_START_S, PROBATION_S
 from hacore.core.documents.schema import STATUS, settings_of
+from hacore.core.manager.remedies import find_retry_wait_s
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key
 from hacore_lab.sim.simulated_parts import PROBE_GIVE_UP_S
@@ -110,6 +110,7 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.reboot_s + timing.lock_ttl_s if has_grace else 0.0,
         timing.crash_window_s + timing.max_start_pause_s + timing.search_s if status.get("crash_loops") else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,
+        *_list_retry_waits_s(status),
         timing.search_s
         if sim.services.containers or any(node.copies or node.running & stopped for node in nodes)
         else 0.0,
@@ -135,6 +136,17 @@ def longest_timer_s(sim: Simulator) -> float:
         ),
     )
     return max(waits_s) + 2 * _longest_cycle_s(timing)
+
+
+def _list_retry_waits_s(status: dict[str, Any]) -> list[float]:
+    """Return how long each service waits before it may return to a node on which it has failed."""
+    overcome = status.get("overcome_failures", ())
+    return [
+        find_retry_wait_s(count)
+        for node, counts in status.get("failures", {}).items()
+        for sid, count in counts.items()
+        if sid in status.get("services", {}) and {"node": node, "sid": sid} not in overcome
+    ]
 
 
 def _longest_cycle_s(timing: Timing) -> float:
