@@ -407,6 +407,10 @@ class MemberFaultRun(FaultRun):
         self._old_machines = self._list_others(name)
         self._repeat_command(name, self._confirm, partial(self.sim.recover, name))
         self._expect(self._is_serving, f"{name} does not serve after `hacore cluster recover`")
+        # The takeover records the new store only now, so a power loss after that call may still follow.
+        awaits_power_loss = self.crash and self.crash.effect == "power" and not self._is_excused
+        if awaits_power_loss and self._wait_for(lambda: self._is_excused, RETURN_S):
+            self._expect_service()
         self._check_operation()
 
     def _confirm(self, run_command: RunCommand) -> OperatorCommand:
