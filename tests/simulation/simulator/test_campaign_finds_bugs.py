@@ -27,7 +27,7 @@ from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.tracing import untraced
 from tests.support.planted_code import compile_changed
 
-SEEDS = range(900_000, 900_030)
+SEEDS = range(900_000, 900_040)
 OUTDATED_NODES = vars(ClusterView)["_outdated_nodes"].func
 
 
