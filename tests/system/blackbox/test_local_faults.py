@@ -77,6 +77,8 @@ def test_sick_exporter_neither_keeps_its_database_down_nor_moves_it(lab: Lab) ->
     for database in databases:
         lab.crash(database)
         wait_for_starts(lab, database, 2)
+    # The restart of proc:db is a reason for this stop only until the cluster has settled.
+    lab.wait_for_warning("ocf:stuck", WarningCode.SERVICE_PROBLEM, words=quote("cannot be stopped"))
     lab.settle()
     lab.observe(30)
 
