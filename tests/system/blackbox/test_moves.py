@@ -49,6 +49,8 @@ def test_last_room_goes_to_the_service_that_starts_first(lab: Lab) -> None:
 @pytest.mark.slow
 def test_reboot_does_not_end_the_maintenance(lab: Lab) -> None:
     lab.start(Service("proc:web", "node3"), Service("proc:pinned", "node3", is_pinned=True))
+    # With the default policy, proc:pinned would lose its place on the drained node, and wait for the end of the drain.
+    lab.operator.set_settings({"shutdown_policy": "conditional"})
     lab.begin_maintenance("node3")
     lab.settle(is_thorough=False)
     lab.shut_down("node3", for_reboot=True)
