@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.api.service_edits import ServiceEditor
 from tests.unit.admin.cli.fake_cluster import RESOURCES, FakeCluster, pretend_local_cluster, resource
 from tests.unit.admin.cli.healthy_host import HealthyHost
 
@@ -40,6 +41,13 @@ def fast_master_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let two seconds pass per read of the status, so that the wait for a dead master ends soon."""
     monkeypatch.setattr("hacore.admin.api.status_reader.now_s", count(step=2.0).__next__)
     monkeypatch.setattr("hacore.admin.api.status_reader.POLL_INTERVAL_S", 0.0)
+
+
+@pytest.fixture
+def no_wait_for_searches(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `add` return at once. After ``mark_updated`` it would wait for the reports of nodes that do not run."""
+    defaults = ServiceEditor.add.__kwdefaults__ or {}
+    monkeypatch.setattr(ServiceEditor.add, "__kwdefaults__", {**defaults, "check_timeout_s": 0.0})
 
 
 @pytest.fixture

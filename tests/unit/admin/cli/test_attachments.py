@@ -12,6 +12,8 @@ from hacore.core.documents.schema import ADMITTED
 from hacore.services.registry import list_parts
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
+pytestmark = pytest.mark.usefixtures("no_wait_for_searches")
+
 IP = "--ip 203.0.113.50/24"
 DISK = "--disk /dev/disk/by-id/SHARED:/srv/db"
 GROUP_OF_0_3 = """

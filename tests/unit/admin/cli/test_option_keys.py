@@ -10,6 +10,8 @@ from hacore.core.documents.schema import RULES, SERVICE_SETTINGS
 from hacore.core.protocol.requests import JSON
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
+pytestmark = pytest.mark.usefixtures("no_wait_for_searches")
+
 NO_CONFIGURATION = {"--dry-run", "--json", "--no-check", "--no-wait", "--restart", "--timeout"}
 """The options that only control the command."""
 DECLARED = {f"--{declared.key}".replace("_", "-") for declared in SERVICE_SETTINGS.values()}
