@@ -216,9 +216,7 @@ class NodeWatch:
         Nodes reach the store again at different times, which must not count as their failure.
         """
         timing = self.timing
-        limit_s = timing.offline_s
-        if read_lrm_heartbeat_s(snapshot, node) > -inf:  # the node's CRM may have left out a later one
-            limit_s += timing.fresh_heartbeat_s
+        limit_s = timing.max_online_s if read_lrm_heartbeat_s(snapshot, node) > -inf else timing.offline_s
         return self.tracker.has_changed_within(heartbeat_key(node), limit_s, now_s) or (
             now_s - self._last_outage_s < timing.isolation_s and node in self.observations.online and silent_s < limit_s
         )

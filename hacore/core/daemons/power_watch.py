@@ -64,7 +64,7 @@ class PowerWatch:
         """A lock that is unchanged for this long has missed a renewal."""
         self._last_query_s = (self._late_s + timing.offline_delay_s) / 2
         """After this much silence no query begins, so that the device is free again for a power-off."""
-        self._fresh_s = timing.offline_s + timing.fresh_heartbeat_s
+        self._fresh_s = timing.max_online_s
         """How long an answer counts. If that were shorter, an earlier heartbeat would make the node online again."""
         self._queries: dict[str, PowerQuery] = {}
         self._announced = frozenset[str]()

@@ -358,6 +358,11 @@ class Timing(Immutable):
         return min(self.round_s, slack_s / 2)
 
     @property
+    def max_online_s(self) -> float:
+        """For how long an LRM's heartbeat shows its node as online. The CRM may have left out a later one."""
+        return self.offline_s + self.fresh_heartbeat_s
+
+    @property
     def overdue_s(self) -> float:
         """How late the result of a probe, or the end of a round, may be until the previous one no longer counts."""
         return SLOW_PROBE_S + self.offline_s

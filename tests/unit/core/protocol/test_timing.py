@@ -329,4 +329,4 @@ def test_result_is_overdue_only_after_a_slow_probe_and_a_slow_round() -> None:
 @pytest.mark.parametrize(("offline_s", "fresh_s"), [(4, 0.75), (6.5, 1)])
 def test_heartbeat_is_fresh_for_half_of_the_slack_and_at_most_a_round(offline_s: float, fresh_s: float) -> None:
     timing = Timing(round_s=1, heartbeat_s=2, call_timeout_s=0.5, offline_s=offline_s)
-    assert timing.fresh_heartbeat_s == fresh_s
+    assert (timing.fresh_heartbeat_s, timing.max_online_s) == (fresh_s, offline_s + fresh_s)
