@@ -286,8 +286,8 @@ def compare_colocations(cib: Cib) -> None:
     """State where only one of the two managers keeps resources together."""
     for service in cib.services:
         first = service.members[0]
-        if others := first.companions - {*service.members}:
-            first.differ("follows-later", _state_once(cib, COMPANION_DIFFERENCE), others, service.members)
+        if first.companions - {*service.members}:
+            first.differ("follows-later", _state_once(cib, COMPANION_DIFFERENCE), first.companions, service.members)
     primaries = follow(edge for edge in cib.list_edges(Bond.WITH) if edge[1].is_part)
     for part in cib.parts:
         roots = [each for each in primaries(part) if primaries(each) == {each}]

@@ -116,6 +116,13 @@ TRAPS = {
         "A@n2 B@n2",
         "B forbidden node: follows-later; B worse node: follows-later",
     ),
+    "a dependent moves alone": Trap(
+        dummy("A", migration_threshold=1) + B,
+        A_WITH_B,
+        CRASH_A,
+        "A@n2 B@n2",
+        "A forbidden node: follows-later; B worse node: follows-later",
+    ),
     "threshold on the last node": Trap(
         dummy("A", migration_threshold=1), location("A", "n2"), CRASH_A, "", "A runs: retries"
     ),
