@@ -6,6 +6,7 @@ from contextlib import ExitStack
 
 from hacore.core.documents.schema import join_names
 from hacore.linux.clock import now_s
+from tests.support.cluster_operator import quote
 from tests.system.sites.events import Event
 from tests.system.sites.known_failures import KNOWN_FAILURES
 from tests.system.sites.results import Failure, Outage, Result
@@ -20,6 +21,8 @@ BRIEF_PATIENCE_S = 15.0
 FAILOVERS = frozenset({"power_loss", "cut_cable"})
 MAX_ANNOUNCEMENTS = 2
 """The services are down, and they run again. The third message of a failover reports the end of its problem."""
+LOST_RUN = quote("may have been cut off or missed")
+"""A job that is due during a failover has a problem of its own, which must be reported, too."""
 
 
 def run_cell(site: Site, event: Event, cell: str) -> Result:
@@ -68,7 +71,7 @@ def _judge_notifications(site: Site, watch: Watch, event_name: str, titles: list
         return
     if not any(sid in title for sid in site.services for title in titles):
         watch.report(Failure.NOT_NOTIFIED, f"no title names a service: {titles}")
-    if len(titles) > MAX_ANNOUNCEMENTS:
+    if sum(LOST_RUN not in title for title in titles) > MAX_ANNOUNCEMENTS:
         watch.report(Failure.TOO_MANY_NOTIFICATIONS, "; ".join(titles))
 
 
