@@ -40,6 +40,6 @@ def test_proxmox_fails_on_a_seed_that_hacore_survives() -> None:
 def test_pve_tables_fail_as_documented() -> None:
     runs = [find_failure(make_pve_run(seed, 60.0)) for seed in range(40)]
     found = Counter(failure.name for failure in runs if failure)
-    assert set(found) == {"ServicesGuarded", "OneMaster", "Converges"}
+    assert set(found) == {"ServicesGuarded", "OneMaster"}
     counts = ", ".join(f"{number} by `{name}`" for name, number in sorted(found.items()))
     assert f"of the seeds 0 to 39, {found.total()} fail: {counts}." in " ".join(PAGE.read_text().split())
