@@ -191,10 +191,17 @@ class LrmMonitor(Monitor):
             step.state = step.state.change(
                 {"passed_over": {(self.n, s): s not in chosen for s in self.read.request_ids}}
             )
+        if step.row.effect == protocol.SPAWN_WORKER and self.machine._is_renewal_due(step.state.now_s):
+            step.state = step.state.change(self._map_shortened_batch(step))
         answer = step.find(*WATCHDOG_CALLS)[1]
         if isinstance(answer, Refused) and answer != NO_ANSWER:  # the deadline may have passed during the call
             step.state = replace(step.state, now_s=self.read_clock())
         super().compare_results(step)
+
+    def _map_shortened_batch(self, step: Step) -> Values:
+        """A renewal ends a batch of spawns. In the model, the LRM has chosen that smaller batch."""
+        spawned = {request.job.sid for request, _ in step.exchanges if isinstance(request, Spawn)}
+        return {"job_pending": {(self.n, s): False for s in self.read.request_ids if s not in spawned}}
 
     def _map_peers(self, step: Step) -> Values:
         """Return the peers and the grace period that the LRM has selected for its request. The model allows any."""
