@@ -12,16 +12,20 @@ from tests.system.sites.clients import HttpClient
 
 PORTS = {"nfs": 8000, "smb": 8001, "iscsi": 8002}
 """By mount: where its writer listens."""
+RECONNECT_S = {"nfs": 55.0, "smb": 25.0, "iscsi": 25.0}
+"""By mount: how long the kernel may take to give its connection up, open a new one, and reclaim the lock.
+
+For NFS, its pauses between attempts grow to half of the lease of 90 s; see nfs4_set_lease_period in Linux.
+"""
 PREPARE_CLIENT = "echo InitiatorName=iqn.2026-01.org.example:client > etc/iscsi/initiatorname.iscsi\n"
 
 
 class MountClient(HttpClient):
     """Passes its records to file_writer.py, which holds a lock on the kernel's mount /mnt/``name``."""
 
-    reconnect_s = 25.0  # the kernel gives its connection up, opens a new one, and reclaims the lock
-
     def __init__(self, name: str, service: str, machine: UmlMachine, address: str) -> None:
         super().__init__(name, [service], f"{address}:{PORTS[name]}")
+        self.reconnect_s = RECONNECT_S[name]
         self._machine = machine
         self._unit = f"{name}-writer"
         shutil.copy(Path(__file__).with_name("file_writer.py"), machine.shared / f"{name}_writer.py")
