@@ -30,6 +30,8 @@ def test_repeated_setup_changes_nothing(cluster: DeployedCluster) -> None:
     assert (created.node, created.etcd_members, created.lacks_machines) == ("alpha", ["alpha"], True)
     assert set_up_twice(cluster, "beta", "node join root@alpha").etcd_members == ["alpha", "beta"]
     assert '"changed": true' in cluster.run_ok("alpha", format_witness_command("gamma", 3, "--json"))
+    # The other node's CRM adds the witness to its file by itself.
+    cluster.wait_for_output("beta", "grep 10.0.0.3:2379 /etc/hacore/hacore.toml", "https")
     before = cluster.run_on_all(LIST_FILES)
     repeated = {"alpha": f"hacore {CREATE}", "beta": "hacore node join root@alpha"}
     for name, command in (*repeated.items(), ("alpha", format_witness_command("gamma", 3))):
