@@ -318,7 +318,8 @@ def test_shutdown_leaves_the_storage_and_its_servers_to_hacore(guest: UmlMachine
 def test_nfsnotify_misses_the_clients(guest: UmlMachine) -> None:
     """This test is the last one, because the agent nfsserver may fail to start after it."""
     client = "/var/lib/nfs/sm/client"
-    setup = f"systemctl start nfs-server rpc-statd; touch {client}"
+    # Otherwise systemd's own sm-notify, which rpc-statd pulls in, may still be about to run.
+    setup = f"systemctl start nfs-server rpc-statd rpc-statd-notify; touch {client}"
     done = run_cycle(guest, "heartbeat:nfsnotify", Case({"source_host": "127.0.0.1"}, setup))
     assert done.stdout.split() == CYCLE, done.stderr
     assert guest.has(f"test -e {client}"), "sm-notify moves the record of each client that it notifies"
