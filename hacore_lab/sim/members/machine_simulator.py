@@ -117,6 +117,7 @@ class MachineSimulator(MachineControl):
         self.is_pair = nodes == PAIR_SIZE
         self.newest_log = self._create_members()
         """The last store that daemons have begun to use."""
+        self._last_joins: dict[str, OperatorCommand] = {}
         if self.is_pair:
             self.require_devices()
         self.handlers |= dict.fromkeys([*MachineRequest.__subclasses__(), QueryPeerPower], lambda *_: None)
@@ -165,7 +166,13 @@ class MachineSimulator(MachineControl):
         return is_noted and bool(group) and group[0].state.store is self.store
 
     def needs_join(self, node: Node) -> bool:
-        """Whether the machine is no node, or was left behind by a recovery. In a pair, it then rejoins by itself."""
+        """Whether the machine is no node, or its join has not started hacore, or a recovery has left it behind.
+
+        In a pair, a machine that was left behind rejoins by itself.
+        """
+        join = self._last_joins.get(node.name)
+        if join and not (join.has_succeeded or node.daemons):
+            return True
         snapshot = self.store.read()
         is_left_behind = generation_of(snapshot).number > 0 and is_missing(snapshot, node.name)
         return node.name not in node_names_of(snapshot) or (is_left_behind and not snapshot[PAIR_KEY].value)
@@ -612,7 +619,8 @@ class MachineSimulator(MachineControl):
                 yield from _change_nodes(lambda nodes: nodes | {name})
             yield from _settle_shape(machine)
 
-        return self._run_command(name, "join --witness" if is_witness else "join", run)
+        self._last_joins[name] = self._run_command(name, "join --witness" if is_witness else "join", run)
+        return self._last_joins[name]
 
     def remove_member(self, name: str, removed: str) -> OperatorCommand:
         """Run `hacore node remove REMOVED`."""
