@@ -158,13 +158,15 @@ def _load_json(path: Path) -> Variant | None:
 
 
 def _parse_table(data: Mapping[str, Any]) -> Table:
-    """Build a table. Its rows may also use facts and actions that hacore declares and the export does not list."""
-    declared = declared_names()
-    facts = {name.name: name for name in declared if isinstance(name, Fact)} | {
-        fact["name"]: Fact(fact["name"], FactSource(fact["source"]), fact["sentence"]) for fact in data["facts"]
-    }
-    actions = {name.name: name for name in declared if isinstance(name, Action)} | {
-        action["name"]: Action(action["name"], Scope(action["scope"]), action["sentence"]) for action in data["actions"]
+    """Build a table. Its rows may also use facts and actions that hacore declares and the export does not list.
+
+    A declared name means what this version makes of it, so it gets the present sentence, whatever the export's age.
+    """
+    facts = {name.name: name for name in declared_names() if isinstance(name, Fact)}
+    actions = {name.name: name for name in declared_names() if isinstance(name, Action)}
+    facts |= {it["name"]: Fact(it["name"], FactSource(it["source"]), _get_sentence(it, facts)) for it in data["facts"]}
+    actions |= {
+        it["name"]: Action(it["name"], Scope(it["scope"]), _get_sentence(it, actions)) for it in data["actions"]
     }
     return Table(
         data["name"],
@@ -176,6 +178,10 @@ def _parse_table(data: Mapping[str, Any]) -> Table:
             for number, guard in enumerate(data["assumptions"], 1)
         ),
     )
+
+
+def _get_sentence(data: Mapping[str, str], declared: Mapping[str, Fact | Action]) -> str:
+    return declared[data["name"]].sentence if data["name"] in declared else data["sentence"]
 
 
 def _parse_state(data: Mapping[str, Any]) -> State:
