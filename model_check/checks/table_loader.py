@@ -160,14 +160,14 @@ def _load_json(path: Path) -> Variant | None:
 def _parse_table(data: Mapping[str, Any]) -> Table:
     """Build a table. Its rows may also use facts and actions that hacore declares and the export does not list.
 
-    A declared name means what this version makes of it, so it gets the present sentence, whatever the export's age.
+    A declared name gets its present sentence, because a later release may have reworded the exported one.
     """
     facts = {name.name: name for name in declared_names() if isinstance(name, Fact)}
     actions = {name.name: name for name in declared_names() if isinstance(name, Action)}
-    facts |= {it["name"]: Fact(it["name"], FactSource(it["source"]), _get_sentence(it, facts)) for it in data["facts"]}
-    actions |= {
-        it["name"]: Action(it["name"], Scope(it["scope"]), _get_sentence(it, actions)) for it in data["actions"]
-    }
+    for fact in data["facts"]:
+        facts[fact["name"]] = Fact(fact["name"], FactSource(fact["source"]), _get_sentence(fact, facts))
+    for action in data["actions"]:
+        actions[action["name"]] = Action(action["name"], Scope(action["scope"]), _get_sentence(action, actions))
     return Table(
         data["name"],
         data["theory"],
