@@ -5,6 +5,7 @@ from pathlib import Path
 
 from hacore import __version__
 from hacore.core.protocol.catalog import declared_names
+from hacore.core.protocol.table import Action, Fact
 from model_check.checks.table_loader import load_tables
 from tests.support.repository import ROOT
 
@@ -23,5 +24,6 @@ def test_export_with_an_older_wording_has_the_present_sentences(tmp_path: Path) 
     older = tmp_path / "mine.json"
     older.write_text(baseline.read_text().replace('"sentence": "', '"sentence": "Formerly: '))
     sentences = {name: name.sentence for name in declared_names()}
-    names = [name for table in load_tables(older).values() for name in (*table.facts, *table.actions)]
-    assert {name: name.sentence for name in names if name in sentences}.items() <= sentences.items()
+    for table in load_tables(older).values():
+        names: list[Fact | Action] = [*table.facts, *table.actions]
+        assert {name: name.sentence for name in names if name in sentences}.items() <= sentences.items()
