@@ -24,6 +24,7 @@ MAX_WAIT_S = 30.0
 """Longer than any step takes that succeeds at all, even on a slow and busy machine."""
 
 needs_etcd = needs(ETCD)
+_given_ports: set[int] = set()
 
 
 class EtcdMember:
@@ -113,10 +114,14 @@ def free_url(address: str = "127.0.0.1", scheme: str = "http") -> str:
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+    """Return a port that no earlier call has returned. The kernel may repeat one on which no server listens yet."""
+    while True:
+        with socket.socket() as probe:
+            probe.bind(("127.0.0.1", 0))
+            port: int = probe.getsockname()[1]
+        if port not in _given_ports:
+            _given_ports.add(port)
+            return port
 
 
 def wait_for_answer(store: Store, within_s: float = MAX_WAIT_S) -> Snapshot:
