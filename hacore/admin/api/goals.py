@@ -228,7 +228,7 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
     if service.running:  # the problem may be that of an earlier move
         failures = []
     if service.restart != "requested":  # until then, the reports are about the former run
-        if service.health == UNHEALTHY and not was_unhealthy:
+        if service.health == UNHEALTHY and not (was_unhealthy or _has_old_results(before, sid, view)):
             reason = Reason(Cause.UNHEALTHY, sid, service.health_reason or "")
             failures.append(describe_failure(sid, f"{sid} fails its health check on {service.node}", reason))
         exits = view.lrms[service.node].exits.get(sid, 0), before.lrms.get(service.node, _NO_REPORT).exits.get(sid, 0)

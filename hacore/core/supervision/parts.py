@@ -554,6 +554,8 @@ class Supervisor:
     def _drive(self, is_awaited: Callable[[PartMachine, float], bool]) -> Waiting[None]:
         """Step through the table until no row changes a state, and no part is awaited after the time so far."""
         began_s = self.service.host.read_clock_s()
+        self.now_s = began_s
+        self._follow_checks()  # first, so that the last failure of a changed or removed check restarts nothing
         while True:
             self.now_s = self.service.host.read_clock_s()
             has_changed = False

@@ -16,6 +16,7 @@ from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, run_hacore
 WEB = '[services."proc:web"]\ncommand = "web"\nnode = "node1"\n'
 DB = '[services."proc:db"]\ncommand = "db"\nnode = "node2"\n'
 GROUP = '[services."group:shop"]\nmembers = ["proc:app"]\napp.command = "app"\nnode = "node1"\n'
+HEALTHY = Health("healthy")
 REFUSED = Health("unhealthy", "Connection refused at a:81")
 LATE_ROUNDS = 30
 
@@ -26,14 +27,17 @@ def deploy(cluster: FakeCluster, text: str) -> None:
 
 
 @contextmanager
-def report_late(cluster: FakeCluster, sid: str, part: str, result: Health, *, version: int) -> Iterator[None]:
-    """Let the node report the success of the old check for a while, and then the result of the new one."""
+def report_late(
+    cluster: FakeCluster, sid: str, part: str, result: Health, *, version: int, old_result: Health = HEALTHY
+) -> Iterator[None]:
+    """Let the node report a success of the old check, then its last result for a while, then that of the new one."""
     rounds = count(1)
 
     def report() -> None:
         number = next(rounds)
         is_new = number > LATE_ROUNDS
-        health = {cluster.records[sid]["request_id"]: {part: result if is_new else Health("healthy")}}
+        earlier = HEALTHY if number == 1 else old_result
+        health = {cluster.records[sid]["request_id"]: {part: result if is_new else earlier}}
         cluster.run_round(health=health, check_versions={sid: version} if is_new and version else {})
         cluster.put_manager_lock("node1", 1, number, 1.0)
 
@@ -51,21 +55,24 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("old_result", [HEALTHY, Health("unhealthy", "Connection refused at a:80")])
 @pytest.mark.parametrize(
-    ("result", "exit_code"), [(Health("healthy"), 0), (REFUSED, 1), (Health("unknown", "pg_isredy: not found"), 1)]
+    ("result", "exit_code"), [(HEALTHY, 0), (REFUSED, 1), (Health("unknown", "pg_isredy: not found"), 1)]
 )
-def test_result_of_the_new_check_decides(cluster: FakeCluster, change: str, result: Health, exit_code: int) -> None:
+def test_result_of_the_new_check_decides(
+    cluster: FakeCluster, change: str, old_result: Health, result: Health, exit_code: int
+) -> None:
     sid, part, line = CHANGES[change]
     cluster.mark_updated()
     deploy(cluster, f'{WEB}health.tcp = "a:80"\n{GROUP}app.health.tcp = "a:80"')
     if not line.startswith("set"):
         line = f"apply {cluster.write_file(line)}"
-    with report_late(cluster, sid, part, result, version=1):
+    with report_late(cluster, sid, part, result, version=1, old_result=old_result):
         answer = cluster.run_expecting(exit_code, f"{line} --timeout 600")
     assert result.reason in answer.stderr
 
 
-@pytest.mark.parametrize(("result", "exit_code"), [(Health("healthy"), 0), (REFUSED, 1)])
+@pytest.mark.parametrize(("result", "exit_code"), [(HEALTHY, 0), (REFUSED, 1)])
 def test_node_of_0_3_gets_the_time_for_a_probe(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, result: Health, exit_code: int
 ) -> None:

@@ -7,7 +7,7 @@ from hacore.core.documents.checks import is_unmonitored
 from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Report, Unmonitored
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Health
+from hacore.core.protocol.requests import JSON, Health
 from tests.unit.core.supervision.scripted_node import (
     ABSENT,
     APP_CHECK,
@@ -244,6 +244,23 @@ def test_unhealthy_part_is_restarted_with_a_new_check(shop: ScriptedNode) -> Non
     shop.end_check("app", "failed")
     assert (shop.run("watch", checks=APP_CHECK).failed_member, shop.changes) == ("ocf:app", "stop app, start app")
     assert (shop.problems, shop.states) == (["ocf:app: health check failed: no page"], {"app": "starting"})
+
+
+@pytest.mark.parametrize(("checks", "states"), [({"disk": {"tcp": "other:81"}}, {"disk": "starting"}), ({}, {})])
+def test_failure_of_a_changed_or_removed_check_restarts_nothing(
+    shop: ScriptedNode, checks: dict[str, JSON], states: dict[str, str]
+) -> None:
+    shop.run("watch", checks=DISK_CHECK)
+    shop.end_check("disk", "failed")
+    assert shop.work("watch", checks=checks) == ("success", "")
+    assert (shop.problems, shop.states) == ([], states)
+
+
+def test_failure_of_a_changed_check_does_not_restart_a_plain_service() -> None:
+    node = ScriptedNode().launch(checks=WHOLE_CHECK)
+    node.end_check("", "failed")
+    assert node.work("watch", checks={"": {"tcp": "other:81"}}) == ("success", "")
+    assert (node.problems, node.states) == ([], {"": "starting"})
 
 
 def test_unhealthy_group_is_stopped(shop: ScriptedNode) -> None:
