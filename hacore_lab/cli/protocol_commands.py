@@ -80,7 +80,7 @@ def check(
       hacore protocol check --quick --tables mine.json --svg counterexample.svg
       hacore protocol check --only lint --only prove
       hacore protocol check --html report.html --junit report.xml
-      hacore protocol check --upgrade spec/releases/0.3.0.json
+      hacore protocol check --upgrade spec/releases/0.4.0.json
 
     \b
       lint          rows that never fire, states that are never reached (Z3)

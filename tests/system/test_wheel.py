@@ -98,7 +98,7 @@ def test_example_that_breaks_a_rule(run_installed: Run) -> None:
     assert "drawn in run.svg" in output
 
 
-@pytest.mark.parametrize("path", ["docs/examples/early_active.py", "spec/releases/0.3.0.json"])
+@pytest.mark.parametrize("path", ["docs/examples/early_active.py", "spec/releases/0.4.0.json"])
 def test_other_tables_of_the_docs_are_installed(run_installed: Run, path: str) -> None:
     assert "1 checks, 0 failed" in run_installed(f"protocol check --quick --only lint --tables {path}")
 
