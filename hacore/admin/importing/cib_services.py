@@ -7,6 +7,7 @@ are computed for both managers, and each difference is stated with the resources
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import pairwise
@@ -147,6 +148,8 @@ def _rename(members: list[Primitive], is_group: bool, names: set[str]) -> None:
             member.name = choose_name(wanted, reserved | names)
             names.add(member.name)
             if member.kind == "ocf":  # agents derive their state files from it, and the serial number of a LUN
+                if re.search(r"[\s/*]", member.id):  # no valid CIB has such an id, and `apply` would refuse it
+                    raise member.element.reject("has an invalid id")
                 member.config["instance"] = member.id
             else:
                 member.note("renamed", f"its name in hacore is {member.name}")

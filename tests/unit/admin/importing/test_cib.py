@@ -127,11 +127,12 @@ def test_exit_code_shows_what_is_left_to_do(tmp_path: Path, resources: str, code
         ("<domain/>", "not with <domain>"),
         ("<cib/>", "needs one <configuration>"),
         (make_cib(A + A), "primitive A: needs a unique id"),
+        *((make_cib(dummy(id_)), "has an invalid id") for id_ in ("a b", "a/b", "***")),
         (make_cib(xml("primitive", template="T")), "unknown template"),
         (make_cib(group("G", xml("meta_attributes", id_ref="none"))), "invalid id-ref"),
         (make_cib(group("G", xml("group", id_ref="G"))), "id-ref"),
     ],
-    ids=range(11),
+    ids=range(14),
 )
 def test_malformed_input_is_an_error_with_its_place(tmp_path: Path, text: str, error: str) -> None:
     result = run_import(tmp_path, text)
