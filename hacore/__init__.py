@@ -16,7 +16,7 @@ docs/architecture.md explains how they work together.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-__version__ = "0.4.0"
+__version__ = "0.5.0.dev0"
 __all__ = ["Cluster"]
 
 if TYPE_CHECKING:
