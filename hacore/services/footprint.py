@@ -23,7 +23,7 @@ from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import share_calls
 from hacore.services import holds, systemd
 from hacore.services.holds.address import list_addresses
-from hacore.services.holds.mount import list_shared_mounts
+from hacore.services.holds.mount import list_disk_mounts, list_shared_mounts
 from hacore.services.holds.zfs_pool import name_pool_of
 from hacore.services.service_processes import read_record, service_file, write_service_file
 from hacore.services.workloads import OTHER_WORKLOAD, find_start_s, list_workloads, name_workloads, printable
@@ -67,6 +67,10 @@ class LocalSideEffects(SideEffectHost):
         units = [name.removeprefix("unit:") for name in names if re.fullmatch(r"unit:.*\.service", name)]
         names -= {f"unit:{unit}" for unit in systemd.find_automatic(_SUBJECT, units)}
         return held | {name: not name.startswith(OTHER_WORKLOAD) for name in names}
+
+    def list_mounted_disks(self) -> set[str]:
+        with as_service_error(_SUBJECT):
+            return list_disk_mounts() - self._list_mounts_of_managed_pools()
 
     def find_held(self, names: Collection[str]) -> dict[str, Leftover | Unknown]:
         with as_service_error(_SUBJECT):

@@ -39,6 +39,7 @@ from hacore.core.operations.driver import (
     Claiming,
     Config,
     Containment,
+    DataSources,
     Details,
     Inspectable,
     Killable,
@@ -198,6 +199,9 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
     def check_boot_starters(self, sid: str, config: Config) -> Starters:
         resource = _Resource(self, sid, config)
         return known_agents.check_boot_starters(sid, resource.agent, resource.list_plain_parameters())
+
+    def read_data_sources(self, sid: str, config: Config) -> DataSources:
+        return DataSources(list_pids=ServiceProcesses(self.home, sid).find_pids)
 
     def read_details(self, sid: str, config: Config) -> Details:
         return ServiceProcesses(self.home, sid).details

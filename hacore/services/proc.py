@@ -32,6 +32,7 @@ from hacore.core.evidence.observations import MainProcess, Observations, Pending
 from hacore.core.operations.driver import (
     Config,
     Containment,
+    DataSources,
     Details,
     Inspectable,
     Killable,
@@ -123,6 +124,9 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
         return daemon_clients.check_clients(ServiceProcesses(self.home, sid).find_pids())
+
+    def read_data_sources(self, sid: str, config: Config) -> DataSources:
+        return DataSources(list_pids=ServiceProcesses(self.home, sid).find_pids)
 
     def read_details(self, sid: str, config: Config) -> Details:
         return ServiceProcesses(self.home, sid).details

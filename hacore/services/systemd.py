@@ -106,7 +106,11 @@ class UnitProperties(Struct, frozen=True, kw_only=True, rename="pascal"):
     main_pid: int = field(default=0, name="MainPID")
     restart_count: int = field(default=0, name="NRestarts")
     user: str = ""
+    dynamic_user: bool = False
     working_directory: str = ""
+    state_directory: tuple[str, ...] = ()
+    read_write_paths: tuple[str, ...] = ()
+    """Each may begin with "-" or "+"."""
     environment: tuple[str, ...] = ()
     environment_files: tuple[tuple[str, bool], ...] = ()
     """Each with whether it may be missing."""

@@ -38,6 +38,8 @@ class SideEffects(SideEffectHost):
     def __init__(self) -> None:
         self.present: dict[str, str] = {}
         """Each side effect, with the service that has really created it; "" if it is unrelated."""
+        self.disks: set[str] = set()
+        """The disks that were mounted at other times than during a start."""
         self.upcoming: list[str] = []
         """Unrelated side effects that appear during the next start."""
         self.footprints: dict[tuple[str, object], Footprint] = {}
@@ -56,10 +58,13 @@ class SideEffects(SideEffectHost):
         self.footprints[part.sid, part.config.get("part_of")] = footprint
 
     def take_baseline(self, pids: Collection[int] = ()) -> Baseline:
-        return Baseline(0.0, {*self.present}, [])
+        return Baseline(0.0, {*self.present, *self.disks}, [])
 
     def list_newer(self, baseline: Baseline) -> dict[str, bool]:
         return {name: True for name in self.present if name not in baseline.names}
+
+    def list_mounted_disks(self) -> set[str]:
+        return self.disks
 
     def find_held(self, names: Collection[str]) -> dict[str, Leftover]:
         return {name: Leftover(f"it still holds {name}") for name in names if name in self.present}

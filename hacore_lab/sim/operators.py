@@ -89,8 +89,8 @@ class Operator:
 
     def dismiss(self, *names: str) -> None:
         """Dismiss side effects for all services that are warned about them."""
-        unowned = unowned_of(self.snapshot)
-        self.sim.write(RESOURCES, dump(add_dismissals(self.resources, unowned, names)))
+        obstacles = {sid: found.names for sid, found in unowned_of(self.snapshot).items()}
+        self.sim.write(RESOURCES, dump(add_dismissals(self.resources, obstacles, names)))
 
     def _run_service_command(self, sid: str, verb: str, *args: str) -> None:
         services = self.sim.services

@@ -210,6 +210,8 @@ EXAMPLES = {
     WarningCode.WAITS_FOR_SERVICE: in_state("started", make_rule("start-order", after=["proc:db"])),
     WarningCode.WAITS_FOR_OPERATION: in_state("request_stop", config={"state": "stopped"}, lrm=BACKUP),
     WarningCode.SERVICE_LOCKED: Example(lrm={"busy": {WEB: {"operation": "backup", "is_in_progress": False}}}),
+    WarningCode.LOCAL_DATA: Example({"localdata/node1": {WEB: ["/var/lib/web"]}}),
+    WarningCode.LATE_MOUNT: Example({"latemounts/node1": {"mount:/srv/web": {"sids": [WEB], "uuids": ["0b1c"]}}}),
     WarningCode.SIDE_EFFECT: Example(lrm={"side_effects": {WEB: ["mount:/backup"]}}),
     WarningCode.HOLD_MISSING: with_hold("missing"),
     WarningCode.HOLD_UNKNOWN: with_hold("unknown"),

@@ -16,6 +16,7 @@ from hacore.admin.api.arguments import (
     require_node,
 )
 from hacore.admin.api.configuration import Draft
+from hacore.admin.api.data_checks import refuse_local_data
 from hacore.admin.api.disk_name_checks import refuse_unstable_names
 from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.api.file_words import NODE_RULES, select_every_node, show_rule
@@ -190,6 +191,8 @@ class ChangeChecks:
         self._mistakes = mistakes or Refusals()
         self._find_home = cache(partial(state_path, cluster.directory))
         self._warnings: dict[str, tuple[Condition, ...]] = {}
+        self._searched: set[str] = set()
+        """The new services in which no local data was found."""
         self._metadata: dict[str, AgentMetadata] = {}
         self._reserved_addresses: dict[str, str] | None = None
         self._couplings: Mapping[str, dict[str, str]] | None = None
@@ -227,6 +230,7 @@ class ChangeChecks:
                 if key not in self._warnings:
                     self._warnings[key] = tuple(self._check_service(draft, sid))
                 yield from self._warnings[key]
+        self._refuse_local_data(draft)
         for node, device in _list_new_devices(draft):
             with self._mistakes.at("fence_devices", node):
                 self._check_device(node, device, draft.settings)
@@ -272,6 +276,19 @@ class ChangeChecks:
                     raise RefusedError(f"{sid} could run twice, because {reason}; {advice}")
             with self._mistakes.at("services", sid):
                 yield from check_new_service(home, self._node, sid, new, node_names_of(draft.snapshot))
+
+    def _refuse_local_data(self, draft: Draft) -> None:
+        """Examine the new services, unless this machine runs no services. A local cluster runs all of them here."""
+        added = draft.services.keys() - draft.old.services.keys() - self._searched
+        sids = sorted(sid for sid in added if not draft.services[sid].local_data)
+        if not sids or not (self._node or load_config(self._directory).is_local):
+            return
+        rules = compile_rules(draft.rules, draft.nodes)
+        for sid in sids:
+            node = self._node or draft.services[sid].node
+            with self._mistakes.at("services", sid):
+                refuse_local_data(draft, sid, rules.companions(sid), self._find_home(node), node)
+                self._searched.add(sid)
 
     def _refuse_overlap(self, draft: Draft, sid: str) -> None:
         from hacore.services.disk_overlaps import find_overlaps, has_storage

@@ -5,6 +5,7 @@ Most methods are defined by its base classes, each in the module of its subject.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api.arguments import get_configured, require_node
 from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command, read_view
+from hacore.admin.api.data_checks import find_data_left_behind, list_drained
 from hacore.admin.api.drill import DrillController
 from hacore.admin.api.etcd_view import view_with_etcd_members
 from hacore.admin.api.file_edits import FileEditor
@@ -30,6 +32,8 @@ from hacore.core.documents.instructions import DrainNode, MigrateService, Reloca
 from hacore.core.documents.schema import resources_of
 from hacore.core.errors import NotFoundError, StoreError
 from hacore.core.manager.dry_run import Plan, plan
+from hacore.core.manager.placement.filters import Placement
+from hacore.core.manager.queries import read_state
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.stores import Store
 
@@ -64,22 +68,32 @@ class Planner:
         stranded = dict.fromkeys(started, f"is not recovered, because {reason}")
         return replace(expected, stranded=stranded, warnings=warnings)
 
-    def drain(self, node: str) -> Plan:
+    def drain(self, node: str, *, leave_data: bool = False) -> Plan:
         """Preview what happens if the node is drained."""
         require_node(self._snapshot, node)
         warnings = _list_warnings(view_with_etcd_members(self._store, self._snapshot), node)
         expected = plan_command(self._snapshot, DrainNode(node))
         stranded = {**find_stuck_drain(self._snapshot, node), **expected.stranded}
+        if not leave_data:
+            placement = read_state(self._snapshot).placement
+            stranded |= _explain_data(placement, list_drained(placement, node))
         return replace(expected, stranded=stranded, warnings=warnings)
 
-    def move(self, sid: str, node: str, *, restart: bool = False) -> Plan:
+    def move(self, sid: str, node: str, *, restart: bool = False, leave_data: bool = False) -> Plan:
         """Preview the move of a service."""
         get_configured(resources_of(self._snapshot), sid)
         require_node(self._snapshot, node)
         move = RelocateService(sid, node) if restart else MigrateService(sid, node)
         expected = plan_command(self._snapshot, move)
         stuck = find_stuck_stops(self._snapshot, [sid], may_be_live=not restart)
+        if not leave_data:
+            stuck |= _explain_data(read_state(self._snapshot).placement, [sid])
         return replace(expected, stranded={**stuck, **expected.stranded})
+
+
+def _explain_data(placement: Placement, moved: Iterable[str]) -> dict[str, str]:
+    reasons = find_data_left_behind(placement, moved)
+    return {sid: f"moves only with --leave-data: {reason}" for sid, reason in reasons.items()}
 
 
 def _list_warnings(view: ClusterView, node: str) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api import goals
 from hacore.admin.api.arguments import get_managed, require_node
+from hacore.admin.api.data_checks import list_drained, refuse_late_mounts, refuse_leaving_data
 from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.admin.explain.cluster_view import ClusterView
@@ -157,14 +158,17 @@ class _Watch:
 class Controller(StoreConnection):
     """The methods of ``Cluster`` that queue a command for the master."""
 
-    def move(self, sid: str, node: str, *, restart: bool = False) -> Operation:
+    def move(self, sid: str, node: str, *, restart: bool = False, leave_data: bool = False) -> Operation:
         """Move a service to ``node``: live if its type supports that. Otherwise, or with ``restart``, stop it first.
 
         A stopped service is assigned to ``node``, and stays stopped. Raises RefusedError if the service is unmanaged or
-        already there, could not start on the node, or if a hanging mount would keep its stop from completing.
+        already there, could not start on the node, or if a hanging mount would keep its stop from completing. Also
+        if a disk could be mounted twice; and unless ``leave_data`` is set, if data would stay behind.
         """
         before = read_view(self)
         _check_move(before, sid, node, may_be_live=not restart)
+        if not leave_data:
+            refuse_leaving_data(before.state.placement, [sid])
 
         def complete_move(view: ClusterView) -> goals.Obstacles:
             return goals.complete_move(before, sid, node, expected.nodes[sid] if returns else node, view)
@@ -204,15 +208,20 @@ class Controller(StoreConnection):
         is_needed = is_moving or sid in moved
         return self._queue(CancelMove(sid), goal, outcome=partial(goals.describe_move, sid), is_needed=is_needed)
 
-    def drain(self, node: str) -> Operation:
+    def drain(self, node: str, *, leave_data: bool = False) -> Operation:
         """Move all services away from a node; done when they run elsewhere, and it can be powered off.
 
-        Raises RefusedError while paused, and if a hanging mount would keep a stop from completing.
+        Raises RefusedError while paused, and if a hanging mount would keep a stop from completing. Also if a disk could
+        be mounted twice; and unless ``leave_data`` is set, if data would stay behind.
         """
         before = read_view(self)
         drain = DrainNode(node)
         require_node(before.snapshot, node)
         _refuse_moves(before.snapshot, find_stuck_drain(before.snapshot, node))
+        placement = before.state.placement
+        refuse_late_mounts(placement, node)
+        if not leave_data:
+            refuse_leaving_data(placement, list_drained(placement, node))
         outcome = f"{node} is drained, and runs no services until `hacore node resume {node}`."
         is_needed = changes_drain(before.snapshot, node, is_drained=True)
         operation = self._queue_moves(before, drain, partial(goals.drain_node, node), outcome, is_needed=is_needed)

@@ -15,6 +15,7 @@ from hacore.admin.api import control, goals
 from hacore.admin.api.arguments import get_managed
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import Controller, read_view
+from hacore.admin.api.data_checks import find_data_left_behind
 from hacore.admin.api.etcd_view import find_quorum_warnings
 from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
@@ -32,7 +33,7 @@ from hacore.core.errors import (
     StoreUnavailableError,
 )
 from hacore.core.manager.dry_run import plan
-from hacore.core.manager.placement.filters import APART, ROOM, STRICT_RULE
+from hacore.core.manager.placement.filters import APART, LATE_MOUNT_OF_COMMAND, ROOM, STRICT_RULE
 from hacore.core.manager.queries import find_move_rejection
 from hacore.linux.clock import now_s
 
@@ -97,6 +98,7 @@ def _drill_service(cluster: Controller, sid: str, timeout_s: float) -> DrillRepo
     report = DrillReport(sids, view.services[sid].node, view.services[sid].health is not None)
     targets = _choose_targets(view, report)
     report.obstacles += _find_obstacles(cluster, view, sids, report.node)
+    report.obstacles += find_data_left_behind(view.state.placement, sids).values()
     if not (targets or report.unavailable or report.obstacles):
         report.obstacles.append(f"no other node may run {sid}; see `hacore export`")
     if targets and not report.obstacles:
@@ -131,6 +133,8 @@ def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
         elif rejections := [it for sid in report.services for it in placement.find_rejections(sid, [node])]:
             reasons = report.excluded if rejections[0].filter in {APART, ROOM} else report.unavailable
             reasons[node] = rejections[0].reason
+        elif reason := LATE_MOUNT_OF_COMMAND.explain(placement, report.services[0], node):
+            report.unavailable[node] = reason
         else:
             targets.append(node)
     return targets

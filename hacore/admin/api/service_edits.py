@@ -44,6 +44,7 @@ from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions, list_dismissible
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS
+from hacore.core.documents.late_mounts import read_late_mounts
 from hacore.core.documents.node_reports import reports_on_new_service
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.schema import (
@@ -287,9 +288,13 @@ class ServiceEditor(StoreConnection):
             autostarts = set[str]()
             for node in new.nodes:
                 autostarts.update(*(found.names for found in list_unowned_autostarts(new.snapshot, new.services, node)))
-            if unknown := {*names}.difference(autostarts, *(found.names for found in unowned.values())):
+            late = read_late_mounts(new.snapshot, new.nodes, status_of(new.snapshot).services, new.services)
+            obstacles = {sid: [mount.name for mount in mounts] for sid, mounts in late.items()}
+            for sid, found in unowned.items():
+                obstacles.setdefault(sid, []).extend(found.names)
+            if unknown := {*names}.difference(autostarts, *obstacles.values()):
                 raise NotFoundError(f"{min(unknown)} has no warning that can be dismissed; see `hacore status`")
-            new.services = add_dismissals(new.services, unowned, names)
+            new.services = add_dismissals(new.services, obstacles, names)
             new.services = dismiss_autostarts(new.services, autostarts.intersection(names))
 
         draft = write_configuration(self, note, dry_run=dry_run)

@@ -18,6 +18,8 @@ from hacore.admin.cli.options import DryRun
 from hacore.admin.cli.parameters import command, option
 from hacore.admin.cli.results import Change
 
+_LEAVE_DATA_HELP = "Move although data on the node's own disks stays behind."
+
 
 class MoveChange(Change, frozen=True, kw_only=True):
     """The answer of ``hacore move``."""
@@ -32,6 +34,7 @@ def move(
     *,
     restart: bool = option("Stop the service and start it on NODE, even if it could move live."),
     cancel: bool = option("Abort a live move, so that the service stays on its node."),
+    leave_data: bool = option(_LEAVE_DATA_HELP),
     wait_s: Wait,
     dry_run: DryRun,
 ) -> None:
@@ -61,16 +64,16 @@ def move(
     if dry_run:
         from hacore.admin.cli.plan_commands import report_plan
 
-        expected = open_cluster().plan().move(sid, node, restart=restart)
+        expected = open_cluster().plan().move(sid, node, restart=restart, leave_data=leave_data)
         report_plan(expected, is_changed=not expected.refused_commands)
     else:
-        moved = cluster.move(sid, node, restart=restart)
+        moved = cluster.move(sid, node, restart=restart, leave_data=leave_data)
         answer = MoveChange(changed=moved.is_changed, warnings=moved.warnings, node=node)
         report(moved, wait_s, f"Requested the move of {sid} to {node}.", answer=answer)
 
 
 @command
-def drain(node: Node, wait_s: Wait, dry_run: DryRun) -> None:
+def drain(node: Node, *, leave_data: bool = option(_LEAVE_DATA_HELP), wait_s: Wait, dry_run: DryRun) -> None:
     """Move all services away from NODE, and wait until it can be updated, rebooted or switched off.
 
     \b
@@ -85,11 +88,12 @@ def drain(node: Node, wait_s: Wait, dry_run: DryRun) -> None:
         from hacore.admin.cli.plan_commands import report_plan
 
         cluster = open_cluster()
-        expected = cluster.plan().drain(node)
+        expected = cluster.plan().drain(node, leave_data=leave_data)
         is_changed = changes_drain(read(cluster.store), node, is_drained=True)
         report_plan(expected, is_changed=is_changed and not expected.refused_commands)
     else:
-        report(open_connection(Controller).drain(node), wait_s, f"Requested the drain of {node}.")
+        drained = open_connection(Controller).drain(node, leave_data=leave_data)
+        report(drained, wait_s, f"Requested the drain of {node}.")
 
 
 @command

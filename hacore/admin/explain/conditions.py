@@ -26,6 +26,7 @@ from hacore.admin.explain.codes import (
     WarningCode,
     advise_command,
 )
+from hacore.admin.explain.data_conditions import check_late_mounts, check_local_data
 from hacore.admin.explain.etcd_conditions import (
     IF_OWN_ETCD,
     check_expiry,
@@ -79,6 +80,8 @@ def _check_all(view: ClusterView) -> Conditions:
         yield from check_service(view, sid, service)
     yield from check_timers(view)
     yield from check_side_effects(view)
+    yield from check_local_data(view)
+    yield from check_late_mounts(view)
     yield from check_standbys(view)
     yield from check_leases(view)
     yield from check_networks(view)

@@ -11,7 +11,7 @@ from math import inf
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hacore.core.documents.rules import StartOrder, index_requirements
+from hacore.core.documents.rules import CompiledRules, StartOrder, index_requirements
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
     UNREADABLE,
@@ -66,6 +66,9 @@ class NodeDuties(Struct, frozen=True, dict=True):
     """The nodes that have a stopped service, and run no workers, because they do not guard their services."""
     unseen_holds: Mapping[str, tuple[str, ...]] = {}
     """By service that runs on another node: see :attr:`Job.unseen_holds`."""
+    rules: CompiledRules = field(default_factory=CompiledRules)
+    asked_uuids: frozenset[str] = frozenset()
+    """The UUIDs on the disks of the other nodes' late mounts."""
 
     @classmethod
     def of_started(cls, node: str, sids: Collection[str]) -> NodeDuties:
@@ -165,6 +168,11 @@ class NodeDuties(Struct, frozen=True, dict=True):
             unrelated += tuple(name for name in appeared if name in self._declared)
         return unrelated
 
+    def _list_tolerated_mounts(self, record: ServiceRecord) -> tuple[str, ...] | None:
+        if record.tolerated_mounts is None:
+            return None
+        return tuple(sorted({*record.tolerated_mounts, *self._declared}))
+
     def is_fence_requested(self) -> bool:
         return self.status.nodes.get(self.node) == "fence" or any(
             record.state == "fence" for _, record in self.local_records
@@ -239,6 +247,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
             follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
             holds=tuple(resource.holds),
             unrelated=self._list_unrelated(sid),
+            tolerated_mounts=self._list_tolerated_mounts(record),
             proposed_holds=tuple(resource.proposed_holds),
         )
 

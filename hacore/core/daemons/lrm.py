@@ -18,16 +18,18 @@ from hacore.core.daemons.local_service import LocalServices
 from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.core.daemons.shutdown import LrmShutdown
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
+from hacore.core.documents.late_mounts import list_asked_uuids
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
     COPIES_REPORT,
     DEFECTS_REPORT,
     DEVICES_REPORT,
     HANGS_REPORT,
+    LATE_MOUNTS_REPORT,
     PRESENCE_REPORT,
 )
 from hacore.core.documents.progress import mark_key
-from hacore.core.documents.rules import compile_rules, rules_of
+from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
 from hacore.core.documents.schema import (
     ADMITTED,
     MEMBERS,
@@ -233,7 +235,7 @@ class Lrm(Daemon):
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
         keys += [DEFECTS_REPORT.key(self.node), HANGS_REPORT.key(self.node), machine_key(self.node)]
-        keys.append(DEVICES_REPORT.prefix)
+        keys += [DEVICES_REPORT.prefix, LATE_MOUNTS_REPORT.prefix]
         if self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys += [CHECKS_REPORT.prefix, UPDATE]
         return tuple(keys)
@@ -245,7 +247,7 @@ class Lrm(Daemon):
             self.duties = duties
             self.services.forget_removed(duties)
         if valid[RULES].revision != self.snapshot[RULES].revision:
-            self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), node_names_of(valid)), self.now_s)
+            self.jobs.node_checks.follow_rules(duties.rules, self.now_s)
         self.services.restore_lost(earlier.lrm_status, self.duties)
         self.snapshot = valid
         self._read_s = self.now_s
@@ -364,7 +366,13 @@ class Lrm(Daemon):
             start_orders,
             frozenset(node for node in stopped if not self._is_guarding(snapshot, node)),
             self._find_unseen_holds(snapshot, status),
+            self._compile_rules(snapshot),
+            list_asked_uuids(snapshot, status.nodes.keys() - {self.node}),
         )
+
+    def _compile_rules(self, snapshot: Snapshot) -> CompiledRules:
+        basis = snapshot[RULES].revision, snapshot[MEMBERS].revision
+        return self._cache.recall("compiled", basis, lambda: compile_rules(rules_of(snapshot), node_names_of(snapshot)))
 
     def _find_unseen_holds(self, snapshot: Snapshot, status: Status) -> dict[str, tuple[str, ...]]:
         unseen = {}

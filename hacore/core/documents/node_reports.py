@@ -226,6 +226,14 @@ class LostPath(Struct, frozen=True):
     """The time of day."""
 
 
+class LateMountReport(Struct, frozen=True):
+    """A disk that was mounted after the start of the services ``sids``."""
+
+    sids: list[str]
+    uuids: list[str]
+    """Of its file system, and of the layers below. Empty if any node may be able to use the disk."""
+
+
 PRESENCE_REPORT = NodeReport("presence/", dict[str, str])
 """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
 
@@ -249,6 +257,12 @@ MOUNTS_REPORT = NodeReport[list[str] | None]("mounts/", list[str], Lifetime.BOOT
 """The mount points whose servers do not answer. That is only a warning: no node is fenced for it."""
 SPACE_REPORT = NodeReport("space/", dict[str, list[FullFileSystem]], Lifetime.BOOT)
 """By service of the node: its file systems that are nearly full."""
+LOCAL_DATA_REPORT = NodeReport("localdata/", dict[str, list[str]])
+"""By service: the places with its data on the node's own disks. See hacore.core.documents.local_data."""
+LATE_MOUNTS_REPORT = NodeReport("latemounts/", dict[str, LateMountReport], Lifetime.BOOT)
+"""By the name of a mount that no service owns. See hacore.core.documents.late_mounts."""
+SEEN_DISKS_REPORT = NodeReport("seendisks/", dict[str, bool], Lifetime.BOOT)
+"""By UUID in those reports of the other nodes: whether a disk of this node has it."""
 NETWORKS_REPORT = NodeReport[list[LostPath] | None]("networks/", list[LostPath])
 """The networks in which the node no longer reaches other nodes."""
 DEVICES_REPORT = NodeReport("devices/", dict[str, list[str]])

@@ -225,6 +225,9 @@ class ServiceConfig(Struct):
             "nor vetoes --if-isolated kill."
         ),
     ] = True
+    local_data: Annotated[
+        bool, Setting("Accept that its data on a node's own disks stays behind when it moves.", level=3)
+    ] = False
     comment: Annotated[str, Setting("A note, shown by `hacore export`.", "TEXT")] = ""
     lock: str = ""
     """The operation that currently locks the service, such as a backup. A locked service cannot be started, stopped or
@@ -365,6 +368,11 @@ class ServiceRecord(Struct, omit_defaults=True):
     """In migrate: why the LRM must abort the move. Afterwards: why the failed move was aborted."""
     is_commanded: bool = False
     """In migrate and relocate: an operator has requested the move, so it does not wait for a start."""
+    tolerated_mounts: list[str] | None = None
+    """In a move that can wait: the late mounts whose disks the target does not see. None if the service must leave.
+
+    See hacore.core.documents.late_mounts.
+    """
     is_cold_move: bool = False
     """In migrate: the service was stopped before."""
     maintenance_node: str = ""

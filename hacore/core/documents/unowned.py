@@ -173,13 +173,11 @@ def dismiss_autostarts(resources: Mapping[str, Resource], names: Collection[str]
 
 
 def add_dismissals(
-    resources: Mapping[str, Resource], unowned: Mapping[str, Unowned], names: Collection[str]
+    resources: Mapping[str, Resource], obstacles: Mapping[str, Sequence[str]], names: Collection[str]
 ) -> dict[str, Resource]:
-    """Return all services, with these side effects dismissed for those that they keep on a node."""
+    """Return all services, with these side effects dismissed for those that have them among their ``obstacles``."""
     changed = {
-        sid: replace(
-            resources[sid], dismissed=[*resources[sid].dismissed, *(name for name in found.names if name in names)]
-        )
-        for sid, found in unowned.items()
+        sid: replace(resources[sid], dismissed=[*resources[sid].dismissed, *(name for name in found if name in names)])
+        for sid, found in obstacles.items()
     }
     return {**resources, **changed}

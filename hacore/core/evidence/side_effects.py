@@ -19,6 +19,8 @@ The kernel does not record who has asked for a side effect. So hacore does not a
 3. **Anything newer than the service vetoes its kill.** That false alarm only resets a node which has to give up its
    services anyway, so side effects of other users count, too, and those that appear later.
 
+A disk that root mounts after the start prevents only some moves: see :mod:`hacore.core.documents.late_mounts`.
+
 A wrong warning never stops a service. On their service's node, side effects are awaited, but never removed.
 """
 
@@ -53,6 +55,17 @@ class Footprint(Struct):
     """Whether hacore has begun the current run. The ``baseline`` of an adopted service may be of an earlier one."""
     seen: dict[str, tuple[str, ...]] = {}
     """By hold that was active since the start: its pieces. See :mod:`hacore.core.operations.hold_watch`."""
+    adopted_mounts: tuple[str, ...] | None = None
+    """In place of a ``baseline``: the disks that were mounted when it was found running."""
+    late_mounts: tuple[str, ...] = ()
+    """The disks that were mounted during its earlier runs. A later baseline has them, and so would hide them."""
+
+
+def list_mounted_since(footprint: Footprint, mounts: Collection[str]) -> set[str]:
+    """Return those of the present mounts that have appeared while the part ran, but not during a start."""
+    earlier = footprint.baseline.names if footprint.baseline else footprint.adopted_mounts
+    newer = set() if earlier is None else {*mounts}.difference(earlier)
+    return newer.union(footprint.late_mounts).intersection(mounts).difference(footprint.appeared)
 
 
 def list_foreign(newer: Iterable[str], footprints: Iterable[Footprint]) -> list[str]:

@@ -13,6 +13,8 @@ from typing import Any, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.late_mounts import read_late_mounts
+from hacore.core.documents.local_data import read_local_data
 from hacore.core.documents.node_reports import (
     LOAD_REPORT,
     PREREQUISITES_REPORT,
@@ -179,6 +181,9 @@ class DecisionCache(DocumentCache):
             status.failures,
             status.list_crashing(),
             Standbys(rules, resources, reports, frozenset(booted), status.failed_starts),
+            self._find_lasting_nodes(snapshot, status),
+            read_late_mounts(snapshot, reports, status.services, self.resources(snapshot)),
+            read_local_data(snapshot, reports, resources),
         )
         return self.intern("placement", placement).update(status.services)
 
@@ -202,6 +207,10 @@ class DecisionCache(DocumentCache):
         """The services that side effects keep on their node."""
         lrms = {node: self.lrm(snapshot, node) for node in status.nodes}
         return join_unowned(snapshot, lrms, status.services, self.resources(snapshot))
+
+    def _find_lasting_nodes(self, snapshot: Snapshot, status: Status) -> frozenset[str]:
+        working = {node for node, state in status.nodes.items() if state in HEALTHY_NODE_STATES}
+        return frozenset(node for node in working - status.stuck.keys() if not self.lrm(snapshot, node).is_leaving)
 
     def _find_busy(self, snapshot: Snapshot, status: Status) -> dict[str, Busy]:
         """Return the locks that nodes in operation report for their own services."""

@@ -23,6 +23,7 @@ from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.capacity import find_occupied
 from hacore.core.manager.placement.filters import (
     APART,
+    LATE_MOUNT_OF_COMMAND,
     LIKELY_LACK,
     MOVE_FILTERS,
     NODE_CHECK,
@@ -108,7 +109,7 @@ def find_move_rejection(placement: Placement, sid: str, node: str, *, is_live: b
 def choose_move_target(placement: Placement, sid: str, record: ServiceRecord) -> tuple[str, list[str]]:
     """Return the best other node for an operator's move, or "" if none is ready; and the reasons against the rest."""
     others = placement.online - {record.node}
-    rejections = placement.find_rejections(sid, others, also=(LIKELY_LACK, UPGRADE))
+    rejections = placement.find_rejections(sid, others, also=(LATE_MOUNT_OF_COMMAND, LIKELY_LACK, UPGRADE))
     reasons = [rejection.reason for rejection in rejections]
     usable = set()
     for node in sorted(others.difference(*(rejection.nodes for rejection in rejections))):
@@ -195,7 +196,7 @@ def find_delayed_returns(view: RoundState) -> dict[str, str]:
 def _choose_nodes(view: RoundState, sids: Collection[str]) -> dict[str, str]:
     """Return the master's choice of a node for each of the started ``sids``."""
     returning = {
-        sid for sid, resource in view.resources.items() if resource.failback and view.placement.can_start_again(sid)
+        sid for sid in view.resources if view.placement.wants_failback(sid) and view.placement.can_start_again(sid)
     }
     returning -= view.placement.crashing
     return {

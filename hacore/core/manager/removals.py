@@ -13,7 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, COPIES_REPORT, PREREQUISITES_REPORT
+from hacore.core.documents.node_reports import (
+    BOOT_STARTERS_REPORT,
+    COPIES_REPORT,
+    LOCAL_DATA_REPORT,
+    PREREQUISITES_REPORT,
+)
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
     UNREADABLE,
@@ -49,7 +54,8 @@ def _find_obsolete(round_state: RoundState) -> Iterator[tuple[str, set[str]]]:
             yield lrm_key(node), sids
             continue
         yield lrm_key(node), _select_removed(round_state, sids)
-        for key in (BOOT_STARTERS_REPORT.key(node), COPIES_REPORT.key(node), PREREQUISITES_REPORT.key(node)):
+        for report in BOOT_STARTERS_REPORT, COPIES_REPORT, LOCAL_DATA_REPORT, PREREQUISITES_REPORT:
+            key = report.key(node)
             yield key, round_state.cache.list_reported(round_state.snapshot, key) - known
 
 

@@ -216,6 +216,7 @@ def _rebalance(round_state: RoundState) -> None:
     }
     held = {sid for sid, record in status.services.items() if record.node in held_nodes}
     held.update(filter(round_state.has_slow_start, status.services))
+    held.update(round_state.placement.local_data)
     status.imbalanced_rounds, move = rebalance(
         round_state.placement,
         0 if round_state.observations.elected else status.imbalanced_rounds,

@@ -27,6 +27,8 @@ _LEAVING_STATES = frozenset({"migrate", "relocate", "fence", "recovery"})
 """States in which a service leaves the node to which it returns after maintenance."""
 _UNPLACED_STATES = frozenset({"new", "request_start", "recovery"})
 """States in which a service gets the best node, because it does not run on its own."""
+_BALANCED_STATES = frozenset({"new", "request_start"})
+"""Those of them in which it could also start on its own."""
 
 
 class ServiceStep:
@@ -108,8 +110,12 @@ class ServiceStep:
         if strategy == "stay" and self.condition.online and is_unbound and not self.condition.is_evacuated:
             return record.node  # a shortcut for most services in most rounds
         placement = self.round_state.placement
+        is_tied = record.state in _BALANCED_STATES and placement.has_local_data(self.sid)
+        if is_tied and placement.can_move_wait(self.sid) and not self.lacks_room():
+            self.version_of = Placement.overall_version
+            return record.node
         can_start = placement.can_start_again(self.sid)
-        failback = self.resource.failback and can_start and self.sid not in placement.crashing
+        failback = placement.wants_failback(self.sid) and can_start and self.sid not in placement.crashing
         failback = failback and not self.round_state.has_slow_start(self.sid)
         node = choose(strategy, self.sid, record, placement, failback=failback)
         if (strategy, node) == ("stay", "") and self.is_found_stopped:
@@ -246,7 +252,14 @@ def _take_command(case: ServiceStep) -> None:
         case MigrateService(node=node) | RelocateService(node=node):
             case.new.target = node
             case.new.is_commanded = case.round_state.pending[case.sid].command.id != OWN_COMMAND_ID
+            _guard_against_late_mounts(case)
     del case.round_state.pending[case.sid]
+
+
+def _guard_against_late_mounts(case: ServiceStep) -> None:
+    """Let the worker refuse the move for any late mount but those whose disks the target does not see."""
+    mounts = case.round_state.placement.late_mounts.get(case.sid, ())
+    case.new.tolerated_mounts = [mount.name for mount in mounts if not mount.closes(case.new.target)]
 
 
 def _move_to(case: ServiceStep, node: str) -> None:
@@ -342,6 +355,9 @@ def _record_failure(case: ServiceStep) -> None:
 
 def _set_target(case: ServiceStep) -> None:
     case.new.target = case.find_node()
+    is_forced = case.answer in {"failed", "wrong_node"} or case.lacks_room()
+    if not is_forced and case.round_state.placement.can_move_wait(case.sid):
+        _guard_against_late_mounts(case)
     if case.new.target == case.new.maintenance_node and case.old.state != "request_start":
         case.round_state.add_event("failback", sid=case.sid, node=case.new.target)
 

@@ -449,6 +449,17 @@ class Details(Struct, frozen=True):
     """The settings of a check that it has brought along, as an image does. A configured check replaces it."""
 
 
+class DataSources(Struct, frozen=True):
+    """What shows where a service keeps its data."""
+
+    places: Sequence[str] = ()
+    """The absolute paths that are meant for its data. Any other text names data that each node has for itself."""
+    list_pids: Callable[[], Iterable[int]] = tuple
+    """Returns its present processes. The files that these have open for writing count, too."""
+    containers: Sequence[str] = ()
+    """Its containers, as holds. Their volumes count, too."""
+
+
 class Inspectable(ServiceDriver):
     """Answers for operators, for placement and for health checks. Safety depends on none, so each has a default."""
 
@@ -480,6 +491,10 @@ class Inspectable(ServiceDriver):
         They refuse a new service if it raises :class:`NoSuchServiceError` or :class:`StartRefusedError`.
         """
         return ""
+
+    def read_data_sources(self, sid: str, config: Config) -> DataSources:
+        """Return where the service keeps its data. hacore determines whether that data moves with the service."""
+        return DataSources()
 
     def read_details(self, sid: str, config: Config) -> Details:
         """Return those details that can be read now."""

@@ -12,7 +12,14 @@ from msgspec.structs import replace
 from hacore.core.documents.schema import NOTHING
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
-from hacore.core.evidence.side_effects import Baseline, Footprint, list_appeared, list_foreign, list_unexplained
+from hacore.core.evidence.side_effects import (
+    Baseline,
+    Footprint,
+    list_appeared,
+    list_foreign,
+    list_mounted_since,
+    list_unexplained,
+)
 from hacore.core.operations.driver import Part, ServiceError, Starters
 from hacore.core.protocol.reasons import Cause, Reason
 
@@ -39,6 +46,10 @@ class SideEffectHost(ABC):
     @abstractmethod
     def list_newer(self, baseline: Baseline) -> Mapping[str, bool]:
         """Return the side effects that have appeared since, each with whether only root can have created it."""
+
+    @abstractmethod
+    def list_mounted_disks(self) -> Collection[str]:
+        """Return the mounts of root that are writable, and that only one node may have."""
 
     @abstractmethod
     def find_held(self, names: Collection[str]) -> Mapping[str, Leftover | Unknown]:
@@ -99,10 +110,12 @@ class Footprints(Struct, frozen=True):
     def record_start(self, part: Part, managed: tuple[str, ...], *, is_watched: bool) -> None:
         """Record that a start begins. It lasts until :meth:`update` ends it, also if the LRM is killed meanwhile."""
         earlier: tuple[str, ...] = ()
+        late: tuple[str, ...] = ()
         with suppress(ServiceError):  # a damaged footprint must not keep the service down
             earlier = self.update(part)
+            late = self.list_late_mounts([part])
         baseline = self.host.take_baseline() if is_watched else None
-        self.host.write(part, Footprint(managed, baseline, is_watched, earlier, is_own_start=True))
+        self.host.write(part, Footprint(managed, baseline, is_watched, earlier, is_own_start=True, late_mounts=late))
 
     def record_adoption(self, part: Part, managed: tuple[str, ...]) -> None:
         """Record what a service manages that was found running, such as a guest after a live move."""
@@ -112,10 +125,13 @@ class Footprints(Struct, frozen=True):
         """Record that the processes have ended. If that fails, the next probe or start does it."""
         with suppress(ServiceError):  # a full disk must not prevent a stop
             if self.host.read(part) != Footprint():
-                self.host.write(part, Footprint(appeared=self.update(part)))
+                self.host.write(part, Footprint(appeared=self.update(part), late_mounts=self.list_late_mounts([part])))
 
-    def update(self, part: Part, *, is_start_pending: bool = False) -> tuple[str, ...]:
-        """Return what has appeared during the starts, and record that the start has ended unless it is pending."""
+    def update(self, part: Part, *, is_start_pending: bool = False, is_watched: bool = False) -> tuple[str, ...]:
+        """Return what has appeared during the starts, and record that the start has ended unless it is pending.
+
+        ``is_watched``: the part runs, and its commands may mount a disk.
+        """
         old = self.host.read(part)
         newer = self.host.list_newer(old.baseline) if old.baseline and old.is_starting else {}
         names = self._drop_managed(list_appeared(old, newer))
@@ -124,10 +140,18 @@ class Footprints(Struct, frozen=True):
         ended = {*unexplained}.difference(self.host.find_held(unexplained))
         appeared = tuple(name for name in names if name not in ended)
         new = replace(old, is_starting=old.is_starting and is_start_pending, appeared=appeared)
+        if is_watched and new.baseline is None and new.adopted_mounts is None:
+            new.adopted_mounts = tuple(sorted(self.host.list_mounted_disks()))
         if new != old:
             with suppress(ServiceError):  # the next probe finds at least as much
                 self.host.write(part, new)
         return appeared
+
+    def list_late_mounts(self, parts: Iterable[Part]) -> tuple[str, ...]:
+        """Return the disks that were mounted while these parts ran, and that no type of service manages."""
+        mounts = self.host.list_mounted_disks()
+        names = {name for part in parts for name in list_mounted_since(self.host.read(part), mounts)}
+        return tuple(self._drop_managed(names))
 
     def find_undeclared_starter(self, appeared: Iterable[str]) -> Reason | None:
         """Return what else would start those side effects that are unexplained; None if nothing is found."""

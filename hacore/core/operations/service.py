@@ -187,7 +187,9 @@ class Service:
         appeared: set[str] = set()
         with suppress(ServiceError):
             for part, seen in zip(self.parts, found, strict=True):
-                appeared.update(self.footprints.update(part, is_start_pending=PendingStart() in seen.observations))
+                is_pending = PendingStart() in seen.observations
+                is_watched = seen.state == "running" and self._drivers[part.sid].runs_commands
+                appeared.update(self.footprints.update(part, is_start_pending=is_pending, is_watched=is_watched))
             return tuple(sorted(appeared))
         return None
 

@@ -353,6 +353,8 @@ class Job(Immutable, omit_defaults=True):
     """What the operator has declared that the service holds, such as ``container:web``."""
     unrelated: tuple[str, ...] = ()
     """The side effects that are dismissed for the service, or that another service has declared."""
+    tolerated_mounts: tuple[str, ...] | None = None
+    """In a move that can wait: the late mounts that do not prevent it. None in any other job."""
     proposed_holds: tuple[str, ...] = ()
     """What a command is about to declare. It is only observed."""
     is_unwatched: bool = False

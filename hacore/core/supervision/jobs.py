@@ -13,6 +13,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from hacore.core.documents.disk_names import apply_corrections, list_corrections
+from hacore.core.documents.late_mounts import advise_on_late_mount, describe_late_mount
 from hacore.core.evidence.health import find_detection_s
 from hacore.core.evidence.observations import Leftover, Report
 from hacore.core.evidence.side_effects import list_unexplained
@@ -154,8 +155,23 @@ class JobOperations:
         return replace(
             found,
             has_local_data=any(registration.has_local_data for registration in registrations),
-            is_pinned=is_pinned,
+            is_pinned=is_pinned or self._report_late_mount(),
         )
+
+    def _report_late_mount(self) -> bool:
+        """Report a mount that prevents this move, and that the master has not considered; False if there is none."""
+        job = self._job
+        if job.tolerated_mounts is None:
+            return False
+        with suppress(ServiceError):  # a damaged footprint must not keep the service here
+            service = self._open(self._select_config(job.config))
+            late = service.footprints.list_late_mounts(service.parts)
+            for name in list_unexplained(late, job.holds, (*job.unrelated, *job.tolerated_mounts)):
+                text = describe_late_mount(name, self._sid, "its node")
+                advice = advise_on_late_mount(name, self._sid)
+                self._host.report_problem(self._sid, MoveFailedError(text, self._sid, advice=advice))
+                return True
+        return False
 
     def _probe_locked(self, busy: Busy) -> Observation:
         """Observe a service that is locked outside hacore. Nothing counts as a failure, and nothing is recorded."""

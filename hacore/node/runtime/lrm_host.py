@@ -50,8 +50,10 @@ from hacore.node.reports.collectors import (
     ReportPublisher,
     list_plain_collectors,
 )
+from hacore.node.reports.data_watch import LocalDataCollector
 from hacore.node.reports.disk_space import SpaceCollector
 from hacore.node.reports.monitoring import CheckRunner
+from hacore.node.reports.mount_watch import LateMountCollector, SeenDiskCollector
 from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.runtime.condition_keeper import ConditionKeeper
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
@@ -133,9 +135,12 @@ class LrmHost(DaemonHost[Lrm]):
             BootStarterCollector(home),
             DeviceCollector(home),
             DiskNameCollector(),
+            LateMountCollector(home),
+            LocalDataCollector(home),
             LoadCollector(home, monitor_s, shares_machine=self.config.is_local),
             self.replicas,
             PrerequisiteCollector(home),
+            SeenDiskCollector(home),
             SpaceCollector(home),
             *list_plain_collectors(directory, home, self.config),
         ]

@@ -32,6 +32,7 @@ from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import (
     Config,
     Containment,
+    DataSources,
     Details,
     Inspectable,
     Killable,
@@ -60,7 +61,7 @@ from hacore.services.container.container_engine import (
     Stranger,
 )
 from hacore.services.container.container_health import describe_health_check
-from hacore.services.container.container_layout import Layout, describe_local_data, require_images, require_mounts
+from hacore.services.container.container_layout import Layout, list_data, require_images, require_mounts
 from hacore.services.execution import await_turn, pause, wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.service_processes import read_record, write_service_file
@@ -157,14 +158,12 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         compose_file = config.get("compose")
         return [*_ENGINE_FILES, str(compose_file)] if compose_file else _ENGINE_FILES
 
-    def check_recovery(self, sid: str, config: Config) -> str:
-        """Name the first data that a restart or a move would leave behind."""
-        engine = Engine(sid, config)
-        with suppress(ServiceError):  # the file may be on a disk of the group
-            for layout in _list_layouts(engine, engine.read_project()):
-                for risk in describe_local_data(engine, layout):
-                    return f"{sid}: {risk}"
-        return ""
+    def read_data_sources(self, sid: str, config: Config) -> DataSources:
+        """Return the volumes, and the processes of all containers."""
+        service = _Service(sid, config)
+        layouts = _list_layouts(service.engine, service.engine.read_project())
+        places = [place for layout in layouts for place in list_data(service.engine, layout)]
+        return DataSources(places, service.cgroup.pids)
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the main process of each container, except for jobs that have completed while a server runs."""

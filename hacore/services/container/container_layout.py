@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -18,14 +18,12 @@ from msgspec.structs import replace
 
 from hacore.core.operations.driver import NotProvisionedError, ServiceError, as_service_error
 from hacore.linux import procfs
-from hacore.linux.shared_storage import is_local
+from hacore.services import engines
 from hacore.services.container.container_engine import CALL_TIMEOUT_S, Engine
+from hacore.services.data_paths import is_expendable, select_data
 from hacore.services.execution.helper_process import HelperTimeoutError, run
 
 FSTAB = "/etc/fstab"
-
-
-_NO_DATA = re.compile(r"(/var)?/(run|dev|proc|sys)(/.*)?")
 
 
 class Volume(Struct, frozen=True):
@@ -119,27 +117,60 @@ def require_images(engine: Engine, layouts: Sequence[Layout]) -> None:
             raise NotProvisionedError(replace(problem.reason, advice=f"run `{engine.program} pull {image}`")) from None
 
 
-def describe_local_data(engine: Engine, layout: Layout) -> Iterator[str]:
-    """Yield the data that a restart or a move would leave behind, in clauses that follow the service's id."""
+def list_data(engine: Engine, layout: Layout) -> list[str]:
+    """Return the :attr:`DataSources.places` of a container that is yet to be created."""
     declared: dict[str, object] = {}
     with suppress(ServiceError):  # the image may be missing
         declared = json.loads(engine.call("image", "inspect", "--format={{json .Config.Volumes}}", layout.image)) or {}
     targets = {volume.target.rstrip("/") for volume in layout.volumes}
     implicit = [Volume("", target, holds_data=True) for target in declared if target.rstrip("/") not in targets]
-    for source, target in sorted((it.source, it.target) for it in implicit + layout.volumes if it.holds_data):
-        if not source:
-            yield f"{target} is an anonymous volume, which is empty after each start; mount shared storage there"
-        elif paths := _list_paths(engine, source):
-            if is_local(path := paths[-1]) and not _NO_DATA.fullmatch(path):
-                yield f"{path} is writable and on a local disk, so its data does not move unless the group mounts that"
-        elif not _is_shared_volume(engine, source):
-            yield f"each node has its own volume {source}, so its data does not move"
+    return _locate_data(engine, implicit + layout.volumes)
 
 
-def _is_shared_volume(engine: Engine, name: str) -> bool:
-    with suppress(ServiceError):
-        return engine.call("volume", "inspect", "--format={{.Driver}} {{len .Options}}", name).strip() != "local 0"
-    return False
+def list_data_of_command(sid: str, program: str, words: Sequence[str]) -> list[str]:
+    """Return the same for a command such as ``podman run``, but only by its options."""
+    return _locate_data(Engine(sid, {"engine": program}), Layout.of_options("", words).volumes)
+
+
+def list_data_of_containers(sid: str, holds: Collection[str]) -> list[str]:
+    """Return the same for the existing containers that belong to these holds."""
+    places = []
+    for container in engines.list_containers():
+        if {*container.names}.isdisjoint(holds):
+            continue
+        engine = Engine(sid, {"engine": container.engine})
+        with suppress(ServiceError):  # it may just have been removed
+            mounts = json.loads(engine.call("container", "inspect", "--format={{json .Mounts}}", container.id))
+            for mount in mounts:
+                if source := mount.get("Name") or mount["Source"]:
+                    places += _locate_data(engine, [Volume(source, mount["Destination"], mount["RW"])])
+    return places
+
+
+def _locate_data(engine: Engine, volumes: Iterable[Volume]) -> list[str]:
+    places = []
+    for volume in volumes:
+        if not volume.holds_data or is_expendable(volume.target):
+            continue
+        if not volume.source:
+            places.append(f"the anonymous volume {volume.target}")
+        elif volume.source.startswith("/"):
+            places += select_data([volume.source])
+        else:
+            places += _locate_volume(engine, volume.source)
+    return places
+
+
+def _locate_volume(engine: Engine, name: str) -> list[str]:
+    """Return the directory of a named volume; none if a driver or a device provides it, which counts as shared."""
+    try:
+        about = json.loads(engine.call("volume", "inspect", "--format={{json .}}", name))
+    except ServiceError:  # the start creates it
+        return [f"the volume {name}"]
+    options = about.get("Options") or {}
+    if directory := _get_bound_directory(options):
+        return select_data([directory])
+    return [] if about["Driver"] != "local" or "device" in options else [about["Mountpoint"]]
 
 
 def find_unmounted(path: str) -> str:

@@ -200,9 +200,19 @@ def list_shared_mounts() -> dict[str, bool]:
     }
 
 
+def list_disk_mounts() -> set[str]:
+    """Return those of :func:`list_shared_mounts` that are root's, and that a second mount would destroy."""
+    disks = (mount for mount in procfs.read_own_mounts() if _is_on_disk(mount))
+    names = {f"mount:{printable(mount.point)}" for mount in disks if mount.filesystem not in NETWORK_FILESYSTEMS}
+    return {name for name, is_of_root in list_shared_mounts().items() if is_of_root and name in names}
+
+
+def _is_on_disk(mount: procfs.Mount) -> bool:
+    return mount.source.startswith("/dev/") or mount.filesystem == "zfs"
+
+
 def _may_be_shared(mount: procfs.Mount) -> bool:
-    is_on_disk = mount.source.startswith("/dev/") or mount.filesystem == "zfs"
-    return is_shared(mount) or (is_on_disk and not mount.is_read_only)
+    return is_shared(mount) or (_is_on_disk(mount) and not mount.is_read_only)
 
 
 def _list_mounts() -> set[str]:

@@ -25,6 +25,7 @@ from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import (
     Config,
     Containment,
+    DataSources,
     Details,
     DisruptiveMoveError,
     Inspectable,
@@ -155,6 +156,9 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
 
     def list_prerequisite_files(self, sid: str, config: Config) -> Sequence[str]:
         return LibvirtGuest(sid, config).file, str(LIBVIRT_DIR / "secrets"), "/usr/bin/virsh"
+
+    def read_data_sources(self, sid: str, config: Config) -> DataSources:
+        return DataSources(guest_advice.list_image_files(LibvirtGuest(sid, config)))
 
     def check_recovery(self, sid: str, config: Config) -> str:
         return next(guest_advice.list_risks(LibvirtGuest(sid, config)), "")

@@ -80,8 +80,6 @@ def list_risks(guest: LibvirtGuest) -> Iterator[str]:
     for disk in domain.findall("devices/disk"):
         if disk.findall("driver[@cache='unsafe']"):
             yield f"{guest.sid} has a disk with cache='unsafe', so a failover loses data"
-        if _is_writable(disk) and (path := _find_image(guest, disk)) and is_local(path):
-            yield f"{guest.sid} has the local disk {path}, so it cannot be recovered unless its group mounts that"
     has_uefi = domain.findall("os[@firmware='efi']") or domain.findall("os/loader[@type='pflash']")
     nvram = domain.findtext("os/nvram", "").strip() or NVRAM_DIR
     if has_uefi and is_local(nvram):
@@ -92,6 +90,12 @@ def list_risks(guest: LibvirtGuest) -> Iterator[str]:
         yield f"{guest.sid} has a TPM whose keys are in {TPM_DIR}, so a recovery lacks them unless nodes share that"
     elif risk := _explain_ceph_locks(guest, domain):
         yield risk
+
+
+def list_image_files(guest: LibvirtGuest) -> list[str]:
+    """Return the files to which the guest's definition lets it write as disks."""
+    disks = filter(_is_writable, guest.read_definition().findall("devices/disk"))
+    return [path for disk in disks if (path := _find_image(guest, disk))]
 
 
 def read_disks(sid: str, config: Config) -> dict[str, bool]:

@@ -58,6 +58,7 @@ from hacore.core.operations.driver import (
     Claiming,
     Config,
     Containment,
+    DataSources,
     Details,
     Inspectable,
     Killable,
@@ -79,7 +80,7 @@ from hacore.services import daemon_clients, quadlets, systemd
 from hacore.services.execution import is_start_aborted, pause, wait_until
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.systemd import UnitProperties, merge_names
-from hacore.services.unit import start_condition, timer_unit, unit_containers, unit_hold
+from hacore.services.unit import start_condition, timer_unit, unit_containers, unit_data, unit_hold
 from hacore.services.unit.unit_reader import (
     ENABLED_LINKS,
     UnitReader,
@@ -236,6 +237,11 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     def list_prerequisite_files(self, sid: str, config: Config) -> Sequence[str]:
         """Return the directories of units, and the one in which a reload of systemd replaces the generated units."""
         return "/run/systemd", "/run/systemd/system", "/etc/systemd/system", "/usr/lib/systemd/system"
+
+    def read_data_sources(self, sid: str, config: Config) -> DataSources:
+        reader = self._open(sid, config)
+        names = [unit.name for unit in reader.read()]
+        return unit_data.describe_data(sid, [reader.properties[name] for name in names])
 
     def read_details(self, sid: str, config: Config) -> Details:
         """Return the names of the unit and its parts, and the first cgroup: for a wrapper, its instance's."""

@@ -10,12 +10,13 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import reduce
 from typing import Literal, Self, TypeAlias
 
 from msgspec import Struct
 
+from hacore.core.documents.late_mounts import LateMount, advise_on_late_mount, describe_late_mount
 from hacore.core.documents.node_reports import describe_outdated_replica
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import (
@@ -206,6 +207,25 @@ class _UpgradeFilter(NodeFilter):
         return placement.busy
 
 
+class _LateMountFilter(NodeFilter):
+    """Rejects the nodes that may see the disk of a late mount: see :mod:`hacore.core.documents.late_mounts`."""
+
+    def __init__(self, *, is_commanded: bool) -> None:
+        self._is_commanded = is_commanded
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        for companion in placement.rules.companions(sid):
+            for mount in placement.late_mounts.get(companion, ()):
+                if mount.closes(node) and (self._is_commanded or placement.can_move_wait(companion)):
+                    risk = "sees its disk, too" if node in mount.answers else "has not checked whether it sees its disk"
+                    advice = advise_on_late_mount(mount.name, companion)
+                    return f"{describe_late_mount(mount.name, companion, mount.node)}; {node} {risk}; {advice}"
+        return ""
+
+    def applies_to(self, placement: Placement, sid: str) -> object:
+        return placement.late_mounts
+
+
 STRICT_RULE = _StrictRuleFilter()
 MAINTENANCE = _MaintenanceFilter()
 REPLICA = _ReplicaFilter()
@@ -229,7 +249,9 @@ START_ORDER = _StartOrderFilter()
 CERTAIN_LACK = _LackFilter(Prospect.CERTAIN_LACK)
 LIKELY_LACK = _LackFilter(Prospect.OLD_LACK)
 UPGRADE = _UpgradeFilter()
-MOVE_FILTERS = (LIKELY_LACK, UPGRADE, START_ORDER)
+LATE_MOUNT = _LateMountFilter(is_commanded=False)
+LATE_MOUNT_OF_COMMAND = _LateMountFilter(is_commanded=True)
+MOVE_FILTERS = (LATE_MOUNT, LIKELY_LACK, UPGRADE, START_ORDER)
 """The further reasons against a move that the master would make by itself. Start order does not concern a live one."""
 
 
@@ -310,6 +332,12 @@ class Placement(Struct, dict=True):
     crashing: frozenset[str] = frozenset()
     """The services in a crash loop. A start that succeeds does not show that such a service works."""
     standbys: Standbys = NO_STANDBYS
+    lasting_nodes: frozenset[str] = frozenset()
+    """The nodes that can keep their services: they work, do not shut down, and are not about to be fenced."""
+    late_mounts: Mapping[str, Sequence[LateMount]] = {}
+    """By service."""
+    local_data: Mapping[str, Mapping[str, Sequence[str]]] = {}
+    """By service and node: the places with data that a move leaves behind, unless an operator has accepted that."""
 
     def __post_init__(self) -> None:
         self.load = Load(self.settings.scheduler, self.online, self.sizes, self.usage)
@@ -400,8 +428,8 @@ class Placement(Struct, dict=True):
         return rejections
 
     def find_certain_outage(self, sid: str, node: str, *, is_live: bool) -> Rejection | None:
-        """Return why the service would certainly not run after a move to the node; None if it might."""
-        filters = (CERTAIN_LACK,) if is_live else (CERTAIN_LACK, START_ORDER)
+        """Return why a commanded move to the node would keep the service down, or risk a disk; None if it may work."""
+        filters = (CERTAIN_LACK,) if is_live else (LATE_MOUNT_OF_COMMAND, CERTAIN_LACK, START_ORDER)
         return next(iter(self.find_rejections(sid, [node], without=FILTERS, also=filters)), None)
 
     def candidates(self, sid: str) -> frozenset[str]:
@@ -512,6 +540,24 @@ class Placement(Struct, dict=True):
         """Whether the node is online, and no rule makes the service leave it. Other filters only keep services away."""
         is_allowed = node in self.online and self.rules.allows(sid, node)
         return is_allowed and not self.checks.find_failed(sid, node) and not self._must_leave(sid, node)
+
+    def can_move_wait(self, sid: str) -> bool:
+        """Whether the service could go on working on its node, so that only a drain or a preference moves it."""
+        node = self.records[sid].node
+        if node not in self.lasting_nodes or not self.rules.allows(sid, node):
+            return False
+        if self.checks.find_failed(sid, node) or self._must_leave(sid, node):
+            return False
+        failed = self.failures.get(node, {}).keys() & self.rules.companions(sid)
+        return all(self.records[companion].node == node for companion in failed & self.records.keys())
+
+    def has_local_data(self, sid: str) -> bool:
+        """Whether a move would leave data of the service or a companion behind."""
+        return bool(self.local_data) and not self.local_data.keys().isdisjoint(self.rules.companions(sid))
+
+    def wants_failback(self, sid: str) -> bool:
+        """Whether the service moves to a better node, although it could stay."""
+        return self.resource(sid).failback and not self.has_local_data(sid)
 
     def can_start_again(self, sid: str) -> bool:
         """Whether all services run without which those that a move of this one stops would not start again."""

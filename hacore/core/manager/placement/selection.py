@@ -19,7 +19,7 @@ A crash loop counts as such a failure until the service has had a stable run. A 
 has failed begins with that service alone, too.
 
 Without ``failback``, a service that may stay moves only to join its companions. The same holds while a strict start
-order would keep it from starting again.
+order would keep it from starting again, and while a move would leave data behind.
 
 A node that reports to lack something for the start gets no healthy service. For any other service it is the last
 choice, because the report may be outdated. A node on which the last start has failed comes just before those, but a
@@ -44,7 +44,7 @@ from msgspec import Struct
 
 from hacore.core.documents.schema import NodeFailure, ServiceRecord
 from hacore.core.manager.placement.capacity import Loads, topsis_scores
-from hacore.core.manager.placement.filters import APART, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
+from hacore.core.manager.placement.filters import APART, LATE_MOUNT, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
 from hacore.core.manager.remedies import select_faults
 from hacore.core.manager.standbys import Prospect
 
@@ -103,7 +103,7 @@ def _awaits_neighbor(sid: str, node: str, targets: frozenset[str], placement: Pl
         if placement.is_in_transit(leader):
             return True
         for other in placement.rules.companions(leader):
-            if not (placement.get_occupancy(other).state == "started" and placement.resource(other).failback):
+            if not (placement.get_occupancy(other).state == "started" and placement.wants_failback(other)):
                 continue
             usable = _keep_without_outage(other, placement.candidates(other), placement)
             better = placement.keep_least_shared(other, usable - placement.avoided_nodes(other) | {node})
@@ -147,8 +147,10 @@ def _keep_equipped(
 
 
 def _keep_without_outage(sid: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
-    """Keep the nodes on which a healthy service and its companions are expected to run soon after a move."""
-    return UPGRADE.keep(placement, sid, LIKELY_LACK.keep(placement, sid, nodes))
+    """Keep the nodes on which a healthy service and its companions are expected to run safely after a move."""
+    for node_filter in LATE_MOUNT, LIKELY_LACK, UPGRADE:
+        nodes = node_filter.keep(placement, sid, nodes)
+    return nodes
 
 
 def most_frequent(counts: Mapping[str, int], nodes: Collection[str]) -> str:

@@ -1,0 +1,78 @@
+"""The disks that were mounted after a service's start, and that no service owns.
+
+A script may mount its disk long after its start, and its stop may leave that mount. The next node would then mount the
+same file system, and destroy it. But the mount may as well be an operator's, so it only prevents the moves that can
+wait: those of commands, drains, failback and rebalancing. And it only closes the nodes that see its disk, too.
+
+The service's node reports such mounts, each with the UUIDs on its disk. The other nodes answer whether they see these.
+A node without an answer counts as one that does. Because a report takes time, the worker checks again before its stop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from shlex import quote
+
+from msgspec import Struct
+
+from hacore.core.documents.node_reports import LATE_MOUNTS_REPORT, SEEN_DISKS_REPORT
+from hacore.core.documents.schema import Resource, ServiceRecord
+from hacore.core.documents.unowned import list_declared
+from hacore.core.protocol.requests import Snapshot
+
+
+class LateMount(Struct, frozen=True):
+    """A mount, such as ``mount:/srv/data``, on the node of a service."""
+
+    name: str
+    node: str
+    answers: Mapping[str, bool]
+    """By other node that has answered: whether it sees the disk."""
+
+    def closes(self, node: str) -> bool:
+        """Whether the service must not move to that node."""
+        return node != self.node and self.answers.get(node, True)
+
+
+def describe_late_mount(name: str, sid: str, node: str) -> str:
+    """Return as a clause why the mount may be in the way."""
+    return f"{name} has appeared on {node} since the start of {sid}, and may belong to it"
+
+
+def advise_on_late_mount(name: str, sid: str) -> str:
+    """Return how to release the service."""
+    return (
+        f"if it belongs to {sid}, declare it with `hacore set {sid} --holds {quote(name)}`; "
+        f"otherwise unmount it, or run `hacore node dismiss {quote(name)}`"
+    )
+
+
+def read_late_mounts(
+    snapshot: Snapshot, nodes: Collection[str], records: Mapping[str, ServiceRecord], resources: Mapping[str, Resource]
+) -> dict[str, list[LateMount]]:
+    """Return by service the mounts on its node that are neither declared nor dismissed. Raises DocumentError."""
+    found: dict[str, list[LateMount]] = {}
+    for node in sorted(nodes):
+        for name, report in LATE_MOUNTS_REPORT.read(snapshot, node).items():
+            if name in list_declared(resources, node):
+                continue
+            mount = LateMount(name, node, _read_answers(snapshot, {*nodes} - {node}, report.uuids))
+            for sid in sorted(records.keys() & resources.keys() & {*report.sids}):
+                if records[sid].node == node and name not in resources[sid].dismissed:
+                    found.setdefault(sid, []).append(mount)
+    return found
+
+
+def _read_answers(snapshot: Snapshot, nodes: Iterable[str], uuids: Collection[str]) -> dict[str, bool]:
+    answers = {}
+    for node in sorted(nodes):
+        seen = SEEN_DISKS_REPORT.read(snapshot, node)
+        if seen.keys() >= {*uuids}:
+            answers[node] = not uuids or any(seen[uuid] for uuid in uuids)
+    return answers
+
+
+def list_asked_uuids(snapshot: Snapshot, nodes: Iterable[str]) -> frozenset[str]:
+    """Return the UUIDs on the disks of these nodes' late mounts. Raises DocumentError."""
+    reports = (report for node in nodes for report in LATE_MOUNTS_REPORT.read(snapshot, node).values())
+    return frozenset(uuid for report in reports for uuid in report.uuids)

@@ -1,0 +1,85 @@
+"""Report the data that this node's services keep on its own disks: see :mod:`hacore.core.documents.local_data`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import Struct
+
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.node_reports import LOCAL_DATA_REPORT
+from hacore.core.operations.driver import ServiceError
+from hacore.linux.clock import now_s
+from hacore.node.reports.collectors import Collector
+from hacore.services.local_data import DataSearch, list_moving_holds
+from hacore.services.local_host import open_service
+
+FIRST_INTERVAL_S = 1.0
+LONGEST_INTERVAL_S = 20.0
+"""After a change, the interval doubles up to this, because programs open most of their files soon after their start."""
+SOURCES_INTERVAL_S = 300.0
+"""How often the drivers of an unchanged service are asked again."""
+MAX_PLACES = 10
+"""Per service."""
+
+
+class _Watched(Struct):
+    """What is known of the data of one service."""
+
+    version: int
+    """Of its configuration. A change or a requested restart may give it other files."""
+    is_running: bool = False
+    search: DataSearch | None = None
+    asked_s: float = 0.0
+    places: list[str] = []
+
+
+class LocalDataCollector(Collector[dict[str, list[str]]]):
+    """Examines the services of this node, and those that have left data here."""
+
+    report = LOCAL_DATA_REPORT
+    interval_s = FIRST_INTERVAL_S
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+        self._watched: dict[str, _Watched] = {}
+
+    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
+        if duties is collected:
+            return False
+        is_reconfigured = (collected.resources, collected.rules) != (duties.resources, duties.rules)
+        return is_reconfigured or _find_runs(collected) != _find_runs(duties)
+
+    def collect(self, duties: NodeDuties) -> dict[str, list[str]]:
+        self.interval_s = min(2 * self.interval_s, LONGEST_INTERVAL_S)
+        runs = _find_runs(duties)
+        watched = {}
+        for sid, resource in duties.resources.items():
+            known = self._watched.get(sid)
+            if known is None or known.version != resource.version:
+                known = _Watched(resource.version)
+            if not resource.local_data and (sid in runs or known.places):
+                with suppress(ServiceError):  # a search that fails does not show that the data is gone
+                    self._examine(duties, sid, known, is_running=runs.get(sid, False))
+                watched[sid] = known
+        self._watched = watched
+        return {sid: known.places for sid, known in watched.items() if known.places}
+
+    def _examine(self, duties: NodeDuties, sid: str, known: _Watched, *, is_running: bool) -> None:
+        is_changed = is_running != known.is_running
+        if is_changed:
+            self.interval_s = FIRST_INTERVAL_S
+        if known.search is None or is_changed or now_s() - known.asked_s >= SOURCES_INTERVAL_S:
+            resource = duties.resources[sid]
+            service = open_service(sid, resource.config, self._home, duties.node, resource.holds)
+            known.search = DataSearch(service, self._home)
+            known.asked_s = now_s()
+            known.is_running = is_running
+        holds = list_moving_holds(duties.resources, duties.rules.companions(sid))
+        known.places = known.search.find_local(holds, known.places)[:MAX_PLACES]
+
+
+def _find_runs(duties: NodeDuties) -> dict[str, bool]:
+    """Return the services of this node, each with whether it runs."""
+    return {sid: record.running for sid, record in duties.local_records}
