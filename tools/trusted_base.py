@@ -34,7 +34,10 @@ NOT_NEEDED_FOR_SAFETY = {
         "services.check_runner",
         "services.container.container_health",
         "services.container.container_layout",
+        "services.data_paths",
         "services.libvirt.migration_watch",
+        "services.local_data",
+        "services.unit.unit_data",
     ),
     "they affect only when a daemon runs or restarts, and the tables are safe for each delay": (
         "linux.priority",

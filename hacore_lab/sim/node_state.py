@@ -306,6 +306,7 @@ class Node(Struct, eq=False):
         for lost in (*processes, *records, self.pending_writes, self.survivors, self.side_effects.present):
             lost.clear()
         self.side_effects.crashed.clear()
+        self.side_effects.disks.clear()
 
     def list_threads(self, daemon: SimProcess) -> list[SimProcess]:
         return [thread for thread in self.workers + self.replica_runs if thread.parent is daemon]

@@ -9,7 +9,7 @@ from typing import Any
 
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.side_effects import list_unexplained
-from hacore.core.operations.driver import Config, Containment, ServiceError, Starters
+from hacore.core.operations.driver import Config, Containment, Inspectable, ServiceError, Starters
 from hacore.core.operations.hold_watch import HoldWatch
 from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
@@ -56,6 +56,11 @@ class ServiceCalls:
     def list_main_pids(self, sid: str, config: Config) -> list[int]:
         """Return the processes whose exit makes a probe due at once."""
         return [pid for part in self._open(sid, config).observe() for pid in part.list_main_pids()]
+
+    def list_data_places(self, sid: str, config: Config) -> list[str]:
+        """Return where the parts are meant to keep data, whether or not a disk covers that."""
+        parts = self._open(sid, config).select(Inspectable)
+        return [place for driver, part in parts for place in driver.read_data_sources(part.sid, part.config).places]
 
     def start(self, sid: str, config: Config) -> None:
         """Start all parts, without waiting for the health checks that some bring along."""

@@ -124,6 +124,7 @@ class ServiceOptions(Waiting, Rules, total=False):
     fence_if_stuck: bool
     if_isolated: Literal["reset", "kill", "default"]
     shared_storage: bool
+    local_data: bool
     comment: str
     memory: str
     cpus: float
@@ -343,8 +344,10 @@ class Operator:
     def restart(self, sid: str, *, dry_run: bool = False, **waiting: Unpack[Waiting]) -> Change:
         return self._change("restart", sid, dry_run=dry_run, **waiting)
 
-    def move(self, sid: str, *node: str, restart: bool = False, **waiting: Unpack[Waiting]) -> MoveChange:
-        return self._ask(MoveChange, "move", sid, *node, restart=restart, **waiting)
+    def move(
+        self, sid: str, *node: str, restart: bool = False, leave_data: bool = False, **waiting: Unpack[Waiting]
+    ) -> MoveChange:
+        return self._ask(MoveChange, "move", sid, *node, restart=restart, leave_data=leave_data, **waiting)
 
     def cancel_move(self, sid: str, **waiting: Unpack[Waiting]) -> Change:
         return self._change("move", sid, cancel=True, **waiting)
@@ -368,8 +371,8 @@ class Operator:
 
     # -------------------------------------------------------------------------------------------------------- nodes
 
-    def drain(self, node: str, **waiting: Unpack[Waiting]) -> Change:
-        return self._change("node", "drain", node, **waiting)
+    def drain(self, node: str, *, leave_data: bool = False, **waiting: Unpack[Waiting]) -> Change:
+        return self._change("node", "drain", node, leave_data=leave_data, **waiting)
 
     def resume_node(self, node: str, **waiting: Unpack[Waiting]) -> Change:
         return self._change("node", "resume", node, **waiting)

@@ -237,12 +237,13 @@ def test_pause_is_no_failure_and_prevents_no_kill(machine: EngineMachine, start:
 @pytest.mark.parametrize(
     ("options", "risk"),
     [
-        ("", "/data is an anonymous volume"),
-        ("-v /srv/app:/data", "/srv/app is writable and on a local disk"),
-        ("--mount type=volume,src=own,dst=/data/", "its own volume own"),
+        ("", "the anonymous volume /data"),
+        ("-v /srv/app:/data", "/srv/app"),
+        ("--mount type=volume,src=own,dst=/data/", "the volume own"),
+        ("--tmpfs /data -v own:/var/cache/app -v /srv/app:/var/log/app", ""),
         ("--volume=nfs:/data -v /etc/hosts:/etc/hosts:ro -v /run/app:/run", ""),
         ("--tmpfs /data", ""),
-        ("-v bound:/data", "/srv is writable and on a local disk"),
+        ("-v bound:/data", "/srv"),
     ],
 )
 def test_data_that_would_not_move_is_reported(machine: EngineMachine, engine: str, options: str, risk: str) -> None:
@@ -251,8 +252,8 @@ def test_data_that_would_not_move_is_reported(machine: EngineMachine, engine: st
         {engine} volume inspect nfs || {engine} volume create -o type=nfs -o o=addr=192.0.2.1 -o device=:/data nfs
         {engine} volume inspect bound || {engine} volume create -o type=none -o o=bind -o device=/srv bound
     """)
-    found = machine.open(SID, {"engine": engine, "image": "localhost/data", "options": options})("check_recovery")
-    assert risk in found if risk else not found
+    found = machine.open(SID, {"engine": engine, "image": "localhost/data", "options": options})("list_data_places")
+    assert found == ([risk] if risk else [])
 
 
 def test_start_is_refused_without_the_file_system_of_its_data(machine: EngineMachine, start: Start) -> None:
@@ -353,9 +354,10 @@ def test_container_with_the_engines_socket_is_not_contained(start: Start) -> Non
 
 @only_docker
 def test_disk_of_a_volume_must_be_unmounted(machine: EngineMachine, start: Start, disk: str) -> None:
-    volumes = {"data": {"driver_opts": {"type": "ext4", "device": disk}}, "cache": None}
-    service = start({"services": {"app": {**WORK, "volumes": ["data:/data", "cache:/cache"]}}, "volumes": volumes})
-    assert "its own volume my-app_cache" in service("check_recovery")
+    volumes = {"data": {"driver_opts": {"type": "ext4", "device": disk}}, "own": None}
+    service = start({"services": {"app": {**WORK, "volumes": ["data:/data", "own:/own"]}}, "volumes": volumes})
+    (place,) = service("list_data_places")
+    assert "my-app_own" in place
     service("kill")
     assert not machine.has(f"findmnt {disk}")
     service("start")

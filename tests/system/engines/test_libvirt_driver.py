@@ -148,7 +148,7 @@ def test_guest_that_is_paused_by_its_disk_is_broken(machine: EngineMachine, gues
         sed -i "s#'block'#'file'#; s#dev='/dev/disk/by-id/SHARED'#file='$qemu_image'#; s#cache='none'##" {FILE}
         truncate -s 1M $qemu_image
     """)
-    assert "the local disk /srv/small/web.img" in guest("check_recovery")
+    assert guest("list_data_places") == ["/srv/small/web.img"]
     guest("start")
     machine.run_ok(f"{WAIT_FOR_BOOT}; cat /dev/zero > /srv/small/rest || fallocate -p -l 4k /srv/small/web.img")
     machine.run_ok(f"cat /dev/zero >> /srv/small/rest || echo > /dev/tcp/127.0.0.1/{PORT}")

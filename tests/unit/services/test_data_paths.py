@@ -1,0 +1,51 @@
+"""Which names show data, and which do not."""
+
+import pytest
+
+from hacore.services.data_paths import is_expendable, select_data
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/var/log/nginx/access.log",
+        "/var/log/journal/system.journal",
+        "/opt/app/logs/catalina.out",
+        "/srv/app/error_log",
+        "/srv/app/app.log.1",
+        "/var/cache/app/index",
+        "/home/app/.cache/pip/x",
+        "/run/haproxy/state",
+        "/var/run/redis",
+        "/dev/shm/PostgreSQL.1",
+        "/tmp/upload",
+        "/var/tmp/sort",
+        "/var/lib/nginx/proxy/1/00/0000000001",
+        "/srv/app/app.pid",
+        "/srv/app/app.lock",
+    ],
+)
+def test_logs_caches_and_passing_files_are_no_data(path: str) -> None:
+    assert is_expendable(path)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/var/lib/redis",
+        "/var/lib/app/000012.log",
+        "/var/lib/mysql/ib_logfile0",
+        "/srv/catalog",
+        "/srv/blog/posts.db",
+        "/srv/templates/db",
+        "/var/lib/nginx-ui/database.db",
+        "/running/state",
+        "/tmpdata/db",
+    ],
+)
+def test_similar_names_are_data(path: str) -> None:
+    assert not is_expendable(path)
+
+
+def test_of_the_paths_of_debians_redis_only_its_database_counts() -> None:
+    assert select_data(["/var/lib/redis/", "/var/log/redis", "/var/run/redis", "/etc/redis"]) == ["/var/lib/redis"]
