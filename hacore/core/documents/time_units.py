@@ -11,13 +11,16 @@ _TERM = r"(\d{1,12}(?:\.\d+)?) ?(d|h|min|ms|m|s|$) ?"
 
 
 def parse_duration(value: object) -> float:
-    """Return the seconds of a text such as ``30s``, ``5min`` or ``1h30min``. A bare number is in seconds.
+    """Return the seconds of a text such as ``30s``, ``5min`` or ``1h30min``. A number alone is in seconds.
 
     Raises InvalidInputError.
     """
     if not re.fullmatch(f"(?:{_TERM})+", text := str(value)):
         raise InvalidInputError(f"'{value}' is not a duration; write a number with ms, s, min, h or d, such as 30s")
-    return round(sum(float(number) * UNITS_S[unit] for number, unit in re.findall(_TERM, text)), 6)
+    terms = re.findall(_TERM, text)
+    if len(terms) > 1 and not terms[-1][1]:
+        raise InvalidInputError(f"'{value}' is ambiguous; give each number its unit, such as 1h30min or 1min30s")
+    return round(sum(float(number) * UNITS_S[unit] for number, unit in terms), 6)
 
 
 def format_duration(duration_s: float) -> str:

@@ -19,3 +19,9 @@ def test_duration_is_read_and_written(text: str, duration_s: float, shown: str) 
 def test_anything_else_is_refused(value: object) -> None:
     with pytest.raises(InvalidInputError, match="such as 30s"):
         parse_duration(value)
+
+
+@pytest.mark.parametrize("text", ["1h30", "1h 30", "2min5", "1d12", "1h30min15", "1s500 "])
+def test_number_without_a_unit_after_another_is_refused(text: str) -> None:
+    with pytest.raises(InvalidInputError, match="is ambiguous; give each number its unit"):
+        parse_duration(text)
