@@ -78,6 +78,11 @@ class PairSite(PostgresqlSite):
 
     nodes = ("alpha", "beta")
 
+    def copy_examples(self) -> None:
+        super().copy_examples()
+        file = self.cluster.checkout / "postgresql.toml"
+        file.write_text(file.read_text().replace(', "gamma"]', "]"))  # the guide has the reader name the nodes
+
     def form_cluster(self) -> None:
         # The guide demands that a machine keeps its address without a carrier.
         self.run_on(
