@@ -8,10 +8,12 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from codecs import BOM_UTF8
 from contextlib import suppress
 from pathlib import Path
 
 from hacore.core.errors import InvalidInputError
+from hacore.linux.user_files import UTF8_ADVICE, read_user_bytes
 
 
 class SecretFileError(InvalidInputError):
@@ -19,16 +21,22 @@ class SecretFileError(InvalidInputError):
 
 
 def read_secret(path: str) -> str:
-    """Return the only line of the file. Raises SecretFileError."""
+    """Return the only line of the file, without a byte order mark. Raises SecretFileError.
+
+    A secret need not be text: ``os.fsencode`` returns its bytes, and a program's environment gets exactly these.
+    """
     try:
-        text = Path(path).read_text().removesuffix("\n")
+        content = read_user_bytes(Path(path).absolute())
     except OSError as problem:
         raise SecretFileError(f"{path}: {problem.strerror}") from None
-    except ValueError:
-        raise SecretFileError(f"{path}: not text") from None
-    if "\n" in text or "\0" in text:
+    except ValueError as problem:
+        raise SecretFileError(str(problem)) from None
+    secret = content.removeprefix(BOM_UTF8).rstrip(b"\r\n")
+    if b"\0" in secret:
+        raise SecretFileError(f"{path}: a secret cannot have a NUL byte; {UTF8_ADVICE}")
+    if len(secret.splitlines()) > 1:
         raise SecretFileError(f"{path}: more than one line")
-    return text
+    return os.fsdecode(secret)
 
 
 def open_private(path: Path | str, flags: int) -> int:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import encodings.utf_8_sig  # noqa: F401 - loaded now, because a spare multiplexer must not need the disk for it
 import re
 import sys
+from collections.abc import Sized
 from pathlib import Path
 
 from hacore.core.errors import InvalidInputError
@@ -12,10 +13,11 @@ from hacore.core.errors import InvalidInputError
 MIB = 1024 * 1024
 MAX_FILE_BYTES = 4 * MIB
 """Above the export of the largest cluster that etcd accepts by default."""
+MAX_GENERATED_BYTES = 64 * MIB
+"""For files that a program has written: backups and invitations, which have secrets, and a CIB with its status."""
+MAX_MESSAGE_LENGTH = 2000
 STDIN = Path("-")
 UTF8_ADVICE = "save the file as UTF-8"
-
-_LINE_END = re.compile(r"\r\n?")
 
 
 def name_file(path: Path) -> str:
@@ -29,7 +31,7 @@ def read_user_text(path: Path, max_bytes: int = MAX_FILE_BYTES) -> str:
     Raises OSError, and InvalidInputError if the file is too large, or is no UTF-8.
     """
     text = decode_text(read_user_bytes(path, max_bytes), name_file(path))
-    return _LINE_END.sub("\n", text)
+    return "\n".join(split_lines(text))
 
 
 def read_user_bytes(path: Path, max_bytes: int = MAX_FILE_BYTES) -> bytes:
@@ -43,7 +45,7 @@ def read_user_bytes(path: Path, max_bytes: int = MAX_FILE_BYTES) -> bytes:
     return content
 
 
-def check_size(content: bytes, name: str, max_bytes: int = MAX_FILE_BYTES) -> None:
+def check_size(content: Sized, name: str, max_bytes: int = MAX_FILE_BYTES) -> None:
     """Raise InvalidInputError if the content of the file ``name`` is too large."""
     if len(content) > max_bytes:
         raise InvalidInputError(f"{name} is larger than the limit of {max_bytes // MIB} MiB; is it the right file?")
@@ -58,6 +60,16 @@ def decode_text(content: bytes, name: str) -> str:
     if "\0" in text:  # valid UTF-8, but in no text
         raise _refuse_byte(name, content, content.index(0))
     return text
+
+
+def split_lines(text: str) -> list[str]:
+    """Return the lines as an editor numbers them. ``str.splitlines`` would also split at form feeds and the like."""
+    return re.split(r"\r\n|\r|\n", text)
+
+
+def shorten_message(message: str) -> str:
+    """Return a message about a file. If it quotes a huge name or value, only its subject and its advice remain."""
+    return message if len(message) <= MAX_MESSAGE_LENGTH else f"{message[:160]}...{message[-160:]}"
 
 
 def _refuse_byte(name: str, content: bytes, position: int) -> InvalidInputError:

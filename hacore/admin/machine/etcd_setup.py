@@ -93,9 +93,16 @@ def list_users(backend: EtcdBackend, directory: Path) -> dict[str, EtcdUser]:
     keys = prefix_range(backend.prefix)
     readable = leave_out_key(keys, (backend.prefix + SECRET_KEY).encode())
     return {
-        backend.user: EtcdUser(read_password(directory / backend.password_file), "READWRITE", [keys]),
-        backend.metrics_user: EtcdUser(read_password(directory / backend.metrics_password_file), "READ", readable),
+        backend.user: EtcdUser(_read_new_password(directory / backend.password_file), "READWRITE", [keys]),
+        backend.metrics_user: EtcdUser(_read_new_password(directory / backend.metrics_password_file), "READ", readable),
     }
+
+
+def _read_new_password(path: Path) -> str:
+    """Return a password that an etcd user is going to get. Raises StoreError, also for an empty one."""
+    if password := read_password(path):
+        return password
+    raise StoreError(f"the password's file {path} is empty", "write the password into it")
 
 
 def _can_log_in(password: str, refusal: str, call: Call) -> bool:

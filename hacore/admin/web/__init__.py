@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hmac
+import os
 from base64 import b64decode
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -69,7 +70,7 @@ class Access(Struct, frozen=True):
             password = b64decode(encoded).partition(b":")[2]
         except ValueError:
             return False
-        return scheme.lower() == "basic" and hmac.compare_digest(password, self.password.encode())
+        return scheme.lower() == "basic" and hmac.compare_digest(password, os.fsencode(self.password))
 
 
 def read_password(path: Path) -> str:

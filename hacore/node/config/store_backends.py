@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Any, ClassVar, cast
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS, CallTimeout
 from hacore.core.protocol.requests import Votes
+from hacore.linux.user_files import read_user_text
 from hacore.node.stores import Store, StoreError
 from hacore.plugins import Plugins
 
@@ -156,11 +158,12 @@ class EtcdBackend(StoreBackend, frozen=True):
 
 
 def read_password(path: Path) -> str:
+    """Return the password of an etcd user. Unlike other secrets, etcd takes it only as text. Raises StoreError."""
     try:
-        return path.read_text().rstrip("\n")
+        return read_user_text(path).rstrip("\n")
     except PermissionError:
         raise StoreError(f"only root may read {path}", "run this with sudo") from None
-    except (OSError, UnicodeDecodeError) as problem:
+    except (OSError, InvalidInputError) as problem:
         raise StoreError(f"cannot read {path} ({problem})", "fix the file, or set another one in hacore.toml") from None
 
 

@@ -1,0 +1,56 @@
+"""Refuses a change that names an empty file as a secret, because the program would run with an empty password.
+
+Only this machine's files are read. A missing one is no mistake, because this machine need not be a node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from itertools import chain
+from pathlib import Path
+
+from hacore.admin.api.configuration import Configuration, Draft
+from hacore.admin.api.file_text import Mistakes
+from hacore.core.documents.schema import dump
+from hacore.core.errors import RefusedError
+from hacore.core.protocol.requests import JSON
+from hacore.linux.file_access import SecretFileError, read_secret
+
+
+def refuse_empty_secrets(draft: Draft, mistakes: Mistakes) -> None:
+    """Raise RefusedError if a service or a node's fence device gets an empty secret that it has not had before."""
+    for section, owner, path in sorted(_list_secrets(draft) - _list_secrets(draft.old)):
+        with mistakes.at(section, owner):
+            if _is_empty(path):
+                raise RefusedError.about(owner, f"the secret's file {path} is empty; write the secret into it")
+
+
+def _list_secrets(configuration: Configuration) -> set[tuple[str, str, str]]:
+    """Return each file of a secret, after the section of the cluster file and the entry that names it."""
+    found = set()
+    for sid, resource in configuration.services.items():
+        found |= {("services", sid, path) for path in _find_files(resource.config)}
+    for node, levels in configuration.settings.fencing.items():
+        for device in chain.from_iterable(levels):
+            found |= {("fence_devices", node, path) for path in _find_files(dump(device))}
+    return found
+
+
+def _find_files(table: Mapping[str, JSON]) -> Iterator[str]:
+    """Yield the files of the variables and parameters in these settings, also of those of a group's members."""
+    for key, inner in table.items():
+        if not isinstance(inner, Mapping):
+            continue
+        if key in {"environment", "parameters"}:
+            for value in inner.values():
+                match value:
+                    case {"file": str(path)}:
+                        yield path
+        yield from _find_files(inner)
+
+
+def _is_empty(path: str) -> bool:
+    with suppress(OSError, SecretFileError):
+        return Path(path).is_file() and not read_secret(path)  # a pipe would block
+    return False
