@@ -40,11 +40,16 @@ def cap_logs(home: Path) -> bool:
     return found
 
 
+def locate_older_part(log: Path) -> Path:
+    """Return the file that has the end of a log as it was before its last cut."""
+    return log.with_name(f"{log.name}.1")
+
+
 def _cap(log: Path) -> None:
     try:
         with log.open("rb") as source:
             source.seek(max(0, source.seek(0, os.SEEK_END) - LOG_CAP_BYTES))
-            older = open_private(log.with_name(f"{log.name}.1"), os.O_WRONLY | os.O_TRUNC)
+            older = open_private(locate_older_part(log), os.O_WRONLY | os.O_TRUNC)
             with os.fdopen(older, "wb") as target:
                 target.write(source.read(LOG_CAP_BYTES))
     finally:  # also if the disk is already full

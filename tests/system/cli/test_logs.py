@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.reports.service_logs import LOG_CAP_BYTES, cap_logs
 from hacore.services.service_processes import service_file
 from tests.support.cluster_operator import CommandError
 from tests.support.clusters.process_cluster import operate
@@ -30,6 +31,12 @@ def test_machine_shows_its_own_log(populated_cluster: FakeCluster) -> None:
     (populated_cluster.directory / CONFIG_NAME).write_text('node = "node2"')
     code, out, err = wait_for_exit(start_hacore(populated_cluster.directory, "logs proc:web -n 2 --node node2"))
     assert (code, out.splitlines()[1:], err) == (0, ["two", "three"], "")
+
+
+def test_last_lines_are_shown_right_after_a_cut(populated_cluster: FakeCluster) -> None:
+    write_log(populated_cluster, "node1", "x\n" * LOG_CAP_BYTES + "last words\n")
+    assert cap_logs(populated_cluster.directory / "nodes/node1")
+    assert "last words" in operate(populated_cluster.directory).logs("proc:web")
 
 
 @pytest.mark.parametrize(("reached", "exit_code", "lines"), [("{node}", 0, ["two", "three"]), ("node3", 1, [])])
