@@ -9,6 +9,8 @@ MIN_SIMILARITY = 0.72
 SHORT_NAME = 3
 """Up to this length, one wrong letter already makes a name less similar than that."""
 MAX_SUGGESTIONS = 2
+LONG_NAME = 300
+"""No known name is that long, and a comparison takes time for each letter."""
 
 UNIT_CLASSES = frozenset({"systemd", "service", "lsb"})
 """Pacemaker's classes of agents that systemd can run as units."""
@@ -28,6 +30,9 @@ _ADD_BY_AGENT = {
 def find_closest(name: str, known: Iterable[str]) -> list[str]:
     """Return the known names that are most similar to this one; none, if too many are equally similar."""
     from difflib import SequenceMatcher  # noqa: PLC0415 - only errors need it
+
+    if len(name) > LONG_NAME:
+        return []
 
     def rate(other: str) -> float:
         # The type is the same for many services, so it would make all of them seem close.

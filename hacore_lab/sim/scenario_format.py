@@ -32,7 +32,9 @@ from hacore.core.documents.schema import (
     check_sid,
     dump,
 )
+from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
+from hacore.linux.user_files import read_user_text, shorten_message
 from hacore_lab.sim.cluster_state import DEFAULT_CAPACITY, DEFAULT_USAGE, GIB, LoadStats
 
 COMMAND_INTERVAL_LOOPS = 5
@@ -157,15 +159,19 @@ def initial_stats(scenario: Scenario) -> LoadStats:
 def read_scenario(path: Path) -> Scenario:
     """Return the scenario in a file. Raises ScenarioError."""
     try:
-        scenario = msgspec.convert(msgspec.json.decode(path.read_bytes()), Scenario, strict=False)
+        scenario = msgspec.convert(msgspec.json.decode(read_user_text(path)), Scenario, strict=False)
         _check_start(scenario)
         for number, commands in enumerate(scenario.commands, 1):
             for command in commands:
                 _check_command(command.split(), scenario, number)
     except OSError as problem:
         raise ScenarioError(f"{path}: {problem.strerror}") from None
+    except RecursionError:
+        raise ScenarioError(f"{path}: its lists and objects are nested too deeply") from None
     except (msgspec.MsgspecError, ScenarioError) as problem:
-        raise ScenarioError(f"{path}: {problem}") from None
+        raise ScenarioError(shorten_message(f"{path}: {problem}")) from None
+    except InvalidInputError as problem:  # it names the file
+        raise ScenarioError(str(problem)) from None
     return scenario
 
 

@@ -5,7 +5,6 @@ The daemons leave out what they cannot read. A file is written by a person, so h
 
 from __future__ import annotations
 
-import tomllib
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
@@ -37,6 +36,8 @@ from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity
 from hacore.core.documents.schema import FenceDevice, Resource, parse_memory
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
+from hacore.linux.user_files import shorten_message
+from hacore.node.config.toml_text import NestingError, parse_toml
 from hacore.node.stores.encoding import encode_value
 from hacore.spelling import suggest_closest
 
@@ -75,10 +76,12 @@ def read_cluster_file(path: Path) -> ClusterFile:
 def read_tables(source: FileText) -> dict[str, JSON]:
     """Return the unchecked tables of a file. Raises InvalidInputError."""
     try:
-        raw = tomllib.loads(source.text)
-    except (ValueError, RecursionError) as problem:
+        raw = parse_toml(source.text)
+    except NestingError as problem:
+        raise InvalidInputError(f"{source.name}: {problem}") from None
+    except ValueError as problem:
         advice = _QUOTES_ADVICE if str(problem).startswith(("Expected", "Invalid value")) else ""
-        raise InvalidInputError(f"{source.name} is not valid TOML: {problem}{advice}") from None
+        raise InvalidInputError(shorten_message(f"{source.name} is not valid TOML: {problem}{advice}")) from None
     if not raw:  # with --prune, a failed export would otherwise remove everything
         raise InvalidInputError(f"{source.name} is empty; `hacore export` prints a file to begin with")
     return raw
@@ -193,10 +196,11 @@ def merge_rules(
             rules[name] = replace(entry, resources=users)
         elif others := [sid for sid in users if sid not in file.needs]:
             mistakes.add(f"every_node has no {name}; remove it here, too", "services", others[0], NEEDS)
+    entries: dict[str, Rule] = {**select_every_node(rules)}  # so that not all rules are searched for each service
     for sid, names in file.needs.items():
         with mistakes.at("services", sid, NEEDS):
-            change_needs(rules, sid, names)
-    return rules
+            change_needs(entries, sid, names)
+    return rules | entries
 
 
 def _read_rule(file: ClusterFile, id_: str, table: JSON, mistakes: Mistakes) -> None:

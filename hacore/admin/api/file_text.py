@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import cached_property
 from pathlib import Path
 from typing import Self, TypeAlias
 
@@ -17,9 +17,13 @@ import msgspec
 from hacore.admin.api.refusals import raise_refusals, split_refusals
 from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
+from hacore.linux.user_files import name_file, read_user_text, shorten_message
+from hacore.node.config.toml_text import split_statements
 
 Place: TypeAlias = tuple[str | int, ...]
 """The keys and indexes that lead to a value."""
+MAX_MISTAKES = 100
+"""The checks end after these, because each suggestion compares a name with all others."""
 
 
 class ClusterFileError(InvalidInputError, RefusedError):
@@ -40,15 +44,10 @@ class FileText(msgspec.Struct, frozen=True):
     @classmethod
     def read(cls, path: Path) -> Self:
         """Read a file; ``-`` is stdin. Raises InvalidInputError."""
-        is_stdin = path == Path("-")
-        name = "<stdin>" if is_stdin else str(path)
         try:
-            content = sys.stdin.buffer.read() if is_stdin else path.read_bytes()
-            return cls(name, content.decode().replace("\r\n", "\n"))
+            return cls(name_file(path), read_user_text(path))
         except OSError as problem:
-            raise InvalidInputError(f"{name}: {problem.strerror}") from None
-        except UnicodeDecodeError as problem:
-            raise InvalidInputError(f"{name} is not valid TOML: {problem}") from None
+            raise InvalidInputError(f"{name_file(path)}: {problem.strerror}") from None
 
 
 class Mistakes:
@@ -60,6 +59,7 @@ class Mistakes:
     def __init__(self, source: FileText | None = None) -> None:
         self._source = source
         self._found: list[tuple[Place, str]] = []
+        self._has_more = False
         self.unread: set[Place] = set()
         """The entries that were read only in part. Errors about one of them as a whole are dropped."""
 
@@ -81,8 +81,13 @@ class Mistakes:
                 self.add(text.partition(" - at `$")[0], *place)  # msgspec appends its own notation of the place
 
     def add(self, text: str, *place: str | int) -> None:
-        if place not in self.unread:
-            self._found.append((place, text))
+        """Record a mistake. Raises ClusterFileError if there are too many."""
+        if place in self.unread:
+            return
+        if len(self._found) == MAX_MISTAKES:
+            self._has_more = True
+            self.raise_any()
+        self._found.append((place, text))
 
     def list_wrong_keys(self, *table: str | int) -> set[str | int]:
         """Return the keys of this table that have a mistake; "" stands for the table itself."""
@@ -95,9 +100,13 @@ class Mistakes:
         message = self._describe(f"{self._source.name}:" if self._source else "")
         raise ClusterFileError(message, without_path=self._describe("line ")) from None
 
+    @cached_property
+    def _lines(self) -> dict[Place, int]:
+        return _find_lines(self._source.text) if self._source else {}
+
     def _describe(self, line_prefix: str) -> str:
         """Return one line per mistake, with ``line_prefix`` before the number of its line in the file."""
-        lines = _find_lines(self._source.text) if self._source else {}
+        lines = self._lines
         messages = {}
         for found, text in self._found:
             place = found
@@ -107,8 +116,12 @@ class Mistakes:
             if place[:2] in lines:
                 line = next(lines[place[:end]] for end in range(len(place), 0, -1) if place[:end] in lines)
                 position = f"{line_prefix}{line}"
-            messages[": ".join(filter(None, (position, format_key(place), text)))] = line
-        return "\n".join(sorted(messages, key=messages.__getitem__))
+            message = ": ".join(filter(None, (position, format_key(place), text)))
+            messages[shorten_message(message)] = line
+        listed = sorted(messages, key=messages.__getitem__)
+        if self._has_more:
+            listed.append(f"hacore: there are more than {MAX_MISTAKES} mistakes; correct these to see the others")
+        return "\n".join(listed)
 
 
 class Refusals(Mistakes):
@@ -134,13 +147,10 @@ def _find_lines(text: str) -> dict[Place, int]:
     """Return the first line of each key and table. tomllib reports no positions, so it gets each statement alone."""
     lines: dict[Place, int] = {}
     table: Place = ()
-    statement, entries = "", Counter[Place]()
-    for number, line in enumerate(text.split("\n"), 1):
-        statement += f"{line}\n"
-        try:
-            places = list(_list_places(tomllib.loads(statement)))
-        except tomllib.TOMLDecodeError:  # the value continues in the next line
-            continue
+    entries = Counter[Place]()
+    number = 1
+    for statement in split_statements(text):
+        places = list(_list_places(tomllib.loads(statement)))
         if statement.lstrip().startswith("["):
             table = places[-1]
             if statement.lstrip().startswith("[["):
@@ -150,8 +160,8 @@ def _find_lines(text: str) -> dict[Place, int]:
         else:
             places = [(*table, *place) for place in places]
         for place in places:
-            lines.setdefault(place, number + 1 - statement.count("\n"))
-        statement = ""
+            lines.setdefault(place, number)
+        number += statement.count("\n")
     return lines
 
 

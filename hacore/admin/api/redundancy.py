@@ -9,9 +9,10 @@ from pathlib import Path
 from msgspec import Struct, convert
 
 from hacore.admin.api.change_checks import check_consistency, check_definitions
-from hacore.admin.api.cluster_file import ClusterFile, merge_rules, parse_tables, read_tables
+from hacore.admin.api.cluster_file import ClusterFile, merge_rules, parse_tables
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.file_text import FileText, Mistakes
+from hacore.admin.api.limits import check_growth, read_limited_tables
 from hacore.admin.api.store_access import Report, describe_service, report_nothing
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
 from hacore.core.documents.schema import (
@@ -87,7 +88,7 @@ def check_redundancy(path: Path, node_count: int = 1, on_progress: Report = repo
     """
     source = FileText.read(path)
     with Mistakes(source) as mistakes:
-        file = parse_tables(read_tables(source), mistakes)
+        file = parse_tables(read_limited_tables(source), mistakes)
         if not file.nodes:
             raise InvalidInputError(
                 f'{source.name} names no nodes; add a first line such as nodes = ["alpha", "beta", "gamma"]'
@@ -110,6 +111,7 @@ def simulate_failures(
     new.services = file.services
     new.rules = merge_rules(file, {}, {}, file.services, mistakes)
     new.set_fence_devices(file.fence_devices)
+    check_growth(new)
     new.place_services()
     check_consistency(new, mistakes)
     for sid, resource in file.services.items():

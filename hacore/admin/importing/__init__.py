@@ -3,39 +3,66 @@
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 from hacore.admin.importing.pacemaker import translate_cib
 from hacore.admin.importing.pve_translator import translate_proxmox
 from hacore.admin.importing.translation import MalformedSourceError, Translation
+from hacore.core.errors import InvalidInputError
+from hacore.linux.user_files import (
+    MAX_GENERATED_BYTES,
+    check_size,
+    decode_text,
+    name_file,
+    read_user_bytes,
+    shorten_message,
+)
 
 _BEFORE_XML = b" \t\r\n\0\xef\xbb\xbf\xfe\xff"
 """White space, and the bytes of byte order marks."""
-STDIN = Path("<stdin>")
 _TEXT_FORMATS = {
-    rb"^(Cluster Name|Corosync Nodes|Pacemaker Nodes):|^ *Resource: \S+ \(class=": ("pcs config", "pcs cluster cib"),
-    rb"^(primitive \S+ \S|node \S+: |property \S+:)": ("crm configure show", "crm configure show xml"),
+    r"^(Cluster Name|Corosync Nodes|Pacemaker Nodes):|^ *Resource: \S+ \(class=": ("pcs config", "pcs cluster cib"),
+    r"^(primitive \S+ \S|node \S+: |property \S+:)": ("crm configure show", "crm configure show xml"),
 }
 """By a pattern in its output: a command that prints Pacemaker's configuration as text, and the one for XML."""
 
 
 def translate_files(paths: Sequence[Path]) -> Translation:
     """Translate one CIB, or the files of Proxmox VE; ``-`` is stdin. Raises MalformedSourceError and OSError."""
-    paths = [STDIN if path == Path("-") else path for path in paths]
-    files = (path for path in paths if not path.is_dir())
-    contents = {path: sys.stdin.buffer.read() if path == STDIN else path.read_bytes() for path in files}
-    for path, content in contents.items():
-        is_xml = content.lstrip(_BEFORE_XML).startswith(b"<")
-        for pattern, (command, for_xml) in _TEXT_FORMATS.items():
-            if not is_xml and re.search(pattern, content, re.MULTILINE):
-                raise MalformedSourceError(
-                    f"{path} is the text of `{command}`, but the import needs XML. Run `cibadmin --query | hacore "
-                    f"import -`, or use `{for_xml}`. If Pacemaker is stopped, import /var/lib/pacemaker/cib/cib.xml"
-                )
-        if is_xml or path.suffix == ".xml":
-            if len(paths) > 1:
-                raise MalformedSourceError(f"{path}: a CIB describes a whole cluster; run `hacore import {path}`")
-            return translate_cib(path, content)
-    return translate_proxmox(paths, contents)
+    try:
+        return _translate(paths)
+    except InvalidInputError as problem:
+        raise MalformedSourceError(shorten_message(str(problem))) from None
+
+
+def _translate(paths: Sequence[Path]) -> Translation:
+    named = [Path(name_file(path)) for path in paths]
+    texts: dict[Path, str] = {}
+    for path, name in zip(paths, named, strict=True):
+        if path.is_dir():
+            continue
+        content = read_user_bytes(path, MAX_GENERATED_BYTES)
+        if content.lstrip(_BEFORE_XML).startswith(b"<"):
+            return _translate_xml(name, content, paths)
+        check_size(content, str(name))
+        texts[name] = decode_text(content, str(name))
+        _refuse_pacemaker_text(name, texts[name])
+        if path.suffix == ".xml":
+            return _translate_xml(name, content, paths)
+    return translate_proxmox(named, texts)
+
+
+def _translate_xml(path: Path, content: bytes, paths: Sequence[Path]) -> Translation:
+    if len(paths) > 1:
+        raise MalformedSourceError(f"{path}: a CIB describes a whole cluster; run `hacore import {path}`")
+    return translate_cib(path, content)
+
+
+def _refuse_pacemaker_text(path: Path, text: str) -> None:
+    for pattern, (command, for_xml) in _TEXT_FORMATS.items():
+        if re.search(pattern, text, re.MULTILINE):
+            raise MalformedSourceError(
+                f"{path} is the text of `{command}`, but the import needs XML. Run `cibadmin --query | hacore "
+                f"import -`, or use `{for_xml}`. If Pacemaker is stopped, import /var/lib/pacemaker/cib/cib.xml"
+            )

@@ -16,6 +16,7 @@ from xml.parsers import expat
 
 from msgspec import Struct, field
 
+from hacore.admin.api.limits import MAX_SERVICES
 from hacore.admin.importing.translation import Element, MalformedSourceError, Origin, Translation
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.secret_detector import is_secret
@@ -241,15 +242,18 @@ def parse_xml(path: Path, content: bytes, result: Translation) -> CibElement:
     """Return the root. Raises MalformedSourceError, also for a DOCTYPE, so that no entity is expanded or fetched."""
     parser = expat.ParserCreate()
     stack = [CibElement(Origin("", "", 0), result, "", {})]
+    primitives = count(1)
 
     def fail(problem: str) -> None:
         raise MalformedSourceError(
-            f"{path}:{parser.CurrentLineNumber}: {problem}; use the output of `cibadmin --query`"
+            f"{path}:{parser.CurrentLineNumber}: {problem}; use the output of `cibadmin --query`, saved as UTF-8"
         )
 
     def begin(tag: str, attributes: dict[str, str]) -> None:
         if len(stack) > MAX_DEPTH:
             fail("the elements are nested too deeply")
+        if tag == "primitive" and next(primitives) > MAX_SERVICES:
+            raise MalformedSourceError(f"{path} has more resources than the limit of {MAX_SERVICES:,}")
         if len(stack) == 1 and tag not in {"cib", "configuration"}:
             fail(f"a CIB begins with <cib>, not with <{tag}>")
         label = f"{tag} {attributes.get('uname', attributes.get('id', ''))}".strip()

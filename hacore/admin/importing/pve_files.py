@@ -7,6 +7,7 @@ resources.cfg, rules.cfg and groups.cfg consist of *sections*: a line ``KIND: NA
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
@@ -15,7 +16,9 @@ from urllib.parse import unquote
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.admin.api.limits import check_service_count
 from hacore.admin.importing.translation import Element, MalformedSourceError, Origin, Translation, make_printable
+from hacore.linux.user_files import read_user_text, split_lines
 
 GUEST_DIRECTORIES = {"vm": "qemu-server", "ct": "lxc"}
 RULE_KINDS = ("node-affinity", "resource-affinity")
@@ -82,7 +85,7 @@ class PveSection(Element, Struct):
 
 
 class PveFiles(Struct):
-    """The content of all input files. The methods raise MalformedSourceError and OSError."""
+    """The content of all input files. The methods raise InvalidInputError and OSError."""
 
     result: Translation
     sections: list[PveSection] = []
@@ -95,10 +98,10 @@ class PveFiles(Struct):
     """The numbers of the guests with a replication job."""
     fence_lines: list[Element] = []
 
-    def read(self, paths: Sequence[Path], contents: Mapping[Path, bytes]) -> None:
+    def read(self, paths: Sequence[Path], texts: Mapping[Path, str]) -> None:
         """Read files, and directories such as /etc/pve or /etc/pve/ha."""
         for path in dict.fromkeys(file for given in paths for file in _list_files(given)):
-            self._read_file(path, _split_lines(contents[path] if path in contents else path.read_bytes()))
+            self._read_file(path, _split_lines(texts[path] if path in texts else read_user_text(path)))
         self.node_directories = [found for path in paths for found in sorted(path.glob("nodes/*/"))]
         if not self.nodes:  # corosync.conf comes first, because a removed node leaves its directory behind
             for path in self.node_directories:
@@ -123,7 +126,9 @@ class PveFiles(Struct):
         return owner.name, [b"onboot:", b"1"] in map(bytes.split, current.splitlines())
 
     def _read_file(self, path: Path, lines: _Lines) -> None:
-        kinds, file = {line.partition(":")[0] for _, line in lines}, str(path)
+        file = str(path)
+        kinds = Counter(line.partition(":")[0] for _, line in lines)
+        check_service_count(f"{file} has", sum(kinds[kind] for kind in GUEST_DIRECTORIES))
         if path.name == "corosync.conf":
             self._read_node_list(file, lines)
         elif path.name == "fence.cfg":
@@ -132,9 +137,9 @@ class PveFiles(Struct):
             ]
         elif path.name == "replication.cfg":
             self.replicated_numbers |= {job.name.partition("-")[0] for job in self._parse_sections(file, lines)}
-        elif path.name in _HA_FILES or kinds & _SECTION_KINDS:
+        elif path.name in _HA_FILES or kinds.keys() & _SECTION_KINDS:
             self.sections += self._parse_sections(file, lines)
-        elif path.name.startswith("datacenter") or kinds & _OPTION_LISTS:
+        elif path.name.startswith("datacenter") or kinds.keys() & _OPTION_LISTS:
             self._read_settings(file, lines)
         else:
             raise MalformedSourceError(f"{file}:1: neither a file of Proxmox VE HA, nor the XML of `cibadmin --query`")
@@ -189,7 +194,7 @@ def _list_files(path: Path) -> list[Path]:
     return [path / name for name in _FILES if (path / name).exists()] if path.is_dir() else [path]
 
 
-def _split_lines(content: bytes) -> _Lines:
+def _split_lines(text: str) -> _Lines:
     """Return the lines with their numbers, except comments. Only an empty line ends a section, not white space."""
-    lines = enumerate(re.split("\r?\n", content.decode("utf-8-sig", errors="replace")), 1)
+    lines = enumerate(split_lines(text), 1)
     return [(number, line.rstrip()) for number, line in lines if not re.match(r"\s*#|\s+$", line)]

@@ -60,14 +60,14 @@ GENERAL_DIFFERENCES = (
 )
 
 
-def translate_proxmox(paths: Sequence[Path], contents: Mapping[Path, bytes]) -> Translation:
-    """Translate files of Proxmox VE, or directories such as /etc/pve. Raises MalformedSourceError and OSError.
+def translate_proxmox(paths: Sequence[Path], texts: Mapping[Path, str]) -> Translation:
+    """Translate files of Proxmox VE, or directories such as /etc/pve. Raises InvalidInputError and OSError.
 
-    ``contents`` has the files that have been read already, because a pipe can be read only once.
+    ``texts`` has the files that have been read already, because a pipe can be read only once.
     """
     result = Translation("Proxmox VE HA", [*GENERAL_DIFFERENCES])
     files = _PveTranslator(result)
-    files.read(paths, contents)
+    files.read(paths, texts)
     files.translate_sections()
     if not files.nodes:
         text = (

@@ -37,7 +37,6 @@ from __future__ import annotations
 import errno
 import json
 import os
-import tomllib
 from collections.abc import Sequence
 from importlib import import_module
 from ipaddress import ip_address
@@ -51,7 +50,9 @@ from msgspec.structs import replace
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing
 from hacore.linux.file_access import find_exposed, is_shared
+from hacore.linux.user_files import read_user_text, shorten_message
 from hacore.node.config.store_backends import STORE_ENGINES, EtcdBackend, StoreBackend
+from hacore.node.config.toml_text import parse_toml
 from hacore.node.stores import Store
 from hacore.node.watchdogs import HardwareWatchdog, watchdog_info
 from hacore.node.watchdogs.watchdog_device import LinuxWatchdog, choose_default, open_trusted
@@ -73,6 +74,9 @@ TIMING_VARIABLE = "HACORE_TIMING"
 
 class ConfigError(InvalidInputError):
     """An error in the file. The message is one line."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(shorten_message(message))
 
 
 class WatchdogDevice(Struct, frozen=True, forbid_unknown_fields=True):
@@ -169,13 +173,15 @@ def _load_without_store(directory: Path) -> Config:
     return _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0]
 
 
-def _read_file(directory: Path) -> bytes:
+def _read_file(directory: Path) -> str:
     if os.geteuid() == 0 and (exposure := find_exposure(directory)):
         raise ConfigError("; ".join(exposure))
     try:
-        return (directory / CONFIG_NAME).read_bytes()
+        return read_user_text(directory / CONFIG_NAME)
     except (FileNotFoundError, NotADirectoryError):
-        return b""
+        return ""
+    except InvalidInputError as problem:
+        raise ConfigError(str(problem)) from None
 
 
 def find_exposure(directory: Path) -> tuple[str, str] | None:
@@ -192,7 +198,7 @@ def find_exposure(directory: Path) -> tuple[str, str] | None:
     return None
 
 
-def parse_config(text: bytes | str, path: Path) -> Config:
+def parse_config(text: str, path: Path) -> Config:
     """Parse ``text``, the current or future content of the file ``path``. Raises ConfigError."""
     config, store = _parse_without_store(text, path)
     if not isinstance(store, dict) or not isinstance(engine := store.pop("engine", None), str):
@@ -205,16 +211,19 @@ def parse_config(text: bytes | str, path: Path) -> Config:
         raise ConfigError(f"{path}: [store]: {problem}") from None
 
 
-def _parse_without_store(text: bytes | str, path: Path) -> tuple[Config, object]:
+def _parse_without_store(text: str, path: Path) -> tuple[Config, object]:
     """Return the configuration with a placeholder for the store, and the unchecked section ``[store]``."""
     try:  # not with msgspec.toml, which imports the parser on first use: a spare multiplexer must have it before
-        content = tomllib.loads(text if isinstance(text, str) else text.decode())
-        store = content.get("store", {"engine": DEFAULT_ENGINE})
-        _check_keys(content, Config, path)
-        _check_keys(content.get("watchdog"), WatchdogDevice, path, "watchdog")
-        _check_keys(content.get("peers"), PeerSettings, path, "peers")
+        content = parse_toml(text)
+    except ValueError as problem:
+        raise ConfigError(f"{path}: {problem}") from None
+    store = content.get("store", {"engine": DEFAULT_ENGINE})
+    _check_keys(content, Config, path)
+    _check_keys(content.get("watchdog"), WatchdogDevice, path, "watchdog")
+    _check_keys(content.get("peers"), PeerSettings, path, "peers")
+    try:
         return msgspec.convert({**content, "store": {}}, Config), store
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError, msgspec.ValidationError) as problem:
+    except msgspec.ValidationError as problem:
         raise ConfigError(f"{path}: {problem}") from None
 
 

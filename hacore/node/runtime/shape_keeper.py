@@ -18,6 +18,7 @@ from hacore.core.membership.shape_changes import adopt_shape, settle_pair
 from hacore.core.protocol.requests import Handlers, Snapshot
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
 from hacore.linux.tasks import BackgroundTask
+from hacore.linux.user_files import decode_text, read_user_bytes
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import CONFIG_NAME, load_config, parse_config
 from hacore.node.config.store_backends import EtcdBackend
@@ -72,7 +73,8 @@ def _rewrite_config(path: Path, endpoints: Collection[str], *, is_pair: bool) ->
     """Replace both settings, and keep the rest of the file. Raises ConfigError and OSError."""
     from hacore.node.config.store_section import replace_shape  # noqa: PLC0415 - most CRMs never need tomlkit
 
-    text = replace_shape(path.read_bytes().decode(), endpoints, is_pair=is_pair)
+    current = decode_text(read_user_bytes(path), str(path))  # with the line ends that it has
+    text = replace_shape(current, endpoints, is_pair=is_pair)
     parse_config(text, path)
     old = path.stat()
     replace_file(path, text.encode(), old.st_mode & 0o777, (old.st_uid, old.st_gid))

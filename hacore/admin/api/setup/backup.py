@@ -9,6 +9,7 @@ The file is a line with ``MAGIC``, the number of the format and the SHA-256 of t
 from __future__ import annotations
 
 import json
+from codecs import BOM_UTF8
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from hashlib import sha256
@@ -48,6 +49,7 @@ from hacore.core.membership.recovery import SAVED_KEYS, CreateStore, restore_sto
 from hacore.core.protocol.requests import Document, Handlers, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_private, sync_directory
+from hacore.linux.user_files import MAX_GENERATED_BYTES, read_user_text
 from hacore.node.config.directory import read_settings
 from hacore.node.config.machine import CONFIG_NAME, has_authority
 from hacore.node.runtime.generation_watch import list_lost_machines
@@ -149,17 +151,23 @@ def _is_backup(path: Path) -> bool:
     if not path.is_file():
         return False
     with path.open("rb") as file:
-        return file.read(len(MAGIC)) == MAGIC
+        return MAGIC in file.read(len(BOM_UTF8 + MAGIC))
 
 
 def read_backup(path: Path) -> Backup:
     """Return the content of a backup. Raises InvalidInputError for a damaged or foreign file, and OSError."""
-    if not _is_backup(path):
+    try:
+        text = read_user_text(path, MAX_GENERATED_BYTES)
+    except InvalidInputError as problem:
+        raise InvalidInputError(f"{problem} (if no editor has saved it, it is damaged; use another backup)") from None
+    heading, _, rest = text.encode().strip().partition(b"\n")
+    words = heading.split()
+    content = rest.replace(b"\n", b"").strip()  # it was written as one line, so any line end is an editor's
+    if words[:1] != [MAGIC]:
         raise InvalidInputError(f"{path} is no file of `hacore cluster backup`; nothing was changed")
-    heading, _, content = path.read_bytes().partition(b"\n")
-    if heading.split()[1:2] != [FORMAT]:
+    if words[1:2] != [FORMAT]:
         raise InvalidInputError(f"{path} has an unknown format; install the version of hacore that has made it")
-    if heading != _format_heading(content):
+    if words != _format_heading(content).split():
         raise InvalidInputError(f"{path} is damaged: its checksum is wrong; use another backup")
     try:
         return msgspec.json.decode(content, type=Backup)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import shlex
 import socket
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from hashlib import sha256
+from io import BytesIO
 from pathlib import Path
+from typing import BinaryIO
 
 import msgspec
 from msgspec import Struct
@@ -31,6 +33,7 @@ from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedE
 from hacore.core.membership.etcd_member import read_own_address, read_setting
 from hacore.core.membership.shape_changes import VoteOffer
 from hacore.linux.peer_socket import find_addresses
+from hacore.linux.user_files import MAX_GENERATED_BYTES, check_size, decode_text
 from hacore.node.config.directory import read_documents, read_node_names
 from hacore.node.config.machine import has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
@@ -148,13 +151,14 @@ def fetch_invitation(login: str, name: str) -> Invitation | WitnessInvitation:
         raise OperationFailedError(f"ssh is not installed; {advice}") from None
     except subprocess.CalledProcessError:
         raise OperationFailedError(f"{login} sent no invitation, for the reason above; {advice}") from None
-    return parse_invitation(answer.stdout.splitlines(), f"the answer of {login}")
+    return parse_invitation(BytesIO(answer.stdout), f"the answer of {login}")
 
 
-def parse_invitation(lines: Iterable[bytes], source: str) -> Invitation | WitnessInvitation:
-    """Read up to the invitation, because a login script may have printed other lines. Raises InvalidInputError."""
+def parse_invitation(file: BinaryIO, source: str) -> Invitation | WitnessInvitation:
+    """Return the invitation in a file or a pipe. Raises InvalidInputError."""
+    text = _read_envelope(file, source)
     try:
-        envelope = msgspec.json.decode(next((it for it in lines if b'{"sha256"' in it), b""), type=_Envelope)
+        envelope = msgspec.json.decode(text, type=_Envelope)
         if sha256(envelope.content).hexdigest() != envelope.sha256:
             raise ValueError("its checksum is wrong")
         found: Invitation | WitnessInvitation = msgspec.json.decode(
@@ -166,3 +170,19 @@ def parse_invitation(lines: Iterable[bytes], source: str) -> Invitation | Witnes
     except (msgspec.DecodeError, ValueError, RecursionError) as problem:
         raise InvalidInputError(f"{source} is no invitation ({problem}); see `hacore node invite --help`") from None
     return found
+
+
+def _read_envelope(file: BinaryIO, source: str) -> str:
+    """Return the invitation's line; the whole text if there is none. Raises InvalidInputError.
+
+    A login script may have printed other lines before it. Nothing is read after it, because the inviter of a witness
+    keeps the pipe open.
+    """
+    content = bytearray()
+    while line := file.readline(MAX_GENERATED_BYTES + 1):
+        content += line
+        check_size(content, source, MAX_GENERATED_BYTES)
+        if b'{"sha256"' in line:
+            skipped = b"\n" * content.count(b"\n", 0, -1)  # for the number of the line in an error
+            return decode_text(skipped + line, source)
+    return decode_text(bytes(content), source)

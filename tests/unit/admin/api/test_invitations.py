@@ -3,6 +3,7 @@
 import json
 from contextlib import suppress
 from hashlib import sha256
+from io import BytesIO
 from pathlib import Path
 
 import pytest
@@ -28,14 +29,32 @@ def valid(tmp_path: Path) -> Invitation:
 
 
 def test_any_damage_is_noticed(valid: Invitation) -> None:
-    assert parse_invitation([b"Welcome\n", format_invitation(valid)], "FILE") == valid
+    assert parse_invitation(BytesIO(b"Welcome\n" + format_invitation(valid)), "FILE") == valid
 
     @given(damage_bytes(format_invitation(valid)))
     def parse(text: bytes) -> None:
         with suppress(InvalidInputError):
-            assert parse_invitation([text], "FILE") == valid
+            assert parse_invitation(BytesIO(text), "FILE") == valid
 
     parse()
+
+
+@pytest.mark.parametrize("before", [b"\xef\xbb\xbf", "Grüße\r\n".encode("cp1252")])
+def test_byte_order_mark_and_banner_are_skipped_and_nothing_later_is_read(valid: Invitation, before: bytes) -> None:
+    pipe = BytesIO(before + format_invitation(valid) + b"\r\nlater")
+    assert parse_invitation(pipe, "FILE") == valid
+    assert pipe.read() == b"later"
+
+
+def test_invitation_that_powershell_has_saved_gets_the_advice(valid: Invitation) -> None:
+    saved = format_invitation(valid).decode().encode("utf-16")
+    with pytest.raises(InvalidInputError, match=r"FILE:1: .* save the file as UTF-8"):
+        parse_invitation(BytesIO(saved), "FILE")
+
+
+def test_endless_line_is_refused() -> None:
+    with Path("/dev/zero").open("rb") as file, pytest.raises(InvalidInputError, match="limit of 64 MiB"):
+        parse_invitation(file, "FILE")
 
 
 def test_forged_checksum_lets_no_unreadable_archive_pass(valid: Invitation) -> None:
@@ -45,7 +64,7 @@ def test_forged_checksum_lets_no_unreadable_archive_pass(valid: Invitation) -> N
     @given(forged | damage_bytes(valid.archive).map(lambda it: format_invitation(replace(valid, archive=it))))
     def parse(text: bytes) -> None:
         with suppress(InvalidInputError):
-            assert extract_root_password(parse_invitation([text], "FILE").archive)
+            assert extract_root_password(parse_invitation(BytesIO(text), "FILE").archive)
 
     parse()
 

@@ -383,7 +383,7 @@ OTHER_ERRORS = {
     "[a": "is not valid TOML",
     "[settings]\ntiming.outage = inf": "settings.timing: value: Out of range",
     "[settings]\ntiming.outage = -5": "'-5' is not a duration",
-    "settings" + ".a" * 200 + " = 1": "settings.a: value: lists and objects are nested more than",
+    "settings" + ".a" * 200 + " = 1": "tables and lists are nested more than 100 deep (at line 1)",
     WEB + 'node = "node9"': 'services."proc:web".node: node9 is not a node of this cluster',
     WEB + 'comment = "\\u0000"': "services.\"proc:web\": value comment: '\\x00' contains a NUL",
     WEB.replace("proc:", ""): "services.web: ",

@@ -88,6 +88,7 @@ LAYOUTS = {
         f"{SCRIPT}{STORE}endpoints = [{A}, {C}]\n{PAIR}",
     ),
     "no newline at the end": (f"{STORE}endpoints = [{A}]", f"{STORE}endpoints = [{A}, {C}]\n{PAIR}"),
+    "byte order mark": (f"\ufeff{STORE}endpoints = [{A}]\n", f"{STORE}endpoints = [{A}, {C}]\n{PAIR}"),
     "carriage returns": (f"{STORE}endpoints = [{A}]\r\n", f"{STORE}endpoints = [{A}, {C}]\r\n{PAIR}"),
 }
 
