@@ -406,7 +406,7 @@ def _failure_message(outlet: Outlet, action: str, result: subprocess.CompletedPr
         return text
     reason = errors[0] if errors else lines[-1]
     for secret in filter(None, map(str.strip, outlet.secrets)):
-        reason = reason.replace(secret, MASK)
+        reason = reason.replace(os.fsencode(secret).decode(errors="replace"), MASK)
     return f"{text}: {_LOG_PREFIX.sub('', reason, count=1)}"
 
 
@@ -440,15 +440,14 @@ def _run_agent(outlet: Outlet, action: str, until_s: float) -> subprocess.Comple
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
-        text=True,
-        errors="replace",
         start_new_session=True,
     ) as process:
         try:
-            output, errors = process.communicate(lines, left_s)
+            printed = process.communicate(os.fsencode(lines), left_s)
         except subprocess.TimeoutExpired:
             os.killpg(process.pid, signal.SIGKILL)  # not reaped yet, so the process group is still its own
             raise PowerError(f"{outlet.agent} {action} timed out") from None
+        output, errors = (stream.decode(errors="replace") for stream in printed)
         return subprocess.CompletedProcess(command, process.returncode, output, errors)
 
 

@@ -7,6 +7,7 @@ not kept by service, because a database may print the password of its client.
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from urllib.parse import quote
@@ -30,6 +31,7 @@ def read(path: str) -> str:
     """Return the secret in a file, and remember it. Raises SecretFileError."""
     secret = read_secret(path)
     _remember(secret)
+    _remember(os.fsencode(secret).decode(errors="replace"))  # as output is decoded, if the secret is no UTF-8
     return secret
 
 

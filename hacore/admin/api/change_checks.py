@@ -18,10 +18,12 @@ from hacore.admin.api.arguments import (
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.data_checks import refuse_local_data
 from hacore.admin.api.disk_name_checks import refuse_unstable_names
+from hacore.admin.api.empty_secrets import refuse_empty_secrets
 from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.api.file_words import NODE_RULES, select_every_node, show_rule
 from hacore.admin.api.holds import check_holds
 from hacore.admin.api.lasting_stops import refuse_lasting_stops
+from hacore.admin.api.limits import check_growth
 from hacore.admin.api.nested_mounts import refuse_nested_mounts
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.service_options import changed_start_settings
@@ -70,6 +72,7 @@ def _check_documents(draft: Draft, mistakes: Mistakes) -> None:
     """Make the checks that need no machine."""
     from hacore.admin.api.service_configs import validate
 
+    check_growth(draft)
     old = draft.old
     for sid, resource in draft.services.items():
         before = old.services.get(sid)
@@ -222,6 +225,7 @@ class ChangeChecks:
         if conflict := next(find_disk_conflicts(draft.services, redefined), ""):
             with self._mistakes.at():
                 raise RefusedError(f"{conflict}; {DISK_ADVICE}")
+        refuse_empty_secrets(draft, self._mistakes)
         self._couplings = None  # after a conflict, there may be other services
         self._overlaps = None
         for sid, resource in draft.services.items():

@@ -23,6 +23,7 @@ from hacore.admin.api.control import follow
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import FileText, Mistakes, format_key, render_entries
 from hacore.admin.api.file_words import NEEDS, drop_empty_tables, drop_own_rules, mask_entry, select_every_node
+from hacore.admin.api.limits import read_limited_tables
 from hacore.admin.api.service_edits import CHECK_TIMEOUT_S, allow_another_stop
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
@@ -49,6 +50,7 @@ from hacore.core.documents.schema import (
     SERVICE_SETTINGS,
     Resource,
     join_names,
+    resources_of,
     status_of,
 )
 from hacore.core.errors import OperationFailedError, RefusedError, WaitTimeoutError
@@ -128,7 +130,7 @@ class FileEditor(StoreConnection):
         source = FileText.read(path)
         first = read_valid(self)  # an unreadable service would count as new, and could be started a second time
         with Mistakes(source) as mistakes:
-            file = parse_tables(read_tables(source), mistakes)
+            file = parse_tables(read_limited_tables(source, len(resources_of(first))), mistakes)
             edit = partial(_merge_file, self.directory, file, mistakes, prune=prune, restart=restart)
             if stop or dry_run:  # no service is stopped for a file that has a mistake
                 draft = write_configuration(self, partial(edit, may_run=stop), dry_run=True, mistakes=mistakes)

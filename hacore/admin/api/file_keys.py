@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from functools import cache
 from math import inf
 from typing import Annotated, Any, Literal, TypeAlias
 
@@ -70,6 +71,7 @@ def _declare_setting(declared: SettingField) -> Key:
     return Key(kind, setting.help)
 
 
+@cache
 def _declare_fields(struct: type[Struct]) -> dict[str, Key]:
     kinds = {str: Text, int: Annotated[int, Meta(description="a whole number, without quotes")]}
     return {
@@ -172,8 +174,8 @@ def _list_type_keys(sid: str, table: JSON) -> dict[str, Key]:
     """Return the keys of the type's form that fits the table best. Raises ServiceError for an unknown type."""
     names = [*table] if isinstance(table, dict) else []
     undeclared = dict.fromkeys(names, Key(Any)) | {"stop_timeout": Key(Duration)}
-    forms = map(_declare_fields, find_driver(sid).settings)
-    return max(forms, key=lambda keys: len(keys.keys() & names), default=undeclared)
+    forms = map(_declare_fields, find_driver(sid).settings)  # type: ignore[arg-type] # classes are hashable
+    return dict(max(forms, key=lambda keys: len(keys.keys() & names), default=undeclared))
 
 
 def _add_attachment_keys(sid: str, table: Mapping[str, JSON], keys: Keys) -> dict[str, Key]:
@@ -294,7 +296,7 @@ def _describe_services() -> dict[str, JSON]:
     by_id: dict[str, JSON] = {}
     members: list[JSON] = []
     for name, driver in SERVICE_TYPES.load_all()[0].items():
-        forms = [_declare_fields(form) for form in driver.settings]
+        forms = [_declare_fields(form) for form in driver.settings]  # type: ignore[arg-type] # classes are hashable
         services = [_describe_keys(_add_attachment_keys(f"{name}:any", {}, keys) | _COMMON) for keys in forms]
         by_id[f"^{name}:"] = {"anyOf": services or [{"type": "object"}]}
         members += [_describe_keys(keys | {"health": _HEALTH}) for keys in forms] or [{"type": "object"}]

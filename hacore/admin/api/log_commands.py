@@ -19,6 +19,7 @@ from hacore.core.documents.schema import Resource, check_node, check_sid, resour
 from hacore.core.errors import HacoreError, NotFoundError, OperationFailedError
 from hacore.core.operations.driver import Config, Inspectable, Part
 from hacore.node.config.machine import load_config, state_path
+from hacore.node.reports.service_logs import locate_older_part
 from hacore.node.stores import StoreError
 from hacore.services.registry import find_driver, list_parts
 
@@ -144,10 +145,15 @@ def _read_resource(directory: Path, sid: str, node: str | None, warn: Report) ->
 
 
 def _find_log_files(outputs: list[Path | str | None], *, follow: bool) -> list[Path]:
-    """Return the logs of a command, the newest last. With ``follow``, also logs that a failover creates."""
+    """Return the logs of a command, the newest last, each after the part that was cut off it.
+
+    With ``follow``, also logs that a failover creates.
+    """
     paths = [output for output in outputs if isinstance(output, Path)]
     written = sorted(filter(Path.exists, paths), key=lambda path: path.stat().st_mtime)
-    return [*(path for path in paths if follow and path not in written), *written]
+    if follow:  # without the older parts, which each cut writes anew
+        return [*(path for path in paths if path not in written), *written]
+    return [part for path in written for part in (locate_older_part(path), path) if part.exists()]
 
 
 def _find_output(sid: str, config: Config, home: Path, node: str) -> Path | str | None:

@@ -18,6 +18,7 @@ from msgspec import Meta, Struct, field
 
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.linux import procfs
+from hacore.linux.user_files import UTF8_ADVICE
 from hacore.services.engines import is_available
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, describe_timeout, run
@@ -175,7 +176,13 @@ class Engine:
 
     def read_variables(self) -> dict[str, str]:
         environment = ContainerSettings.get(self.sid, self.config, "environment")
-        return {name: read_text(self.sid, text) for name, text in environment.items()}
+        variables = {name: read_text(self.sid, text) for name, text in environment.items()}
+        for name, text in variables.items():
+            try:
+                text.encode()
+            except UnicodeEncodeError:  # an engine would change the bytes, or print them
+                raise ServiceError(f"the secret of {name} is no UTF-8", self.sid, advice=UTF8_ADVICE) from None
+        return variables
 
     def call(
         self,
