@@ -120,7 +120,9 @@ def test_late_mount_closes_a_node_only_if_it_sees_the_disk(cluster: Cluster, dis
     sid, mount = "proc:script", "mount:/srv/late"
     name = connect(cluster.a, disk)
     connect(cluster.b, disk)
-    cluster.add(sid, command=f"until test -e /run/mount-now; do sleep 0.1; done; mount -m {name} /srv/late; sleep 1000")
+    for machine in cluster.both:
+        machine.write("/root/start", f"until test -e /run/mount-now; do sleep 0.1; done; mount -m {name} /srv/late")
+    cluster.add(sid, command="sh /root/start; exec sleep 1000")
     wait_for_node(cluster, sid, cluster.a)
     cluster.a.run_ok("touch /run/mount-now; until mountpoint -q /srv/late; do :; done; rm /run/mount-now")
     with pytest.raises(CommandError, match=mount):
