@@ -24,6 +24,7 @@ _LINKS_BY_DEVICE = ("disk/by-id/md-uuid-*", "disk/by-id/wwn-*", "disk/by-id/*", 
 _LINKS_BY_CONTENT = ("disk/by-uuid/*", "disk/by-partuuid/*", "disk/by-label/*", "disk/by-partlabel/*")
 _DISK_TAG = re.compile(r"(?:--)?(-L|-U|(?:part)?(?:label|uuid)(?=[= ]))[= ]*[\"']?(.+?)[\"']?", re.IGNORECASE)
 _LINK_BY_TAG = re.compile(r"/dev/disk/by-((?:part)?(?:label|uuid))/(.+)")
+_MULTIPATH_UUID = re.compile(r"(part\d+-)?mpath-")
 _MAPPED_VOLUME = re.compile(r"/dev/mapper/((?:[^-]|--)+)-((?:[^-]|--)+)")
 """The device mapper joins volume group and volume with a hyphen, and doubles the hyphens in their names."""
 
@@ -236,11 +237,17 @@ def _is_multipath(device: Path) -> bool:
 
 
 def _name_layer(device: Path) -> list[str]:
-    """Return the name that DRBD, LVM or multipath have given to the device, if any."""
+    """Return the names that DRBD, LVM or multipath have given to the device, the best first."""
     if device.name.startswith("drbd"):
         return [f"/dev/{device.name}"]
+    names = []
+    uuid = read_attribute(device / "dm/uuid")
+    if _MULTIPATH_UUID.match(uuid):  # it has the WWID, whereas any other name depends on this machine's configuration
+        names.append(f"/dev/disk/by-id/dm-uuid-{uuid}")
     name = read_attribute(device / "dm/name")
-    return [f"/dev/mapper/{name}"] if name and not is_unstable(f"/dev/mapper/{name}") else []
+    if name and not is_unstable(f"/dev/mapper/{name}"):
+        names.append(f"/dev/mapper/{name}")
+    return names
 
 
 def _ask_for_uuid(number: str, *paths: str) -> list[str]:

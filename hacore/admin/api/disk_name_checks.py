@@ -1,4 +1,4 @@
-"""Refuses new names of disks that can differ between nodes or boots, and verifies the correction of stored ones."""
+"""Refuses mistyped directories and unstable names of new disks, and verifies the correction of stored names."""
 
 from __future__ import annotations
 
@@ -8,11 +8,26 @@ from pathlib import Path
 from hacore.admin.api.configuration import Draft
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.service_conditions import STABLE_NAMES
-from hacore.core.documents.disk_names import UnstableName, apply_corrections, list_corrections, list_unstable_names
+from hacore.core.documents.disk_names import (
+    UnstableName,
+    apply_corrections,
+    explain_bad_directory,
+    list_corrections,
+    list_directories,
+    list_unstable_names,
+)
 from hacore.core.documents.node_reports import read_stable_names
-from hacore.core.errors import RefusedError
+from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 from hacore.node.config.machine import load_config
+
+
+def refuse_bad_directories(sid: str, new: Mapping[str, JSON], old: Mapping[str, JSON]) -> None:
+    """Raise InvalidInputError if a disk gets a mistyped directory. One that the service has already blocks nothing."""
+    stored = list_directories(sid, old)
+    for directory in list_directories(sid, new):
+        if directory not in stored and (mistake := explain_bad_directory(directory)):
+            raise InvalidInputError(f"the directory {directory!r} of a disk of {sid} {mistake}")
 
 
 def refuse_unstable_names(directory: Path, draft: Draft, sid: str) -> None:
@@ -67,6 +82,6 @@ def adopt_corrections(
             # The name may have been read on another node, where it belongs to the disk of another service.
             raise RefusedError(
                 f"{sid} uses {names[0]} on {record.node}, and {name} is no known name of that disk; use the former, "
-                "or add --restart now to change the disk"
+                "or add --restart now to change the disk, and then accept it as `hacore status` shows"
             )
     return apply_corrections(old, verified)

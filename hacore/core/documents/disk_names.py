@@ -32,14 +32,22 @@ _UNSTABLE_PATH = re.compile(
         (sd|vd|xvd|hd|dasd|ubd|rssd|scini|emcpower)[a-z]+\d*
         | (dm-|md|md_d|md/d?|loop|loop/|mapper/loop|nbd|rbd|rnbd|ublkb|zd|bcache|mmcblk|ram|zram|sr|sg)\d+(p\d+)?
         | (nvme\d+(c\d+)?n\d+|pmem[\d.]+s?|cciss/c\d+d\d+)(p\d+)?
+        | (mapper/|disk/by-id/(dm-name|scsi)-)?mpath([a-z]+|\d+)(([-_/]?part|p)?\d+)?
         | (block|bsg|disk/by-(path|diskseq|loop-inode|loop-ref))/.+
     )""",
     re.VERBOSE,
 )
 """The names that follow from the order in which disks appear, or from the slot of their controller.
 
-Those of DRBD, LVM and multipath are not among them. No UUID could replace them, because the disks below have it, too.
+Each machine hands out multipath's friendly names, such as mpatha, by itself. The other names of multipath, and those of
+DRBD and LVM, are stable. No UUID could replace them, because the disks below have it, too.
 """
+_DIRECTORY_MISTAKES = {
+    r"[,;]\s*/|\s/dev/|[,;\s]((PART)?(UUID|LABEL)=|zfs:)": "has a second disk in it; give each disk as its own value",
+    r"[:,]": "has a colon or a comma in it; give only the directory, without mount options",
+    r"(^|/)\s|\s(/|$)": "has a name that begins or ends with a space; remove that",
+}
+"""With each of these, the disk would be mounted beside the directory that the service writes to."""
 
 
 def is_unstable(name: str) -> bool:
@@ -90,9 +98,26 @@ class UnstableName(Struct, frozen=True):
 
 def list_unstable_names(sid: str, config: Mapping[str, JSON]) -> list[UnstableName]:
     """Return the unstable names of a service, its disks or its members. Accepts any configuration."""
+    return [found for found in _list_names(sid, config) if is_unstable(found.name)]
+
+
+def list_directories(sid: str, config: Mapping[str, JSON]) -> list[str]:
+    """Return where a service mounts its disks, as the operator has written that. Accepts any configuration."""
+    return [found.directory for found in _list_names(sid, config) if found.directory]
+
+
+def explain_bad_directory(directory: str) -> str:
+    """Return why the directory is not what the operator has meant, as a clause about it; "" if it may be."""
+    for pattern, mistake in _DIRECTORY_MISTAKES.items():
+        if re.search(pattern, directory):
+            return mistake
+    return "" if directory.isprintable() else "has an invisible character in it; remove that"
+
+
+def _list_names(sid: str, config: Mapping[str, JSON]) -> list[UnstableName]:
+    """Return all names of disks, whether or not they turn out to be unstable."""
     names = list(_find_in_part(sid, config))
-    for value in list_attached(config, "disk"):
-        names += _find_in_disk(str(value), STORED_KEYS["disk"])
+    names += (_parse_disk(str(value), STORED_KEYS["disk"]) for value in list_attached(config, "disk"))
     members = config.get("members")
     if isinstance(members, list):
         for member in map(str, members):
@@ -105,15 +130,14 @@ def _find_in_part(sid: str, config: JSON, *section: str) -> Iterator[UnstableNam
     if not isinstance(config, Mapping):
         return
     if sid.startswith("disk:"):
-        yield from _find_in_disk(str(config.get("disk", "")), *section, "disk")
+        yield _parse_disk(str(config.get("disk", "")), *section, "disk")
     elif sid.startswith("ocf:"):
         yield from _find_in_parameters(config, section)
 
 
-def _find_in_disk(value: str, *path: str) -> Iterator[UnstableName]:
+def _parse_disk(value: str, *path: str) -> UnstableName:
     device, directory = split_disk(value)
-    if is_unstable(device):
-        yield UnstableName(device, path, value, directory)
+    return UnstableName(device, path, value, directory)
 
 
 def _find_in_parameters(config: Mapping[str, JSON], section: tuple[str, ...]) -> Iterator[UnstableName]:
@@ -125,7 +149,7 @@ def _find_in_parameters(config: Mapping[str, JSON], section: tuple[str, ...]) ->
         names = re.findall("=([^,]+)", value) if parameter == "options" else [value]
         is_mounted = (agent, parameter) == ("Filesystem", "device")
         directory = str(parameters.get("directory", "")) if is_mounted else ""
-        for name in filter(is_unstable, names):
+        for name in names:
             yield UnstableName(name, (*section, "parameters", parameter), value, directory)
 
 

@@ -228,10 +228,10 @@ def test_disk_with_the_state_of_the_node_is_never_unmounted(node: Node, image: P
     assert node.list_points(device) == ["/run/hacore"]
 
 
-@pytest.mark.parametrize("name", [f"UUID={UUID}", "/dev/mapper/mpatha-part1"])
+@pytest.mark.parametrize("name", [f"UUID={UUID}", "/dev/mapper/36001405ab-part1"])
 def test_mount_on_another_directory_is_a_copy_and_is_stopped(node: Node, image: Path, name: str) -> None:
     device = node.connect(image)
-    node.run(f"mount {device} /run/other; mkdir /dev/mapper; ln -s {device} /dev/mapper/mpatha-part1")
+    node.run(f"mount {device} /run/other; mkdir /dev/mapper; ln -s {device} /dev/mapper/36001405ab-part1")
     service = node.open(name)
     assert service("probe_copy")
     with fails(f"is not mounted on {POINT}"):
@@ -268,7 +268,7 @@ def describe_agent(agent: str, **parameters: str) -> dict[str, object]:
     [
         (describe_disk("LABEL=my shop"), True),
         (describe_disk(LINK), True),
-        (describe_disk("/dev/mapper/mpatha-part1"), True),
+        (describe_disk("/dev/mapper/36001405ab-part1"), True),
         (describe_agent("Filesystem", device="-L my shop", directory="/srv"), True),
         (describe_agent("iSCSILogicalUnit", path=LINK), True),
         (describe_disk("/dev/other"), False),
@@ -280,7 +280,7 @@ def test_disk_is_recognized_by_any_name(
 ) -> None:
     device = node.connect(image)
     node.connect(other_image, "/dev/other")
-    node.run(f"mkdir /dev/mapper; ln -s {device} /dev/mapper/mpatha-part1")
+    node.run(f"mkdir /dev/mapper; ln -s {device} /dev/mapper/36001405ab-part1")
     assert bool(node.find_overlaps(describe_disk(f"UUID={UUID}"), other)) == is_same
 
 

@@ -70,7 +70,8 @@ def test_plain_disk_is_named_by_its_uuid(storage: Storage) -> None:
     ("block", "best"),
     [
         (["dm-0", "shop-data", "LVM-1"], "/dev/mapper/shop-data"),
-        (["dm-0", "mpatha", "mpath-1"], "/dev/mapper/mpatha"),
+        (["dm-0", "mpatha", "mpath-1"], "/dev/disk/by-id/dm-uuid-mpath-1"),
+        (["dm-1", "mpatha-part1", "part1-mpath-1"], "/dev/disk/by-id/dm-uuid-part1-mpath-1"),
         (["drbd0"], "/dev/drbd0"),
         (["md127"], "/dev/disk/by-id/own"),
     ],
@@ -82,7 +83,8 @@ def test_layer_is_not_named_by_the_uuid_that_its_disks_have_too(storage: Storage
 @pytest.mark.parametrize(
     ("holder", "names"),
     [
-        (["dm-0", "mpatha", "mpath-1"], ["/dev/mapper/mpatha"]),
+        (["dm-0", "mpatha", "mpath-1"], ["/dev/disk/by-id/dm-uuid-mpath-1"]),
+        (["dm-0", "shop", "mpath-1"], ["/dev/disk/by-id/dm-uuid-mpath-1", "/dev/mapper/shop"]),
         (["drbd0"], ["/dev/drbd0"]),
         (["dm-0", "shop-data", "LVM-1"], ["/dev/disk/by-id/own"]),
         (["md127"], ["/dev/disk/by-id/own"]),

@@ -8,9 +8,10 @@ from typing import Any
 import pytest
 
 from hacore import Cluster
+from hacore.admin.api.redundancy import check_redundancy
 from hacore.core.documents.node_reports import DISK_NAMES_REPORT
 from hacore.core.documents.schema import RESOURCES
-from hacore.core.errors import RefusedError
+from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.services.holds.mount import MountHold
 from tests.support.cibs import list_refused, make_cib, primitive, translate
 from tests.support.needs import needs
@@ -57,7 +58,7 @@ def test_add_refuses_an_unstable_name(cluster: FakeCluster, words: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["/dev/disk/by-id/SHARED", "UUID=12ab", "/dev/vg/lv", "/dev/mapper/mpatha", "/dev/drbd0"]
+    "name", ["/dev/disk/by-id/SHARED", "UUID=12ab", "/dev/vg/lv", "/dev/mapper/36001405ab", "/dev/drbd0"]
 )
 def test_add_accepts_a_stable_name(cluster: FakeCluster, name: str) -> None:
     cluster.mark_updated()
@@ -134,3 +135,42 @@ def test_correction_that_no_node_confirms_is_an_ordinary_change(stored: FakeClus
 def test_correction_hides_no_other_change(stored: FakeCluster) -> None:
     stored.apply(stored.run_ok("export").replace(UNSTABLE, STABLE).replace("sleep 9", "sleep 8"))
     assert stored.resources[SID]["version"] == 1
+
+
+@pytest.mark.parametrize(
+    ("directory", "mistake"),
+    [
+        ("/srv/a ", "ends with a space"),
+        ("/srv/a\u00a0/", "ends with a space"),
+        ("/ srv/a", "ends with a space"),
+        ("/srv/a\u200b", "invisible character"),
+        ("/srv/a:noatime", "without mount options"),
+        ("/srv/a,noatime", "without mount options"),
+        ("/srv/a,/dev/disk/by-id/B:/srv/b", "second disk"),
+        ("/srv/a /dev/vg/lv", "second disk"),
+        ("/srv/a;UUID=12ab:/srv/b", "second disk"),
+    ],
+)
+def test_mistyped_directory_is_refused(cluster: FakeCluster, directory: str, mistake: str) -> None:
+    cluster.mark_updated()
+    disk = f'disk = "{STABLE}:{directory}"'
+    parameters = f'parameters = {{device = "{STABLE}", directory = "{directory}"}}'
+    for table in (
+        f'[services."proc:a"]\ncommand = "db"\n{disk}',
+        f'[services."disk:a"]\n{disk}',
+        f'[services."ocf:a"]\nagent = "heartbeat:Filesystem"\n{parameters}',
+    ):
+        path = cluster.write_file(f'nodes = ["node1", "node2", "node3"]\n{table}\n')
+        with pytest.raises(InvalidInputError, match=mistake):
+            check_redundancy(Path(path))
+        with Cluster.open(cluster.directory) as api, pytest.raises(InvalidInputError, match=mistake):
+            api.add("proc:a", command="db", disks=[f"{STABLE}:{directory}"])
+
+
+def test_stored_directory_with_a_mistake_blocks_no_change(cluster: FakeCluster) -> None:
+    cluster.mark_updated()
+    cluster.put(RESOURCES, {"proc:a": {"node": "node2", "config": {"command": "db", "+disk": [f"{STABLE}:/srv/a "]}}})
+    cluster.settle(rounds=8)
+    cluster.run_ok("set proc:a --command db2")
+    cluster.run_ok(f"apply {cluster.write_file(cluster.run_ok('export'))} --no-wait")
+    cluster.run_ok("add proc:b --command db --disk '/dev/disk/by-id/scsi-0:1:/srv/my data'")

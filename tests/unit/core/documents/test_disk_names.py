@@ -9,12 +9,14 @@ UNSTABLE = """
     sdb sdab12 vdb vdb1 xvdf xvdf1 hdc dasdb1 ubdb nvme0n1 nvme10n2p3 nvme0c1n1 mmcblk0p1 pmem0 cciss/c0d1p1
     dm-3 md0 md127p1 md/0 loop4 loop4p1 mapper/loop4p1 nbd0 rbd1 zd16 bcache0 scinia emcpowera1 block/8:16
     disk/by-path/pci-0000:00:1f.2-ata-2 disk/by-diskseq/7 disk/by-loop-inode/8:1-12 /sdb ./sdb sdb/ disk/../sdb
+    mapper/mpatha mapper/mpathab1 mapper/mpathap2 mapper/mpatha-part1 mapper/mpath0 disk/by-id/dm-name-mpatha
+    disk/by-id/dm-name-mpathb-part1
 """
 STABLE = """
     /dev/disk/by-id/SHARED /dev/disk/by-id/wwn-0x5000-part1 /dev/disk/by-uuid/12ab /dev/disk/by-label/sdb UUID=12ab
-    --uuid=12ab LABEL=sdb /dev/shop/data /dev/sdb/data /dev/mapper/shop-data /dev/mapper/mpatha /dev/mapper/36001405ab
+    --uuid=12ab LABEL=sdb /dev/shop/data /dev/sdb/data /dev/mapper/shop-data /dev/mapper/shop1 /dev/mapper/36001405ab
     /dev/drbd0 /dev/drbd/by-res/shop/0 /dev/md/shop /dev/zvol/tank/a /dev/rbd/pool/image /dev/shared /srv/dev/sdb
-    nas:/dev/sdb dev/sdb tmpfs
+    nas:/dev/sdb dev/sdb tmpfs /dev/disk/by-id/dm-uuid-mpath-36001405ab /dev/mapper/mpathvg-data /dev/mpathvg/data
 """
 
 
