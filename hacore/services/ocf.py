@@ -27,6 +27,7 @@ from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta, field
 
+from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.evidence.observations import (
     HeldResource,
     Observations,
@@ -60,15 +61,17 @@ from hacore.linux.process_search import command_line
 from hacore.services import daemon_clients, engines, holds, known_agents
 from hacore.services.agent_log import log_action
 from hacore.services.disk.file_system import FileSystem
+from hacore.services.disk_identity import FOREIGN_DISK, Disk, DiskUser, FileSystemDisk, PoolDisk
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, describe_timeout, run
 from hacore.services.holds.agent_address import AgentAddress, has_link
 from hacore.services.holds.kind import Hold
-from hacore.services.holds.mount import MountHold
+from hacore.services.holds.mount import NETWORK_FILESYSTEMS, MountHold
+from hacore.services.holds.zfs_pool import ZfsPool
 from hacore.services.known_agents import KnownAgent, find_agent, list_agent_uses, list_containers
 from hacore.services.service_processes import ServiceProcesses
 from hacore.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
-from hacore.services.stable_names import spell_for_agent
+from hacore.services.stable_names import name_path, spell_for_agent
 from hacore.services.unit import unit_hold
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"
@@ -129,7 +132,7 @@ class OcfSettings(TypeSettings, frozen=True):
     validate: Flag = True
 
 
-class OcfDriver(Claiming, Inspectable, Killable, Packaged):
+class OcfDriver(Claiming, DiskUser, Inspectable, Killable, Packaged):
     """Manages the ``ocf`` services of one node. Agents identify a service by its instance name and its parameters."""
 
     usage = (
@@ -166,6 +169,23 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
             return Uses(exclusive, [sid, *exclusive, hold], [hold], joint_holds)
         return Uses(exclusive, holds=list_containers(agent, instance, parameters))
 
+    @staticmethod
+    def list_disks(sid: str, config: Config) -> list[Disk]:
+        """Return the file system or the pool that the agent manages, and each other device with an unstable name."""
+        configured = OcfSettings.get(sid, config, "parameters")
+        parameters = {name: _spell(value) for name, value in configured.items() if not isinstance(value, dict)}
+        row = find_agent(agent_id(sid, config))
+        hold = row.hold(parameters) if row.hold else None
+        disks: list[Disk] = []
+        if isinstance(hold, ZfsPool):
+            disks.append(PoolDisk(f"zfs:{hold.pool}"))
+        elif isinstance(hold, MountHold) and hold.is_disk and _is_for_one_node(parameters):
+            device = parameters["device"]
+            directory = name_path(parameters.get("directory", ""))
+            disks.append(FileSystemDisk(device, directory, is_link=spell_for_agent(device).startswith("/")))
+        identified = {disk.name for disk in disks}
+        return disks + [Disk(found.name) for found in list_unstable_names(sid, config) if found.name not in identified]
+
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
         agent = agent_id(sid, config)
@@ -187,9 +207,14 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
         hold = resource.row.hold(resource.list_plain_parameters()) if resource.row.hold else None
         if isinstance(hold, AgentAddress):
             hold.require_interface(sid, config.get("require_link", ""))
-        elif hold:
-            with as_service_error(sid):
+            return
+
+        def check_presence() -> None:
+            if hold:
                 hold.check_prerequisites(sid, self.home)
+
+        with as_service_error(sid):
+            self.check_disks(sid, config, check_presence)
 
     def check_recovery(self, sid: str, config: Config) -> str:
         hold = _Resource(self, sid, config).make_hold()
@@ -230,13 +255,17 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
 
     def observe_unstarted(self, sid: str, config: Config) -> Observations:
         """Return the same for a probe."""
+        if self.has_foreign_disk(sid, config):
+            return FOREIGN_DISK
         return _Resource(self, sid, config).observe(is_probe=True)
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return the answer of a probe, without the searches for remains, which scan all processes."""
         resource = _Resource(self, sid, config)
         report = resource.monitor(is_probe=True)
-        return [report, *resource.observe_pinged_address()] if report.state == "running" else [report]
+        if report.state != "running":
+            return [report]
+        return FOREIGN_DISK if self.has_foreign_disk(sid, config) else [report, *resource.observe_pinged_address()]
 
     def start(self, sid: str, config: Config) -> None:
         """Run the agent's actions ``validate-all`` and ``start``, which returns when the service is up."""
@@ -247,6 +276,8 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
         try:
             with as_service_error(sid):
                 resource.require_startable(timeout_s)
+                for disk in self.list_disks(sid, config):
+                    self.guard.check_start(sid, disk)
                 resource.processes.create_mark()
                 resource.start_marker.touch()
         except ServiceError as problem:
@@ -259,6 +290,8 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
             raise ServiceError(failure.reason)
         for report in resource.observe_fault():
             raise ServiceError(report.text, sid, advice=report.advice)
+        for disk in self.list_disks(sid, config):
+            self.guard.record_use(sid, disk)
         if resource.row.starts != "its hold":
             daemon_clients.settle(resource.processes.cgroup.pids, 0)
 
@@ -273,6 +306,8 @@ class OcfDriver(Claiming, Inspectable, Killable, Packaged):
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot
         be stopped."""
+        if self.has_foreign_disk(sid, config):
+            return FOREIGN_DISK
         resource = _Resource(self, sid, config)
         stop_s = max(timeout_s, min(MIN_STOP_TIMEOUT_S, find_stop_timeout_s(self, config)))
         with suppress(ServiceError):  # that matters only at a shutdown, and must not prevent a stop
@@ -516,6 +551,12 @@ class _Resource:
 def _is_routine_monitor(result: ProcessResult) -> bool:
     """Whether a monitor reports that the service runs, or reports without any output that it does not."""
     return result.code in RUNNING_CODES or (result.code == NOT_RUNNING and not (result.output or result.errors))
+
+
+def _is_for_one_node(parameters: Mapping[str, str]) -> bool:
+    """Whether the agent Filesystem makes no bind mount, and mounts nothing that many nodes may share."""
+    is_bind = not {"bind", "rbind"}.isdisjoint(parameters.get("options", "").split(","))
+    return not is_bind and parameters.get("fstype") not in NETWORK_FILESYSTEMS
 
 
 def _root() -> str:

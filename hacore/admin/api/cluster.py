@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from hacore.admin.api.arguments import get_configured, require_node
 from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command, read_view
 from hacore.admin.api.data_checks import find_data_left_behind, list_drained
+from hacore.admin.api.disk_acceptance import DiskAcceptor
 from hacore.admin.api.drill import DrillController
 from hacore.admin.api.etcd_view import view_with_etcd_members
 from hacore.admin.api.file_edits import FileEditor
@@ -22,7 +23,6 @@ from hacore.admin.api.members import NodeEditor
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, DeviceStatus, query_devices
 from hacore.admin.api.redundancy import NO_QUORUM
 from hacore.admin.api.repairs import Repairer
-from hacore.admin.api.service_edits import ServiceEditor
 from hacore.admin.api.setting_edits import SettingsEditor
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader
 from hacore.admin.api.store_access import Report, describe_service, open_as_operator, read, report_nothing
@@ -100,7 +100,7 @@ def _list_warnings(view: ClusterView, node: str) -> tuple[str, ...]:
     return tuple(warning.text for warning in (*warn_of_quorum(view, node), *warn_of_lost_redundancy(view)))
 
 
-class Cluster(ServiceEditor, FileEditor, SettingsEditor, NodeEditor, DrillController, Repairer):
+class Cluster(DiskAcceptor, FileEditor, SettingsEditor, NodeEditor, DrillController, Repairer):
     """A connection to the store of a cluster, for one thread. Use :meth:`open` in a ``with`` statement.
 
     Every method may raise StoreError, and InvalidInputError or NotFoundError for its arguments.

@@ -24,6 +24,7 @@ from hacore.admin.api.file_words import (
 from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
+from hacore.core.documents.disk_records import IDENTITIES, identities_of
 from hacore.core.documents.document_catalog import list_report_keys
 from hacore.core.documents.instructions import DrainNode, ResumeNode, list_instructions
 from hacore.core.documents.progress import read_schema_level
@@ -229,6 +230,13 @@ class Draft(Configuration):
                 stats.services.pop(sid, None)
             if stats != read_stats(self.snapshot):
                 self._cleanup[key] = dump(stats)
+
+    def forget_identities(self) -> None:
+        """Drop the identities of disks with their service, and those that a new service would inherit."""
+        identities = identities_of(self.snapshot)
+        ended = self.old.services.keys() ^ self.services.keys()
+        if not ended.isdisjoint(identities):
+            self._cleanup[IDENTITIES] = dump({sid: disks for sid, disks in identities.items() if sid not in ended})
 
     def count_check_changes(self) -> None:
         """Give the next version to the health checks that are changed."""

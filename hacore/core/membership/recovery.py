@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from hacore.core.daemons.takeover import Takeover, distrust_replicas
+from hacore.core.documents.disk_records import IDENTITIES
 from hacore.core.documents.generation import choose_generation
 from hacore.core.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS
 from hacore.core.documents.shape import find_host
@@ -215,7 +216,7 @@ def _refuse_survivors(others: list[str], names: Mapping[str, str]) -> RequestGen
 # ----------------------------------------------------------------------------------------------------- restoring
 
 
-SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS)
+SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS, IDENTITIES)
 
 
 def select_documents(snapshot: Snapshot) -> dict[str, JSON]:

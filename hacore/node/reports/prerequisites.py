@@ -30,6 +30,7 @@ from hacore.core.protocol.requests import Job
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import Task
 from hacore.node.reports.collectors import Collector, make_problem
+from hacore.services.disk_identity import DiskGuard, ForeignDiskError
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost
 
@@ -107,6 +108,8 @@ class _PartCheck:
             # An address provides nothing, a file system no device, and a volume group no other one.
             futile = {"address", "mount", *self._own_kinds} if is_device else {"address"}
             has_provider = any(kinds.isdisjoint(futile) for kinds in self._earlier_kinds)
+            if isinstance(problem, ForeignDiskError):  # the name is taken, whatever starts first
+                has_provider = False
             public = make_problem(problem)
             lack = Lack(public.reason, is_per_node, has_provider, public.detail)
             return None if lack.is_provided else lack
@@ -215,8 +218,9 @@ class PrerequisiteCollector(Collector[Lacks]):
     report = PREREQUISITES_REPORT
     interval_s = COLLECTION_PAUSE_S
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, disk_guard: DiskGuard = LocalHost.disk_guard) -> None:
         self._home = home
+        self._disk_guard = disk_guard
         self._checks: dict[str, _ServiceCheck] = {}
 
     def is_needed(self, duties: NodeDuties, _published: Lacks | None) -> bool:
@@ -228,6 +232,7 @@ class PrerequisiteCollector(Collector[Lacks]):
     def collect(self, duties: NodeDuties) -> Lacks:
         began_s = now_s()
         host = LocalHost(self._home, duties.node)
+        host.disk_guard = self._disk_guard
         self._follow_configurations(host, duties.resources)
         checks = list(self._checks.values())
         if any(check.is_due for check in checks) and not any(check.has_just_begun for check in checks):

@@ -57,6 +57,7 @@ from hacore.node.reports.mount_watch import LateMountCollector, SeenDiskCollecto
 from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.runtime.condition_keeper import ConditionKeeper
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
+from hacore.node.runtime.identity_keeper import IdentityKeeper
 from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.network_watch import NetworkCollector
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
@@ -94,6 +95,8 @@ class LrmHost(DaemonHost[Lrm]):
             require_current=self._require_current,
             finish_job=self.timers.finish_job,
         )
+        self.identities = IdentityKeeper(lrm, self.workers, self.instance, self.connect_as_node)
+        self.workers.disk_guard = self.identities
         killer = self.killer = ServiceKiller(self.workers)
         self.safety_tasks = killer.safety_tasks | self.timers.safety_tasks
         self.conditions: ConditionKeeper | None = None
@@ -139,8 +142,8 @@ class LrmHost(DaemonHost[Lrm]):
             LocalDataCollector(home),
             LoadCollector(home, monitor_s, shares_machine=self.config.is_local),
             self.replicas,
-            PrerequisiteCollector(home),
             SeenDiskCollector(home),
+            PrerequisiteCollector(home, self.identities),
             SpaceCollector(home),
             *list_plain_collectors(directory, home, self.config),
         ]
@@ -199,6 +202,7 @@ class LrmHost(DaemonHost[Lrm]):
             self.workers.exempt_mounts = duties.settings.list_exempt_mounts()
             self.killer.record_storage(duties)
             self.timers.observe(duties)
+            self.identities.observe()
             if self.conditions:
                 self.conditions.observe()
             self.cleanup.start_if_due(old_logs.INTERVAL_S)

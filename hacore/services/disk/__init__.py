@@ -17,6 +17,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from hacore.core.documents.disk_names import split_disk
+from hacore.core.documents.disk_records import VOLUME_GROUP
 from hacore.core.evidence.observations import HeldResource, Observations, Report
 from hacore.core.operations.driver import (
     Config,
@@ -26,6 +27,7 @@ from hacore.core.operations.driver import (
     Killable,
     ServiceError,
     Starters,
+    StartRefusedError,
     Uses,
     as_service_error,
 )
@@ -33,6 +35,7 @@ from hacore.services.disk.file_system import FileSystem
 from hacore.services.disk.layer import Layer
 from hacore.services.disk.logical_volume import LogicalVolume
 from hacore.services.disk.pool import PoolImport
+from hacore.services.disk_identity import FOREIGN_DISK, Disk, DiskUser, FileSystemDisk, PoolDisk, VolumeGroupDisk
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.holds import volume_group, zfs_pool
 from hacore.services.service_processes import service_file
@@ -53,7 +56,7 @@ class DiskSettings(TypeSettings, frozen=True):
     monitor_timeout_s: Seconds = 20.0
 
 
-class DiskDriver(Inspectable, Killable):
+class DiskDriver(DiskUser, Inspectable, Killable):
     """Manages the ``disk`` services of one node, each as a stack of layers."""
 
     usage = (
@@ -93,14 +96,27 @@ class DiskDriver(Inspectable, Killable):
             holds.append(f"mount:{directory}")
         return Uses(exclusive, [sid, *exclusive, *holds], holds, joint_holds)
 
+    @staticmethod
+    def list_disks(sid: str, config: Config) -> list[Disk]:
+        """Return one disk for each layer."""
+        device, directory = _parse(sid, config)
+        if _POOL.fullmatch(device):
+            return [PoolDisk(device)]
+        disks: list[Disk] = []
+        if volume := volume_group.parse_volume_path(device):
+            disks.append(VolumeGroupDisk(VOLUME_GROUP + volume[0]))
+        if directory:
+            disks.append(FileSystemDisk(device, directory))
+        return disks
+
     def check_containment(self, sid: str, config: Config) -> Containment:
         return Containment(True, "the kernel shows whether its disk is released")
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
-        """Raise :class:`NotProvisionedError` unless this node can read the disk, and could mount it."""
+        """Raise :class:`NotProvisionedError` unless this node can read the right disk, and could mount it."""
         with as_service_error(sid):
             layers = self._list_layers(sid, config)
-            layers[0].hold.check_prerequisites(sid, self.home)
+            self.check_disks(sid, config, lambda: layers[0].hold.check_prerequisites(sid, self.home))
             if isinstance(layers[-1], FileSystem):
                 layers[-1].check_directory()
 
@@ -133,16 +149,33 @@ class DiskDriver(Inspectable, Killable):
             return [Report("failed", fault, "see `lsblk -f` and `dmesg`")]
         return [Report("running", "it is active")]
 
+    def observe_unstarted(self, sid: str, config: Config) -> Observations:
+        return FOREIGN_DISK if self.has_foreign_disk(sid, config) else self.observe(sid, config)
+
     def glance(self, sid: str, config: Config) -> Observations:
         """Report the disk as running if any layer is active, even on another directory."""
         is_active = any(layer.is_active() for layer in self._list_layers(sid, config))
-        return [Report("running" if is_active else "stopped")]
+        if is_active and not self.has_foreign_disk(sid, config):
+            return [Report("running")]
+        return [Report("stopped")]
 
     def start(self, sid: str, config: Config) -> None:
-        for layer in self._list_layers(sid, config):
+        layers = self._list_layers(sid, config)
+        for layer, disk in zip(layers, self.list_disks(sid, config), strict=True):
+            try:
+                with as_service_error(sid):
+                    self.guard.check_start(sid, disk)
+            except ServiceError as problem:
+                if layer is not layers[0]:  # a stop must deactivate the volume below
+                    raise
+                # No stop may follow, because that would unmount the other disk.
+                raise StartRefusedError(problem.reason) from problem
             layer.start(DiskSettings.get_timeout_s(config, "start_timeout_s"))
+            self.guard.record_use(sid, disk)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
+        if self.has_foreign_disk(sid, config):
+            return FOREIGN_DISK
         for layer in reversed(self._list_layers(sid, config)):
             layer.stop(timeout_s)
         return _observe_remains(self._list_layers(sid, config))
