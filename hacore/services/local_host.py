@@ -25,6 +25,7 @@ from hacore.linux.file_locks import is_locked
 from hacore.linux.netlink import list_server_ports
 from hacore.linux.tasks import share_calls
 from hacore.services import known_secrets, registry, systemd
+from hacore.services.disk_identity import DiskGuard, DiskUser
 from hacore.services.execution import pause
 from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
@@ -193,6 +194,8 @@ class LocalHost(ServiceHost):
     started: StartedConfigs
     exempt_mounts: Collection[str] = ()
     """The setting of that name. Until an LRM has read it, each mount is flushed."""
+    disk_guard = DiskGuard()
+    """An LRM replaces it, because only the store has the identities of disks."""
 
     def __init__(self, home: Path, node: str) -> None:
         self.home, self.node = home.resolve(), node
@@ -207,7 +210,10 @@ class LocalHost(ServiceHost):
     make_public = staticmethod(known_secrets.make_public)
 
     def get_driver(self, sid: str) -> ServiceDriver:
-        return registry.find_driver(sid)(self.home, self.node, self.emit)
+        driver = registry.find_driver(sid)(self.home, self.node, self.emit)
+        if isinstance(driver, DiskUser):
+            driver.guard = self.disk_guard
+        return driver
 
     def find_start_timeout_s(self, part: Part) -> float | None:
         for form in registry.find_driver(part.sid).settings:

@@ -17,7 +17,7 @@ from hacore.admin.api.arguments import (
 )
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.data_checks import refuse_local_data
-from hacore.admin.api.disk_name_checks import refuse_unstable_names
+from hacore.admin.api.disk_name_checks import refuse_bad_directories, refuse_unstable_names
 from hacore.admin.api.empty_secrets import refuse_empty_secrets
 from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.api.file_words import NODE_RULES, select_every_node, show_rule
@@ -336,6 +336,7 @@ def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> N
     from hacore.services import drbd
     from hacore.services.registry import list_parts
 
+    refuse_bad_directories(sid, new.config, old.config if old else {})
     before = {}
     if old:
         with suppress(ServiceError):  # the change may repair it

@@ -84,6 +84,7 @@ def write_configuration(
         edit(draft)
         draft.place_services()
         draft.count_check_changes()
+        draft.forget_identities()
         if not is_undo:
             draft.forget_figures()
             draft.keep_running_definitions()

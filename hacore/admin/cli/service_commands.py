@@ -343,7 +343,15 @@ def remove(
 
 
 @command
-def start(sid: Service, wait_s: Wait, dry_run: DryRun) -> None:
+def start(
+    sid: Service,
+    *,
+    wait_s: Wait,
+    dry_run: DryRun,
+    accept_disk: str | None = option(
+        "Use the disk with the UUID or GUID NEW instead of OLD, as after a restore.", metavar="OLD=NEW"
+    ),
+) -> None:
     """Start a service, and wait until it runs and passes its health check. An unmanaged service is managed again.
 
     \b
@@ -353,7 +361,11 @@ def start(sid: Service, wait_s: Wait, dry_run: DryRun) -> None:
     If the start fails, the command prints the cause and exits with 1. hacore keeps trying, also on other nodes, until
     `hacore stop`.
     """
-    started = open_cluster().start(sid, dry_run=dry_run)
+    if accept_disk is None:
+        started = open_cluster().start(sid, dry_run=dry_run)
+    else:
+        old, _, new = accept_disk.partition("=")
+        started = open_cluster().accept_disk(sid, old, new, dry_run=dry_run)
     report_change(started, f"Requested the start of {sid}.", wait_s, dry_run=dry_run)
 
 

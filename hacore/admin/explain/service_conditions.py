@@ -132,7 +132,7 @@ def _check_disk_names(view: ClusterView, sid: str) -> Conditions:
             setting = shlex.quote(f"{found.key}={found.value.replace(found.name, names[0], 1)}")
             command = f"hacore set {sid} --set {setting}"
             remedy = f"to keep the disk that it uses on {record.node}, without a restart, run `{command}`"
-        problem = f"{sid} could destroy the data of another disk at its next start"
+        problem = f"{sid} may be unable to start on another node, or after a boot"
         yield WarningCode.UNSTABLE_DISK_NAME(sid, problem, remedy, cause=found.describe())
 
 

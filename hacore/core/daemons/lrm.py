@@ -18,6 +18,7 @@ from hacore.core.daemons.local_service import LocalServices
 from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.core.daemons.shutdown import LrmShutdown
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
+from hacore.core.documents.disk_records import IDENTITIES
 from hacore.core.documents.late_mounts import list_asked_uuids
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
@@ -235,7 +236,7 @@ class Lrm(Daemon):
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
         keys += [DEFECTS_REPORT.key(self.node), HANGS_REPORT.key(self.node), machine_key(self.node)]
-        keys += [DEVICES_REPORT.prefix, LATE_MOUNTS_REPORT.prefix]
+        keys += [DEVICES_REPORT.prefix, LATE_MOUNTS_REPORT.prefix, IDENTITIES]
         if self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys += [CHECKS_REPORT.prefix, UPDATE]
         return tuple(keys)

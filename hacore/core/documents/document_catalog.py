@@ -15,6 +15,7 @@ from typing import Any
 from msgspec import Struct
 
 from hacore.core.documents import node_reports
+from hacore.core.documents.disk_records import IDENTITIES, DiskRecords
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.node_reports import Lifetime, NodeReport, ReplicaRecord, record_key
 from hacore.core.documents.notices import NOTICES, Notices
@@ -278,6 +279,13 @@ DOCUMENT_TYPES = (
         "the CRM or the takeover that has used the fence devices",
         "Who has last cut the power of the node's machine.",
         lifetime=Lifetime.MEMBERSHIP,
+    ),
+    DocumentType(
+        IDENTITIES,
+        dict[str, DiskRecords],
+        "the LRM that first uses a disk; `start --accept-disk`",
+        "The UUID or GUID of each disk of a service.",
+        parts=_EACH_ENTRY,
     ),
     DocumentType(record_key("NAME"), ReplicaRecord, "nodes with replicated data", "Which replicas are current."),
     DocumentType(timer_key("ID"), TimerRecord, "the LRM that has the timer", "Its runs, so that none is repeated."),
