@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -41,7 +41,6 @@ class _Volume(Struct, frozen=True):
     lv_tags: str
     autoactivation: str
     skip_activation: str
-    devices: str
 
 
 class ActiveVolume(Struct, frozen=True):
@@ -136,20 +135,25 @@ class VolumeGroup(Hold):
         if not volumes:
             return Starters(())
         settings = dict(re.findall(r"(?m)^\s*(\w+)=(.*)", _ask_lvm(sid, "lvmconfig")))
-        paths = {path for volume in volumes for path in re.findall(r"/dev/[^(]+", volume.devices)}
-        searches = [raid_array.check_arrays_below(path) for path in sorted(paths)]
+        searches = [raid_array.check_arrays_below(path) for path in self._list_disks(sid)]
         if any(self._is_autoactivated(volume, settings) for volume in volumes):
             advice = f"if hacore activates all volumes of that group, run `vgchange --setautoactivation n {self.group}`"
             searches.append(Starters((f"udev activates the volume group {self.group}",), advice=(advice,)))
         return Starters.join(searches)
 
     def _list_volumes(self, sid: str) -> list[_Volume]:
-        """Read the disks, without locks and without writes."""
-        fields = _Volume.__struct_fields__
+        return [_Volume(*row) for row in self._read_report(sid, "lvs", _Volume.__struct_fields__)]
+
+    def _list_disks(self, sid: str) -> list[str]:
+        """Return the group's physical volumes. ``lvs`` names none for a thin, a mirrored or a cached volume."""
+        return sorted(row[0] for row in self._read_report(sid, "pvs", ["pv_name"]))
+
+    def _read_report(self, sid: str, command: str, fields: Sequence[str]) -> list[list[str]]:
+        """Return the rows about the group. LVM reads the disks for that, without locks and without writes."""
         options = ("--readonly", "--foreign", "--nohints", "--binary", "--noheadings", "--separator", "|")
-        report = _ask_lvm(sid, "lvs", *options, "--options", ",".join(fields), "--select", f'vg_name="{self.group}"')
+        report = _ask_lvm(sid, command, *options, "--options", ",".join(fields), "--select", f'vg_name="{self.group}"')
         rows = (line.strip().split("|") for line in report.splitlines())
-        return [_Volume(*row) for row in rows if len(row) == len(fields)]
+        return [row for row in rows if len(row) == len(fields)]
 
     def _is_autoactivated(self, volume: _Volume, settings: Mapping[str, str]) -> bool:
         """Whether ``vgchange -aay`` activates the volume when its disks appear (man 7 lvmautoactivation)."""
