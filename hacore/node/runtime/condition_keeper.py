@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -20,8 +21,10 @@ from hacore.core.operations.service import Service
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.runtime.workers import Workers
+from hacore.services.holds import boot_mounts
 from hacore.services.registry import describe_service
-from hacore.services.unit import SystemdDriver, drop_ins, open_reader, start_condition, unit_name
+from hacore.services.unit import SystemdDriver, drop_ins, mount_conditions, open_reader, start_condition, unit_name
+from hacore.services.unit.mount_conditions import ManagedMount
 
 INTERVAL_S = 5.0
 RETRY_S = 30.0
@@ -31,8 +34,8 @@ OVERDUE_S = 30.0
 OVERDUE_PER_UNIT_S = 1.0
 REREAD_S = 300.0
 """How often the parts of the units are read again, if nothing suggests a change."""
-_CHANGING_DIRECTORIES = (start_condition.UNIT_DIRECTORY, Path("/run/systemd/generator"))
-"""A new unit or a reload of systemd changes one of these."""
+_CHANGING_PATHS = (start_condition.UNIT_DIRECTORY, Path("/run/systemd/generator"), boot_mounts.FSTAB)
+"""A new unit, a new mount or a reload of systemd changes one of these."""
 
 
 class _ManagedUnit(Struct, frozen=True):
@@ -46,10 +49,22 @@ class _ManagedUnit(Struct, frozen=True):
     """What the service declares, and the mounts of its parts."""
 
 
+class _ManagedMounts(Struct, frozen=True):
+    """The mounts of the service ``sid``."""
+
+    sid: str
+    mounts: tuple[ManagedMount, ...]
+
+
+_User: TypeAlias = _ManagedUnit | _ManagedMounts
+
+
 class _ManagedUnits(Struct):
-    by_owner: dict[str, list[_ManagedUnit]] = {}
+    by_owner: dict[str, list[_User]] = {}
     is_complete: bool = True
     """False if a service is invalid, so that any drop-in may belong to it."""
+    invalid_owners: set[str] = set()
+    """The owners of the mounts of invalid services. They keep their drop-ins and their permissions."""
 
 
 class ConditionKeeper:
@@ -70,7 +85,7 @@ class ConditionKeeper:
         """The units of the last update of the drop-ins."""
         self._covered: dict[str, list[str]] = {}
         """By owner: the units that need its permission, if they are known."""
-        self._directory_times: list[int] = []
+        self._change_times: list[int] = []
         self._reread_at_s = 0.0
         self._due_s = 0.0
         self._needs_reload = False
@@ -98,10 +113,10 @@ class ConditionKeeper:
             changes = [decide_permission(duties, user.sid, is_started=True) for user in users]
             if owner in granted or PermissionChange.GRANT in changes:
                 self._update_permission(owner, users)
-        if managed != self._managed or now_s() >= self._due_s or _read_directory_times() != self._directory_times:
+        if managed != self._managed or now_s() >= self._due_s or _read_change_times() != self._change_times:
             self._drop_ins.start()
 
-    def _update_permission(self, owner: str, users: Sequence[_ManagedUnit]) -> None:
+    def _update_permission(self, owner: str, users: Sequence[_User]) -> None:
         is_granted = start_condition.is_granted(owner)
         started = [user.sid for user in users if not is_granted and self._is_started(user)]
         with start_condition.permission_lock:
@@ -114,25 +129,38 @@ class ConditionKeeper:
             elif change is PermissionChange.GRANT and not is_granted:
                 start_condition.grant(owner)
 
-    def _is_started(self, user: _ManagedUnit) -> bool:
+    def _is_started(self, user: _User) -> bool:
         """Whether the unit has a start record, and no worker may be stopping it."""
         if any(job.sid == user.sid for job in self._workers.list_jobs()):
             return False
         records = self._workers.started
-        return records.is_part_started(user.part) if user.is_member else records.has(user.sid)
+        if isinstance(user, _ManagedUnit) and user.is_member:
+            return records.is_part_started(user.part)
+        return records.has(user.sid)
 
     def _list_managed(self, duties: NodeDuties) -> _ManagedUnits:
-        """Return the units of all services, as they are configured, and as they were started here."""
+        """Return the mounts and units of all services as configured, and the units also as they were started here."""
         managed = _ManagedUnits()
         for sid in sorted({*duties.resources, *duties.status.services}):
+            mount_owner = start_condition.name_mount_owner(sid)
+            try:
+                if mounts := self._list_mounts_of(duties, sid):
+                    managed.by_owner[mount_owner] = [_ManagedMounts(sid, mounts)]
+            except ServiceError:  # its own start reports that
+                managed.invalid_owners.add(mount_owner)
             if not sid.startswith(("unit:", "group:")):
                 continue
             try:
                 for user in self._list_units_of(duties, sid):
                     managed.by_owner.setdefault(unit_name(user.part.sid, user.part.config), []).append(user)
-            except ServiceError:  # its own start reports that
+            except ServiceError:
                 managed.is_complete = False
         return managed
+
+    def _list_mounts_of(self, duties: NodeDuties, sid: str) -> tuple[ManagedMount, ...]:
+        if (resource := duties.resources.get(sid)) is None:
+            raise ServiceError("it has no valid configuration", sid)
+        return tuple(mount_conditions.list_managed_mounts(sid, resource.config, resource.holds))
 
     def _list_units_of(self, duties: NodeDuties, sid: str) -> Iterator[_ManagedUnit]:
         if (resource := duties.resources.get(sid)) is None:
@@ -170,7 +198,7 @@ class ConditionKeeper:
             self._needs_reload = False
             self._unreadable = drop_ins.list_unread(remaining)
         if self._managed.is_complete:  # only after the reload, because a unit that was left running needs them
-            for owner in granted.difference(self._managed.by_owner, remaining.values()):
+            for owner in granted.difference(self._managed.by_owner, self._managed.invalid_owners, remaining.values()):
                 start_condition.revoke(owner)
         if problems:
             raise problems[0]
@@ -179,10 +207,10 @@ class ConditionKeeper:
 
     def _follow(self, managed: _ManagedUnits) -> None:
         """Forget the parts of the units that may have changed."""
-        times = _read_directory_times()
-        if times != self._directory_times or now_s() >= self._reread_at_s:
+        times = _read_change_times()
+        if times != self._change_times or now_s() >= self._reread_at_s:
             self._covered = {}
-            self._directory_times = times
+            self._change_times = times
             self._reread_at_s = now_s() + REREAD_S
         for owner, users in self._managed.by_owner.items():
             if managed.by_owner.get(owner) != users:
@@ -193,18 +221,23 @@ class ConditionKeeper:
         """Return the owner that each unit should have. An owner whose parts are unknown keeps its units."""
         groups = drop_ins.group_by_owner(existing)
         owners: dict[str, str] = {}
-        for owner, users in self._managed.by_owner.items():
+        # A mount that a unit pulls in belongs to that unit, whose permission may be granted before the disk's start.
+        for owner in sorted(self._managed.by_owner, key=start_condition.is_mount_owner):
             earlier = groups.get(owner, [])
             if owner not in self._covered:
                 with _collect_error(problems):
-                    self._read_covered(owner, users[0], earlier)
+                    self._read_covered(owner, self._managed.by_owner[owner][0], earlier)
             for unit in self._covered.get(owner, earlier):
                 if unit == owner or unit not in owners:  # a member of a group may be a part of another member
                     owners[unit] = owner
-        return owners
+        kept = {unit: owner for unit, owner in existing.items() if owner in self._managed.invalid_owners}
+        return kept | owners
 
-    def _read_covered(self, owner: str, user: _ManagedUnit, earlier: Collection[str]) -> None:
-        """Record the owner's units, unless any runs without the permission: a drop-in would prevent its restart."""
+    def _read_covered(self, owner: str, user: _User, earlier: Collection[str]) -> None:
+        """Record the owner's units, unless a service's unit runs without the permission, and so could not restart."""
+        if isinstance(user, _ManagedMounts):
+            self._covered[owner] = mount_conditions.list_covered(user.sid, self._workers.home, user.mounts, earlier)
+            return
         reader = open_reader(self._workers.home, user.part.sid, user.part.config)
         units = reader.read()
         if all(map(is_down, units)) or start_condition.is_granted(owner):
@@ -235,9 +268,9 @@ def _collect_error(problems: list[Exception]) -> Iterator[None]:
         problems.append(problem)
 
 
-def _read_directory_times() -> list[int]:
+def _read_change_times() -> list[int]:
     times = []
-    for directory in _CHANGING_DIRECTORIES:
+    for path in _CHANGING_PATHS:
         with suppress(FileNotFoundError):
-            times.append(directory.stat().st_mtime_ns)
+            times.append(path.stat().st_mtime_ns)
     return times

@@ -1,4 +1,4 @@
-"""Finds the entries of fstab, and the enabled mount units, that mount a directory or a disk at boot."""
+"""Reads the entries of fstab and the mount units, and finds those that mount a directory or a disk at boot."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ from msgspec import Struct
 from hacore.core.operations.driver import Starters
 from hacore.linux import procfs
 from hacore.linux.file_access import read_head
-from hacore.services.stable_names import decode_byte
+from hacore.services.stable_names import decode_byte, find_link, is_same_disk
+from hacore.services.systemd import name_mount_unit
 
 FSTAB = Path("/etc/fstab")
-UNIT_DIRECTORIES = (Path("/etc/systemd/system"), Path("/usr/lib/systemd/system"))
+UNIT_DIRECTORIES = tuple(Path(prefix, "systemd/system") for prefix in ("/etc", "/usr/local/lib", "/usr/lib"))
+_PERMISSIONS = "/run/hacore-permissions/"
+"""A unit whose condition names a file there is hacore's to start: see :mod:`hacore.services.unit.start_condition`."""
 _STARTING_OPTIONS = ("x-systemd.automount", "x-systemd.wanted-by=", "x-systemd.required-by=")
 """The options with which systemd mounts an entry in spite of ``noauto``."""
 _REQUIRING_OPTIONS = ("x-systemd.requires", "x-systemd.wants")
@@ -29,6 +32,30 @@ class BootMount(Struct, frozen=True):
     point: str
     filesystem: str
     starter: Starters
+
+
+class MountDefinition(Struct, frozen=True):
+    """A line of fstab or a mount unit, whether or not anything starts it."""
+
+    source: str
+    point: str
+    filesystem: str
+    has_automount: bool
+
+    @property
+    def unit(self) -> str:
+        return name_mount_unit(self.point)
+
+    @property
+    def is_of_disk(self) -> bool:
+        return _is_disk(self.source)
+
+    def has_disk_of(self, other: MountDefinition) -> bool:
+        return self.is_of_disk and is_same_disk(self.source, other.source)
+
+    def is_within(self, other: MountDefinition) -> bool:
+        """Whether this one is below the other, or binds a directory of it."""
+        return any(Path(path).is_relative_to(other.point) for path in (self.point, self.source))
 
 
 class _Entry(Struct, frozen=True):
@@ -52,6 +79,32 @@ class _Entry(Struct, frozen=True):
 def list_boot_mounts() -> list[BootMount]:
     """Return them by the files of this machine, without asking systemd. Raises OSError."""
     return [*_read_fstab(), *_read_enabled_units()]
+
+
+def list_definitions() -> list[MountDefinition]:
+    """Return them by the files of this machine, as the next boot would. Raises OSError."""
+    definitions = []
+    for entry in _list_entries():
+        if entry.point.startswith("/"):  # not swap
+            # systemd follows links, too. The directory of a file server is not examined, because that may hang.
+            point = os.path.realpath(entry.point) if _is_disk(entry.source) else os.path.normpath(entry.point)
+            has_automount = "x-systemd.automount" in entry.options or _has_automount_unit(point)
+            definitions.append(MountDefinition(entry.source, point, entry.filesystem, has_automount))
+    units = sorted({file.name for directory in UNIT_DIRECTORIES for file in directory.glob("*.mount")})
+    for unit in filter(_read_file, units):
+        settings = _read_settings(unit)
+        point = _find_point(unit)
+        source = settings.get("What", "")
+        definitions.append(MountDefinition(source, point, settings.get("Type", ""), _has_automount_unit(point)))
+    return definitions
+
+
+def _is_disk(source: str) -> bool:
+    return find_link(source).startswith("/dev/")
+
+
+def _has_automount_unit(point: str) -> bool:
+    return bool(_read_file(name_mount_unit(point).removesuffix(".mount") + ".automount"))
 
 
 def _read_fstab() -> Iterator[BootMount]:
@@ -80,6 +133,8 @@ def _read_enabled_units() -> Iterator[BootMount]:
     for unit in sorted({link.name for link in links}):
         if _read_file(unit):
             settings = _read_settings(str(Path(unit).with_suffix(".mount")))  # also for an automount unit
+            if settings.get("ConditionPathExists", "").startswith(_PERMISSIONS):
+                continue
             point = _find_point(unit)
             starter = Starters((f"{unit} is enabled, and mounts {point}",), commands=(f"systemctl disable '{unit}'",))
             yield BootMount(settings.get("What", ""), point, settings.get("Type", ""), starter)

@@ -133,6 +133,8 @@ def disable(owner: str, units: Sequence[str]) -> None:
 
 def require_no_starter(owner: str, units: Sequence[str]) -> None:
     """Raise :class:`ServiceError` if systemd would start any of the units without their drop-ins."""
+    if start_condition.is_mount_owner(owner):  # hacore cannot disable a line of fstab, and `status` has warned of it
+        return
     links = read_start_links(owner, units)
     unguarded = {name: replace(link, has_start_condition=False) for name, link in links.items()}
     if found := find_starters(units, unguarded).found:

@@ -4,6 +4,8 @@ The *owner* is the unit that a service names. It and its parts get a drop-in wit
 owner's permission, an empty file. Without that file, systemd skips each start, and reports success. The drop-ins are in
 /etc, so they hold at a boot before hacore runs. The permissions are in /run, so a boot ends them, and the end of an LRM
 does not. Functions that change a file raise OSError.
+
+The mount units of a service's disks have an owner of their own: see :mod:`hacore.services.unit.mount_conditions`.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ _DROP_IN = """\
 ConditionPathExists={permission}
 """
 _CONDITION = re.compile(rf"^ConditionPathExists={PERMISSIONS}/([^/\s]+)$", re.MULTILINE)
+_MOUNT_OWNER_PREFIX = "mounts-of-"
 _RESET = re.compile(r"^[ \t]*Condition\w+[ \t]*=[ \t]*$", re.MULTILINE)
 
 
@@ -41,6 +44,15 @@ def prepare() -> None:
     """Prepare the machine for a new LRM that writes drop-ins."""
     _make_directory(PERMISSIONS)
     SUSPENSION.unlink(missing_ok=True)
+
+
+def name_mount_owner(sid: str) -> str:
+    """Return the owner of the units that would mount the service's disks."""
+    return _MOUNT_OWNER_PREFIX + sid
+
+
+def is_mount_owner(owner: str) -> bool:
+    return owner.startswith(_MOUNT_OWNER_PREFIX) and ":" in owner
 
 
 def locate(unit: str) -> Path:
