@@ -7,6 +7,7 @@ from pathlib import Path
 from hacore.core.operations.driver import ServiceError
 from hacore.linux.procfs import Mount
 from hacore.services.disk.layer import MIN_COMMAND_S, Layer, find_users
+from hacore.services.holds.zfs_datasets import unlock_datasets
 from hacore.services.holds.zfs_pool import ZfsPool
 
 
@@ -36,6 +37,7 @@ class PoolImport(Layer):
             self.run(("zpool", "import", "-f", "-o", "cachefile=none", self.hold.find_guid(self.sid)), timeout_s)
         for dataset in self.hold.list_unmounted(self.sid):
             self.run(("zfs", "mount", dataset), timeout_s)
+        unlock_datasets(self.sid, self.hold.pool, timeout_s)
         if fault := self.find_fault(timeout_s):
             raise ServiceError(fault, self.sid, advice=f"see `zpool status {self.hold.pool}`")
         # udev names the volumes after the import has returned. LIO would skip a LUN whose name is still missing.

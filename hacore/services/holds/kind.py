@@ -83,10 +83,6 @@ class Hold(ABC):
     def require_releasable(self, _sid: str, /) -> None:  # noqa: B027 - most holds can always be released
         """Raise :class:`ServiceError` if an attempt to release it would hang in the kernel."""
 
-    def find_risk(self, _sid: str, /) -> str:
-        """Return how its configuration endangers its data; else "". Only operators' commands call this."""
-        return ""
-
 
 class StorageKind(HoldKind):
     """A kind whose names are enough to make a :class:`Hold`. ``make_hold`` gets what follows the colon."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Collection
+import sys
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,16 +14,19 @@ import msgspec
 from hacore.core.operations.driver import MissingDeviceError, NotProvisionedError, ServiceError, Starters
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id
-from hacore.linux.file_access import replace_private
+from hacore.linux.file_access import read_attribute, replace_private
 from hacore.linux.procfs import Mount
 from hacore.services.block_devices import ANSWER_TIMEOUT_S, list_all_mounts
 from hacore.services.execution.helper_process import run
 from hacore.services.holds.kind import Hold
+from hacore.services.holds.zfs_datasets import list_datasets
 from hacore.services.service_processes import read_record
 
 STATISTICS = Path("/proc/spl/kstat/zfs")
 """It has a directory per imported pool, whose files answer even while the pool is suspended."""
 CACHE_FILE = Path("/etc/zfs/zpool.cache")
+HOST_ID_FILE = Path("/etc/hostid")
+HOST_ID_PARAMETER = Path("/sys/module/spl/parameters/spl_hostid")
 UNIT_DIRECTORY = Path("/etc/systemd/system")
 SCAN_UNIT = "zfs-import-scan.service"
 
@@ -35,6 +39,24 @@ def name_use(pool: str) -> str:
 def name_pool_of(mount: Mount) -> str:
     """Return the hold to which the mount belongs; "" if it is no dataset or snapshot of ZFS."""
     return "pool:" + mount.source.replace("@", "/").partition("/")[0] if mount.filesystem == "zfs" else ""
+
+
+def select_pools(holds: Iterable[str]) -> list[str]:
+    """Return the names of the pools among the holds."""
+    return sorted({name.removeprefix("pool:") for name in holds if name.startswith("pool:")})
+
+
+def list_imported_pools() -> list[str]:
+    return sorted(file.parent.name for file in STATISTICS.glob("*/state"))
+
+
+def read_host_id() -> int:
+    """Return the id by which ZFS tells this machine from others; 0 if it has none. `hostid` would make one up."""
+    if overriding := int(read_attribute(HOST_ID_PARAMETER) or "0"):
+        return overriding
+    with suppress(FileNotFoundError):
+        return int.from_bytes(HOST_ID_FILE.read_bytes()[:4], sys.byteorder)
+    return 0
 
 
 class ZfsPool(Hold):
@@ -88,14 +110,8 @@ class ZfsPool(Hold):
 
     def list_unmounted(self, sid: str) -> list[str]:
         """Return the datasets that an import would mount, and that are not mounted; parents first."""
-        columns = "name,canmount,keystatus,mounted,mountpoint"
-        command = ("zfs", "list", "-H", "-r", "-t", "filesystem", "-s", "mountpoint", "-o", columns, self.pool)
-        names = []
-        for line in run(sid, command, ANSWER_TIMEOUT_S).require_success("zfs list", sid).splitlines():
-            name, can_mount, key, is_mounted, point = line.split("\t")
-            if can_mount == "on" and key != "unavailable" and is_mounted == "no" and point.startswith("/"):
-                names.append(name)
-        return names
+        datasets = list_datasets(sid, self.pool)
+        return [dataset.name for dataset in datasets if dataset.is_missing and not dataset.is_locked]
 
     def check_prerequisites(self, sid: str, _home: Path, /) -> None:
         if not self.read_state():
@@ -127,15 +143,12 @@ class ZfsPool(Hold):
             advice = f"reconnect them and run `zpool clear {self.pool}`; to fail over, run `hacore node fence NODE`"
             raise ServiceError(text, sid, advice=advice)
 
-    def find_risk(self, sid: str, /) -> str:
-        """Return a warning if the pool is imported here without ``multihost``. Elsewhere that cannot be read."""
+    def lacks_multihost(self, sid: str) -> bool:
+        """Whether the pool is imported here without ``multihost``. Elsewhere that cannot be read."""
         if self.read_state() not in {"ONLINE", "DEGRADED"}:
-            return ""
+            return False
         result = run(sid, ("zpool", "get", "-H", "-o", "value", "multihost", self.pool), ANSWER_TIMEOUT_S)
-        if result.require_success("zpool get", sid).strip() == "on":
-            return ""
-        fix = f"run `zgenhostid` on every node, and then `zpool set multihost=on {self.pool}`"
-        return f"ZFS would let a second node import the pool {self.pool}, and misses a lost disk while idle; {fix}"
+        return result.require_success("zpool get", sid).strip() != "on"
 
     def check_boot_starters(self, sid: str, /) -> Starters:
         searches = []
