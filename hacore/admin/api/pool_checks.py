@@ -1,0 +1,41 @@
+"""Refuses a new pool of ZFS that two nodes could import at once: see :mod:`hacore.core.documents.pool_protection`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from hacore.admin.api.configuration import Draft
+from hacore.admin.api.store_access import describe_service
+from hacore.core.documents.pool_protection import explain_unprotected, read_pool_reports
+from hacore.core.documents.schema import Resource
+from hacore.core.errors import RefusedError
+from hacore.node.config.machine import load_config
+
+
+def refuse_unprotected_pools(directory: Path, draft: Draft, sid: str) -> None:
+    """Raise RefusedError if the service gains such a pool. That of an exported pool shows only at its first start."""
+    gained = _list_pool_holds(sid, draft.services[sid])
+    if old := draft.old.services.get(sid):
+        gained -= _list_pool_holds(sid, old)
+    if not gained:
+        return
+    from hacore.node.reports.pools import read_pool_report
+    from hacore.services.holds.zfs_pool import select_pools
+
+    config = load_config(directory)
+    reports = read_pool_reports(draft.snapshot)
+    nodes = [draft.services[sid].node]
+    if config.node or config.is_local:  # the operator may have changed this machine just now
+        own_node = config.node or nodes[0]
+        reports[own_node] = read_pool_report(shares_machine=config.is_local)
+        nodes.append(own_node)
+    for pool in select_pools(gained):
+        for node in nodes:
+            if reason := explain_unprotected(pool, node, reports):
+                risk = f"ZFS would let two nodes import the pool {pool}"
+                raise RefusedError(f"{sid} is refused, because {risk}: {reason.text}; {reason.advice}")
+
+
+def _list_pool_holds(sid: str, resource: Resource) -> set[str]:
+    holds = (*describe_service(sid, resource.config).holds, *resource.holds)
+    return {name for name in holds if name.startswith("pool:")}
