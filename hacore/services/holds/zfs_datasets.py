@@ -40,7 +40,7 @@ class Dataset(Struct, frozen=True):
     def is_missing(self) -> bool:
         """Whether it is not mounted, although an import with its key would mount it (libzfs, ``zfs_iter_cb``)."""
         # An interrupted incremental stream leaves a token, too, but the dataset keeps its last complete state.
-        is_partly_received = self.inconsistent == "1" and self.receive_resume_token != "-"
+        is_partly_received = self.inconsistent == "1" and self.receive_resume_token != "-"  # noqa: S105 - no secret
         is_left_out = is_partly_received or self.redacted == "1" or self.zoned == "on"
         return self.canmount == "on" and self.mountpoint.startswith("/") and not (is_left_out or self.is_mounted)
 

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -110,7 +109,7 @@ def test_boot_of_a_standby_neither_mounts_nor_checks_the_disk(cluster: Cluster) 
     ]
     b.write("/etc/fstab", "\n".join(lines))
     write_mount(b, "unit", SHARED)
-    cluster.add("proc:db", command="exec sleep 10000", disk=f"{SHARED}:/srv/data")
+    a.operator.add("proc:db", node="a", command="exec sleep 10000", disk=f"{SHARED}:/srv/data")
     cluster.wait_until_running("proc:db", a)
     cluster.wait_for_conditions(b, "srv-data.mount", "srv-lazy.automount", "srv-unit.mount")
     reboot(b)
@@ -160,7 +159,7 @@ def test_command_can_start_its_declared_mount_only_on_its_node(cluster: Cluster)
 def test_other_disk_on_the_same_directory_is_left_alone(cluster: Cluster) -> None:
     b = cluster.b
     b.write("/etc/fstab", f"{LOCAL} /srv/data ext4 defaults\n{SHARED} /srv/again ext4 defaults")
-    cluster.add("disk:data", disk=f"UUID={UUID}:/srv/data")
+    cluster.a.operator.add("disk:data", node="a", disk=f"UUID={UUID}:/srv/data")
     cluster.wait_for_conditions(b, "srv-again.mount")
     assert not b.has(f"test -e {locate('srv-data.mount')}")
     cluster.remove("disk:data")

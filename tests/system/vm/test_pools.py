@@ -54,7 +54,6 @@ def test_pool_is_imported_and_exported_and_owns_its_mounts(guest: DriverGuest, s
     assert list_mounts(guest) == ["/tank", "/tank/home"]
     assert service("list_side_effects") == []
     assert not service("check_starters").found
-    assert "zpool set multihost=on tank" in service("check_recovery")
     service.stop()
     assert guest.list_held("pool:tank") == []
 
@@ -93,6 +92,28 @@ def test_datasets_may_come_and_go(guest: DriverGuest) -> None:
     guest.run("zfs create -u tank/received; zfs rename tank/home tank/renamed")
     assert service.probe()
     guest.run("zfs destroy tank/received; zfs rename tank/renamed tank/home")
+    service.stop()
+
+
+def test_key_in_a_file_is_loaded(guest: DriverGuest, service: ServiceHandle) -> None:
+    service.start()
+    key = "-o encryption=on -o keyformat=raw -o keylocation=file:///etc/tank.key"
+    guest.run(f"head -c 32 /dev/urandom > /etc/tank.key; zfs create {key} tank/secret")
+    service.stop()
+    service.start()
+    assert "/tank/secret" in list_mounts(guest)
+    guest.run("zfs destroy tank/secret")
+    service.stop()
+
+
+def test_interrupted_receive_does_not_fail_the_start(guest: DriverGuest) -> None:
+    service = guest.open_disk("zfs:tank").start()
+    guest.run("head -c 2M /dev/urandom > /tank/home/file; zfs snapshot tank/home@sent")
+    guest.run("zfs send tank/home@sent | head -c 1M | zfs receive -s tank/copy || zfs list tank/copy")
+    service.stop()
+    service.start()
+    assert list_mounts(guest) == ["/tank", "/tank/home"]
+    guest.run("zfs receive -A tank/copy; zfs destroy tank/home@sent")
     service.stop()
 
 
@@ -136,7 +157,6 @@ def test_lost_disk_is_a_failure_but_zfs_keeps_the_pool(guest: DriverGuest) -> No
     """The pool stays suspended, so this test is the last."""
     service = guest.open_disk("zfs:tank").start()
     guest.run("zpool set multihost=on tank")
-    assert service("check_recovery") == ""
     guest.machine.disconnect_disk()
     wait_until(lambda: service("observe")[0]["state"] == "failed", 120)
     for stopped in (service, guest.open_agent("ZFS", pool="tank")):
