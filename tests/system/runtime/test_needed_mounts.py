@@ -35,7 +35,9 @@ class Cluster(TwoNodeCluster[HostMachine]):
 @pytest.fixture(scope="module")
 def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with ExitStack() as cleanup:
-        yield Cluster(tmp_path_factory.mktemp("needed"), cleanup, HostMachine, timing={})
+        cluster = Cluster(tmp_path_factory.mktemp("needed"), cleanup, HostMachine, timing={})
+        cluster.add("proc:first", command="true", state="stopped")  # creates the document that the tests edit
+        yield cluster
 
 
 @pytest.fixture
