@@ -31,6 +31,7 @@ from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
 from hacore.services.service_processes import read_record, service_file, write_service_file
 from hacore.services.stable_names import is_among, list_names_in_use
+from hacore.services.unit import mount_conditions
 
 
 class _Record(Struct):
@@ -207,6 +208,7 @@ class LocalHost(ServiceHost):
     read_clock_s = staticmethod(now_s)
     read_time_of_day_s = staticmethod(time_of_day_s)
     pause = staticmethod(pause)
+    set_mount_permission = staticmethod(mount_conditions.set_permission)
     make_public = staticmethod(known_secrets.make_public)
 
     def get_driver(self, sid: str) -> ServiceDriver:

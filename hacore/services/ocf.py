@@ -67,6 +67,7 @@ from hacore.services.execution.helper_process import HelperTimeoutError, Process
 from hacore.services.holds.agent_address import AgentAddress, has_link
 from hacore.services.holds.kind import Hold
 from hacore.services.holds.mount import NETWORK_FILESYSTEMS, MountHold
+from hacore.services.holds.zfs_datasets import unlock_datasets
 from hacore.services.holds.zfs_pool import ZfsPool
 from hacore.services.known_agents import KnownAgent, find_agent, list_agent_uses, list_containers
 from hacore.services.service_processes import ServiceProcesses
@@ -216,11 +217,6 @@ class OcfDriver(Claiming, DiskUser, Inspectable, Killable, Packaged):
         with as_service_error(sid):
             self.check_disks(sid, config, check_presence)
 
-    def check_recovery(self, sid: str, config: Config) -> str:
-        hold = _Resource(self, sid, config).make_hold()
-        with as_service_error(sid):
-            return hold.find_risk(sid) if hold else ""
-
     def check_boot_starters(self, sid: str, config: Config) -> Starters:
         resource = _Resource(self, sid, config)
         return known_agents.check_boot_starters(sid, resource.agent, resource.list_plain_parameters())
@@ -288,6 +284,8 @@ class OcfDriver(Claiming, DiskUser, Inspectable, Killable, Packaged):
             resource.start_marker.unlink(missing_ok=True)
         if failure:  # no refusal, whatever its exit code: the action may have done half of its work
             raise ServiceError(failure.reason)
+        if isinstance(pool := resource.make_hold(), ZfsPool):
+            unlock_datasets(sid, pool.pool, timeout_s)
         for report in resource.observe_fault():
             raise ServiceError(report.text, sid, advice=report.advice)
         for disk in self.list_disks(sid, config):

@@ -250,6 +250,9 @@ EXAMPLES = {
     WarningCode.BOOT_STARTER: Example(
         {"bootstarters/node2": {WEB: dump(Reason(Cause.OTHER, WEB, "/etc/fstab mounts it", advice="remove that"))}}
     ),
+    WarningCode.POOL_UNPROTECTED: Example(
+        {"pools/node1": {"without_multihost": ["tank"]}}, config={"holds": ["pool:tank"]}
+    ),
     WarningCode.UNSTABLE_DISK_NAME: Example(
         config={
             "config": {"members": ["ocf:a"], "a": {"agent": "heartbeat:sfex", "parameters": {"device": "/dev/sdb"}}}

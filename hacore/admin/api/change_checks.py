@@ -26,6 +26,7 @@ from hacore.admin.api.lasting_stops import refuse_lasting_stops
 from hacore.admin.api.limits import check_growth
 from hacore.admin.api.nested_mounts import refuse_nested_mounts
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
+from hacore.admin.api.pool_checks import refuse_unprotected_pools
 from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import StoreConnection, describe_service
 from hacore.admin.api.update_checks import list_outdated_nodes, refuse_unsupported
@@ -254,6 +255,8 @@ class ChangeChecks:
             refuse_unstable_names(self._directory, draft, sid)
         with self._mistakes.at("services", sid):
             refuse_nested_mounts(draft, sid)
+        with self._mistakes.at("services", sid):
+            refuse_unprotected_pools(self._directory, draft, sid)
         with self._mistakes.at("services", sid):
             check_definitions(sid, new, old)
         with self._mistakes.at("services", sid):

@@ -27,6 +27,7 @@ from hacore.admin.explain.codes import Condition
 from hacore.core.documents.disk_records import IDENTITIES, identities_of
 from hacore.core.documents.document_catalog import list_report_keys
 from hacore.core.documents.instructions import DrainNode, ResumeNode, list_instructions
+from hacore.core.documents.needed_mounts import follow_services
 from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
@@ -244,6 +245,10 @@ class Draft(Configuration):
             new = self.services.get(sid, old)
             if (new.health, new.member_health) != (old.health, old.member_health):
                 self.services[sid] = replace(new, check_version=old.check_version + 1)
+
+    def follow_needed_mounts(self) -> None:
+        """Note that the added services need all their mounts, and forget those of the removed ones."""
+        self._cleanup |= follow_services(self.snapshot, self.old.services.keys(), self.services.keys())
 
     def keep_running_definitions(self) -> None:
         """Copy the old definition of a service that gets its first address or disk into the admitted ones.

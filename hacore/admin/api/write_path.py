@@ -82,6 +82,7 @@ def write_configuration(
         draft = Draft(snapshot)
         attempts.append(draft)
         edit(draft)
+        draft.follow_needed_mounts()
         draft.place_services()
         draft.count_check_changes()
         draft.forget_identities()

@@ -257,6 +257,8 @@ class WarningCode(StrEnum):
     """The service has not left a node that is being drained."""
     BOOT_STARTER = "boot_starter", "service", "warning"
     """A node may activate the disk [at boot](reference/service-types.md#other-starters), or for another service."""
+    POOL_UNPROTECTED = "pool_unprotected", "service", "warning"
+    """The service's pool of ZFS lacks `multihost`, or the nodes lack host ids of their own."""
     UNSTABLE_DISK_NAME = "unstable_disk_name", "service", "warning"
     """The service has a name such as /dev/sdb, which can be another disk on another node, or after a boot."""
     LOCAL_DATA = "local_data", "service", "warning"

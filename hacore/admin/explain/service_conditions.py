@@ -27,6 +27,7 @@ from hacore.admin.explain.codes import (
     join_remedies,
     join_texts,
 )
+from hacore.admin.explain.pool_conditions import check_pools
 from hacore.admin.explain.vocabulary import (
     REQUEST_WORDS,
     STORED_SERVICE_WORDS,
@@ -82,6 +83,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
     yield from _check_request(view, sid, service)
     yield from _check_disk_names(view, sid)
     yield from _check_boot_starters(view, sid)
+    yield from check_pools(view, sid, service.node)
     yield from _check_space(view, sid, service)
     yield from _check_needs(view, sid, service)
 

@@ -20,6 +20,7 @@ from hacore.core.daemons.shutdown import LrmShutdown
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.disk_records import IDENTITIES
 from hacore.core.documents.late_mounts import list_asked_uuids
+from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
     COPIES_REPORT,
@@ -234,7 +235,7 @@ class Lrm(Daemon):
     def _list_keys(self) -> tuple[str, ...]:
         """Return the prefixes of the documents to read."""
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
-        keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
+        keys += [ADMITTED, RULES, NEEDED_MOUNTS, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
         keys += [DEFECTS_REPORT.key(self.node), HANGS_REPORT.key(self.node), machine_key(self.node)]
         keys += [DEVICES_REPORT.prefix, LATE_MOUNTS_REPORT.prefix, IDENTITIES]
         if self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value:

@@ -17,6 +17,7 @@ from msgspec import Struct
 from hacore.core.documents import node_reports
 from hacore.core.documents.disk_records import IDENTITIES, DiskRecords
 from hacore.core.documents.generation import GENERATION_KEY, Generation
+from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts
 from hacore.core.documents.node_reports import Lifetime, NodeReport, ReplicaRecord, record_key
 from hacore.core.documents.notices import NOTICES, Notices
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
@@ -288,6 +289,13 @@ DOCUMENT_TYPES = (
         parts=_EACH_ENTRY,
     ),
     DocumentType(record_key("NAME"), ReplicaRecord, "nodes with replicated data", "Which replicas are current."),
+    DocumentType(
+        NEEDED_MOUNTS,
+        dict[str, NeededMounts],
+        "commands; the LRM that has the service",
+        "The shares and encrypted datasets without which each service does not start.",
+        parts=_EACH_ENTRY,
+    ),
     DocumentType(timer_key("ID"), TimerRecord, "the LRM that has the timer", "Its runs, so that none is repeated."),
     DocumentType(
         f"{HISTORY}NAME", Any, "daemons and commands", "The history. It is read only on request.", Repair.DELETE
@@ -311,6 +319,7 @@ DOCUMENT_TYPES = (
     _describe_report(node_reports.DEVICES_REPORT, "The other nodes' fence devices that fail there."),
     _describe_report(node_reports.PREREQUISITES_REPORT, "The services that it has checked, and what it lacks."),
     _describe_report(node_reports.BOOT_STARTERS_REPORT, "What activates the disks of services when the node boots."),
+    _describe_report(node_reports.POOLS_REPORT, "The node's host id for ZFS, and its pools without multihost."),
     _describe_report(node_reports.SOFTDOG_REPORT, "Whether the node has fallen back to softdog."),
     _describe_report(node_reports.AUTHORITY_REPORT, "Whether the node has the certificate authority."),
     _describe_report(

@@ -217,6 +217,15 @@ class FullFileSystem(Struct, frozen=True):
     percent: int
 
 
+class PoolReport(Struct, frozen=True, omit_defaults=True):
+    """What a node shows of the protection that keeps two nodes from importing one pool of ZFS."""
+
+    host_id: int | None = None
+    """0 if the node has none; None if it needs none, because it has no ZFS."""
+    without_multihost: tuple[str, ...] = ()
+    """Of the pools that are imported there."""
+
+
 class LostPath(Struct, frozen=True):
     """A network, such as ``10.0.1.0/24``, in which another node has answered, but now answers only in others."""
 
@@ -280,6 +289,8 @@ AUTOSTART_REPORT = NodeReport[list[Autostart] | None]("autostart/", list[Autosta
 """What the engines start at boot, while the node has services that could own it: see hacore.core.documents.unowned."""
 BOOT_STARTERS_REPORT = NodeReport("bootstarters/", dict[str, Reason])
 """By service: what activates its storage when the node boots, or why that is unknown."""
+POOLS_REPORT = NodeReport[PoolReport | None]("pools/", PoolReport)
+"""See :mod:`hacore.core.documents.pool_protection`."""
 PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str])
 """By service: what the node lacks for a start, or why the check has had no result.
 

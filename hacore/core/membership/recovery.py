@@ -14,6 +14,7 @@ from contextlib import suppress
 from hacore.core.daemons.takeover import Takeover, distrust_replicas
 from hacore.core.documents.disk_records import IDENTITIES
 from hacore.core.documents.generation import choose_generation
+from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
 from hacore.core.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS
 from hacore.core.documents.shape import find_host
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
@@ -216,7 +217,7 @@ def _refuse_survivors(others: list[str], names: Mapping[str, str]) -> RequestGen
 # ----------------------------------------------------------------------------------------------------- restoring
 
 
-SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS, IDENTITIES)
+SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS, IDENTITIES, NEEDED_MOUNTS)
 
 
 def select_documents(snapshot: Snapshot) -> dict[str, JSON]:

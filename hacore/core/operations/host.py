@@ -147,6 +147,16 @@ class ServiceHost(ABC):
         """Whether the name is known to mean the disk that a service which runs here uses by that unstable name."""
         return False
 
+    def set_mount_permission(  # noqa: B027 - only a machine with systemd has mount units
+        self, sid: str, config: Config, holds: Collection[str], *, is_granted: bool
+    ) -> None:
+        """Let the units start that would mount the service's disks, or end that. Raises OSError."""
+
+    def require_storage(  # noqa: B027 - only an LRM has the documents for that
+        self, sid: str, config: Config, holds: Collection[str], part: Part, *, is_started: bool
+    ) -> None:
+        """Raise :class:`ServiceError` if a share is not mounted before the part's start, or a dataset after it."""
+
     def list_server_ports(self) -> ServerPorts:
         """Return the ports that listen. Unsent data on their connections is an answer to a client, and no write."""
         return ()

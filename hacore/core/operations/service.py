@@ -244,6 +244,7 @@ class Service:
         try:
             starters = self.check_starters_of(part)
             if not (refusal := starters.explain(part.sid)):
+                self.host.require_storage(self.sid, self.config, self.footprints.declared, part, is_started=False)
                 self.footprints.record_start(part, starters.managed, is_watched=driver.runs_commands)
         except ServiceError as problem:
             refusal = problem.reason
@@ -252,6 +253,7 @@ class Service:
         with as_service_error(part.sid):
             self._set_later_permissions(part, is_granted=True)
             driver.start(part.sid, part.config)
+        self.host.require_storage(self.sid, self.config, self.footprints.declared, part, is_started=True)
         # A starter may show only now, such as the restart policy of a container that a program has created.
         with suppress(ServiceError):  # the start has succeeded, even if the second search fails
             refusal = self.check_starters_of(part).explain(part.sid)
@@ -263,7 +265,8 @@ class Service:
             raise ServiceError(refusal)
 
     def _set_later_permissions(self, part: Part, *, is_granted: bool) -> None:
-        """Let a part start the parts after it, as a unit with ``Requires=`` does, or end that. Raises OSError."""
+        """Let a part start mount units and later parts, as ``Requires=`` does, or end that. Raises OSError."""
+        self.host.set_mount_permission(self.sid, self.config, self.footprints.declared, is_granted=is_granted)
         if self._drivers[part.sid].runs_commands:
             for later in self.parts[self.parts.index(part) + 1 :]:
                 self._drivers[later.sid].set_permission(later.sid, later.config, is_granted=is_granted)

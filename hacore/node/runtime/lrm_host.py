@@ -54,11 +54,13 @@ from hacore.node.reports.data_watch import LocalDataCollector
 from hacore.node.reports.disk_space import SpaceCollector
 from hacore.node.reports.monitoring import CheckRunner
 from hacore.node.reports.mount_watch import LateMountCollector, SeenDiskCollector
+from hacore.node.reports.pools import PoolCollector
 from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.runtime.condition_keeper import ConditionKeeper
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.identity_keeper import IdentityKeeper
 from hacore.node.runtime.lease_messages import LeaseClient
+from hacore.node.runtime.mount_keeper import MountKeeper
 from hacore.node.runtime.network_watch import NetworkCollector
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
 from hacore.node.runtime.service_killer import ServiceKiller
@@ -86,6 +88,7 @@ class LrmHost(DaemonHost[Lrm]):
         self.peers = LeaseClient(node, self.config, self.warn)
         self.replicas = ReplicaKeeper(home, node, timing.monitor_s, self.connect_as_operator, self.emit)
         self.timers = TimerKeeper(node, timing.monitor_s, self.connect_as_operator)
+        self.mounts = MountKeeper(home, node, lambda: self.daemon.snapshot, self.connect_as_node)
         self.workers = Workers(
             node,
             home,
@@ -94,11 +97,12 @@ class LrmHost(DaemonHost[Lrm]):
             self.sleeper.check_news,
             require_current=self._require_current,
             finish_job=self.timers.finish_job,
+            mounts=self.mounts,
         )
         self.identities = IdentityKeeper(lrm, self.workers, self.instance, self.connect_as_node)
         self.workers.disk_guard = self.identities
         killer = self.killer = ServiceKiller(self.workers)
-        self.safety_tasks = killer.safety_tasks | self.timers.safety_tasks
+        self.safety_tasks = killer.safety_tasks | self.timers.safety_tasks | self.mounts.safety_tasks
         self.conditions: ConditionKeeper | None = None
         if has_systemd() and not self.config.is_local:  # the nodes of a local cluster share one systemd
             self.conditions = ConditionKeeper(self.workers, self._get_current_duties)
@@ -142,6 +146,7 @@ class LrmHost(DaemonHost[Lrm]):
             LocalDataCollector(home),
             LoadCollector(home, monitor_s, shares_machine=self.config.is_local),
             self.replicas,
+            PoolCollector(shares_machine=self.config.is_local),
             SeenDiskCollector(home),
             PrerequisiteCollector(home, self.identities),
             SpaceCollector(home),
@@ -201,6 +206,7 @@ class LrmHost(DaemonHost[Lrm]):
             self.workers.follow(duties)
             self.workers.exempt_mounts = duties.settings.list_exempt_mounts()
             self.killer.record_storage(duties)
+            self.mounts.observe(duties)
             self.timers.observe(duties)
             self.identities.observe()
             if self.conditions:

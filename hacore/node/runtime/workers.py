@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
@@ -15,7 +15,8 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
 from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.evidence.health import HealthTracker
-from hacore.core.operations.driver import Part, ServiceError, is_duration, split_config, with_timeouts_of
+from hacore.core.operations.driver import Config, Part, ServiceError, is_duration, split_config, with_timeouts_of
+from hacore.core.operations.service import Service
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import (
     AbortOperation,
@@ -49,6 +50,7 @@ from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import Task, drain
 from hacore.node.reports.collectors import make_problem
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
+from hacore.node.runtime.mount_keeper import MountKeeper
 from hacore.node.trace.recorder import Trace
 from hacore.services import known_secrets
 from hacore.services.execution import CancelledError, OperationThread, await_turn, raise_if_cancelled
@@ -128,10 +130,12 @@ class Workers(LocalHost):
         *,
         require_current: Callable[[Iterable[Part]], None] = lambda _: None,
         finish_job: Callable[[Job], None] = lambda _: None,
+        mounts: MountKeeper | None = None,
     ) -> None:
         super().__init__(home, node)
         self.trace, self._emit, self._require_current = trace, emit, require_current
         self._wake, self._finish_job = wake, finish_job
+        self._mounts = mounts
         self._errors = ErrorLog("finish a job", expected=(ServiceError,))
         self._exits = ExitWatcher(self._notice_exit)
         health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
@@ -336,6 +340,12 @@ class Workers(LocalHost):
 
     def require_current(self, parts: Iterable[Part]) -> None:
         self._require_current(parts)
+
+    def require_storage(
+        self, sid: str, config: Config, holds: Collection[str], part: Part, *, is_started: bool
+    ) -> None:
+        if self._mounts:
+            self._mounts.require_storage(Service(self, sid, config, holds), part, is_started=is_started)
 
     def report_problem(self, sid: str, problem: BaseException) -> None:
         published = self._problems[sid] = make_problem(problem)

@@ -120,10 +120,6 @@ class DiskDriver(DiskUser, Inspectable, Killable):
             if isinstance(layers[-1], FileSystem):
                 layers[-1].check_directory()
 
-    def check_recovery(self, sid: str, config: Config) -> str:
-        with as_service_error(sid):
-            return self._list_layers(sid, config)[0].hold.find_risk(sid)
-
     def read_details(self, sid: str, config: Config) -> Details:
         return Details(service_file(self.home, sid, ".log"))
 

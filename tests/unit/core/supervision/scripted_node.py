@@ -264,6 +264,12 @@ class ScriptedNode:
     def require_current(self, _: Iterable[Part]) -> None:
         self.effects.get("require_current", bool)()
 
+    def require_storage(self, *_: object, **__: bool) -> None:
+        """Find all storage mounted."""
+
+    def set_mount_permission(self, *_: object, **__: bool) -> None:
+        """Do nothing, because this node has no mount units."""
+
     def emit(self, _: object) -> None:
         """Discard the event."""
 

@@ -79,6 +79,9 @@ class FakeNode:
         self.log.append("cancel")
         return self.threads
 
+    def set_mount_permission(self, *_: object, **__: bool) -> None:
+        """Do nothing, because this node has no mount units."""
+
     def make_public(self, reason: Reason) -> Reason:
         return reason
 
