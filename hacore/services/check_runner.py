@@ -46,6 +46,7 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
     """Look up the host, and run the check for up to its timeout. A command gets ``variables`` in its environment."""
     started_s = now_s()
     try:
+        known_secrets.remember_command(check.command or check.http)
         if check.command:
             result = _run_command(check, variables)
         else:

@@ -203,13 +203,17 @@ class LocalHost(ServiceHost):
         self.started, self.side_effects = StartedConfigs(self.home), LocalSideEffects(self.home)
         self.unflushed = StartedConfigs(self.home, ".flush")
 
-    list_parts = staticmethod(registry.list_parts)
     list_exclusive_uses = staticmethod(registry.list_exclusive_uses)
     read_clock_s = staticmethod(now_s)
     read_time_of_day_s = staticmethod(time_of_day_s)
     pause = staticmethod(pause)
     set_mount_permission = staticmethod(mount_conditions.set_permission)
     make_public = staticmethod(known_secrets.make_public)
+
+    def list_parts(self, sid: str, config: Config) -> list[Part]:
+        # Each operation begins with this, also on a standby, so none can print a secret that is not known yet.
+        known_secrets.remember_config(config)
+        return registry.list_parts(sid, config)
 
     def get_driver(self, sid: str) -> ServiceDriver:
         driver = registry.find_driver(sid)(self.home, self.node, self.emit)

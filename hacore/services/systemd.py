@@ -18,6 +18,7 @@ from msgspec import Struct, field
 
 from hacore.core.operations.driver import ServiceError
 from hacore.linux.file_access import replace_file
+from hacore.services import known_secrets
 from hacore.services.execution.helper_process import run
 
 if TYPE_CHECKING:
@@ -196,9 +197,21 @@ def read_units(sid: str, names: Collection[str]) -> list[UnitProperties]:
 def _read_unit(bus: SystemdBus, sid: str, name: str) -> UnitProperties:
     valid_name = _escape(name, rb"[^\w:.@\\-]")  # as systemctl does for a start or a stop
     try:
-        return msgspec.convert(bus.read_unit(valid_name, _PROPERTY_NAMES), UnitProperties)
+        unit = msgspec.convert(bus.read_unit(valid_name, _PROPERTY_NAMES), UnitProperties)
     except msgspec.ValidationError as error:
         raise ServiceError(f"systemd does not report whether {name} is active: {error}", sid) from None
+    _remember_secrets(unit)
+    return unit
+
+
+def _remember_secrets(unit: UnitProperties) -> None:
+    """Remember the passwords in the unit's commands and variables, which its programs may print."""
+    starts = (*unit.exec_condition, *unit.exec_start_pre, *unit.exec_start, *unit.exec_start_post)
+    for command in (*starts, *unit.exec_reload, *unit.exec_stop, *unit.exec_stop_post):
+        known_secrets.remember_command(command.arguments)
+    for assignment in unit.environment:
+        name, _, value = assignment.partition("=")
+        known_secrets.remember_variable(name, value)
 
 
 def list_starting(sid: str) -> set[str]:

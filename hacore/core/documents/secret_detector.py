@@ -1,4 +1,4 @@
-"""Recognises passwords and keys, for everything that shows or imports a configuration.
+"""Recognises passwords and keys, for everything that shows or imports a configuration, or reports output.
 
 A value is a secret by its name, or because it contains one: an assignment, an option or a URL. The rules are guesses,
 so only a file keeps a secret safe.
@@ -7,6 +7,9 @@ so only a file keeps a secret safe.
 from __future__ import annotations
 
 import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from itertools import pairwise
 
@@ -75,6 +78,9 @@ _COMMAND = r"""(?:"[^"]*"|'[^']*'|[^;&|]|[;&|](?!\s))+"""
 """One command of a shell's list or pipeline."""
 _SUBSTITUTION = r'"?(`|\$(?!\d))'
 """A value that a shell substitutes, such as "$(cat FILE)", is no secret. A hash such as $2y$... is one."""
+_INNER_SPACE = "\0"
+"""Stands for a space within an argument. No argument can have this character."""
+_MAX_SECRET_LENGTH = 4096
 
 
 def is_secret(name: str, value: JSON) -> bool:
@@ -83,13 +89,16 @@ def is_secret(name: str, value: JSON) -> bool:
     The file of a secret is no secret, and neither is a fixed choice such as ``auth=md5``.
     """
     if isinstance(value, list) and all(isinstance(word, str) for word in value):
-        has_shell = any(program.endswith("sh") and option == "-c" for program, option in pairwise(value))
-        return _has_inline_secret(" ".join(value), has_shell=has_shell)
+        return bool(_locate_secrets(" ".join(value), has_shell=_calls_shell(value)))
     if value == "" or not isinstance(value, str | int | float):
         return False
     if name == "key" and re.fullmatch(_RESERVATION_KEY, str(value)):
         return False
-    return _is_named_secret(name, str(value)) or _has_inline_secret(str(value), has_shell=name in {"", "command"})
+    return _is_named_secret(name, str(value)) or bool(_locate_secrets(str(value), has_shell=name in {"", "command"}))
+
+
+def _calls_shell(words: Sequence[str]) -> bool:
+    return any(program.endswith("sh") and option == "-c" for program, option in pairwise(words))
 
 
 def _is_named_secret(name: str, value: str) -> bool:
@@ -101,13 +110,73 @@ def _is_named_secret(name: str, value: str) -> bool:
 
 
 @lru_cache(maxsize=8192)  # the relay examines the same texts at each read
-def _has_inline_secret(text: str, *, has_shell: bool) -> bool:
-    named = (found for pattern in _NAMED_VALUES for found in re.findall(pattern, text))
-    values = [value for name, value in named if _is_named_secret(name, value.lstrip("\"'"))]
-    values += [found["value"] for found in re.finditer(_UNNAMED_SECRET, text)]
-    for command in re.findall(_COMMAND, text):
+def _locate_secrets(text: str, *, has_shell: bool) -> tuple[int, ...]:
+    """Return the positions at which secrets begin within a text."""
+    named = (found for pattern in _NAMED_VALUES for found in re.finditer(pattern, text))
+    starts = [found.start(2) for found in named if _is_named_secret(found[1], found[2].lstrip("\"'"))]
+    starts += [found.start("value") for found in re.finditer(_UNNAMED_SECRET, text)]
+    for command in re.finditer(_COMMAND, text):
         for program, option in _SECRET_OPTIONS.items():
-            if start := re.search(program, command):
+            if call := re.search(program, command[0]):
                 secret = re.compile(rf"\s({option})(?=(?P<value>\S\S?))")
-                values += [found["value"] for found in secret.finditer(command, start.start())]
-    return any(not (has_shell and re.match(_SUBSTITUTION, value)) for value in values)
+                arguments = secret.finditer(text, command.start() + call.start(), command.end())
+                starts += [found.start("value") for found in arguments]
+    return tuple(start for start in starts if not (has_shell and re.match(_SUBSTITUTION, text[start : start + 3])))
+
+
+@lru_cache(maxsize=8192)  # a node examines the same commands at each probe
+def find_inner_secrets(text: str, *, has_shell: bool) -> frozenset[str]:
+    """Return the secrets within a command line or a URL, as they are written, and as a program gets them.
+
+    Where a secret ends is a guess, too, so each plausible end gives one value.
+    """
+    secrets = set[str]()
+    if not (starts := _locate_secrets(text, has_shell=has_shell)):
+        return frozenset()
+    for start in starts:
+        secrets.update(_cut_secret(text, start))
+    with suppress(ValueError):  # its quotes are not balanced
+        words = shlex.split(text)
+        if words != [text]:
+            secrets.update(_search_words(words, has_shell=has_shell))
+    return frozenset(secrets - {""})
+
+
+def find_secret_arguments(words: Sequence[str]) -> frozenset[str]:
+    """Return the same as :func:`find_inner_secrets`, for a command that is given as a list."""
+    return frozenset(_search_words(words, has_shell=_calls_shell(words))) - {""}
+
+
+def _search_words(words: Sequence[str], *, has_shell: bool) -> Iterator[str]:
+    """Yield the secrets among the arguments of a program. An argument may be a command line itself."""
+    line = " ".join(word.replace(" ", _INNER_SPACE) for word in words)
+    for start in _locate_secrets(line, has_shell=has_shell):
+        for secret in _cut_secret(line, start):
+            yield secret.replace(_INNER_SPACE, " ")
+    for word in words:
+        yield from find_inner_secrets(word, has_shell=has_shell)
+
+
+def _cut_secret(text: str, start: int) -> list[str]:
+    """Return the possible values of the secret that begins at this position."""
+    rest = text[start : start + _MAX_SECRET_LENGTH]
+    if quoted := re.match(r"""(["'])(.*?)(?<!\\)\1""", rest):
+        return [quoted[2]]
+    word = re.split(r"\s", rest)[0]
+    if "@" in word and re.search(r"://[^/\s]*\Z|(?<!\S)\w+:\Z", text[max(0, start - 200) : start]):
+        values = [word.partition("@")[0], word.rpartition("@")[0]]  # the host is no secret
+    else:
+        ends = (r"""["']""", "[,;&]", r"""[,;&"'<)|\\]""", _INNER_SPACE)
+        values = [word, *(re.split(end, word)[0] for end in ends)]
+    if text[start - 1 : start] in {"'", '"'}:
+        values.append(rest.partition(text[start - 1])[0])
+    return [*values, *map(_decode_percents, values)]
+
+
+def _decode_percents(value: str) -> str:
+    """Return a part of a URL without its escapes, such as %40."""
+
+    def decode(escapes: re.Match[str]) -> str:
+        return bytes.fromhex(escapes[0].replace("%", "")).decode(errors="replace")
+
+    return re.sub(r"(?:%[0-9a-fA-F]{2})+", decode, value)

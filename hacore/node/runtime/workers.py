@@ -89,8 +89,7 @@ class _LastOutput:
         reason = self.problem.explain()
         with suppress(ServiceError):  # the problem is reported without the output
             config = with_timeouts_of(job.config, host.started.read(job.sid))
-            known_secrets.remember_values(config)  # an earlier LRM may have started the service
-            known_secrets.remember_files(config)
+            known_secrets.remember_files(config)  # an earlier LRM may have started the service
             for part in host.list_parts(job.sid, config):
                 if part.sid == reason.subject:
                     output = read_last_output(host.get_driver(part.sid), part)
@@ -216,7 +215,8 @@ class Workers(LocalHost):
         self._problems.pop(job.sid, None)
         operations, is_cleanup = JobOperations(self, self.supervision, job), False
         try:
-            known_secrets.remember_values(job.config)
+            known_secrets.remember_config(job.config)
+            known_secrets.remember_config(job.checks)
             record = self.trace.for_job(job).write_request
             outcome = run_requests(Worker(self.node, job).work(), self._handlers(job, operations), record)
             is_cleanup = outcome.code == "unknown"  # the table's outcome of a failed cleanup

@@ -23,11 +23,12 @@ from msgspec import Struct
 
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.reasons import select_last_lines
-from hacore.linux import cgroup_exec, process_search, procfs
+from hacore.linux import process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.priority import ordinary_priority_prefix
 from hacore.linux.procfs import Process, TreeKill, open_pidfd
 from hacore.linux.tasks import Task
+from hacore.services import known_secrets
 from hacore.services.execution import CancelledError, current_operation, is_start_aborted, raise_if_cancelled
 
 SIGNAL_WAIT_S = 0.3
@@ -155,14 +156,17 @@ class ProcessResult(Struct, frozen=True):
     @property
     def reason(self) -> str:
         """Its last line of output, and its exit code."""
-        lines = (self.errors.strip() or self.output.strip()).splitlines()
+        lines = self._mask_last_lines().splitlines()
         return f"{lines[-1].strip()} (exit code {self.code})" if lines else f"exit code {self.code}"
 
     @property
     def last_lines(self) -> str:
         """The end of its output; "" if :attr:`reason` has all of it."""
-        lines = select_last_lines(self.errors.strip() or self.output)
+        lines = self._mask_last_lines()
         return lines if "\n" in lines else ""
+
+    def _mask_last_lines(self) -> str:
+        return known_secrets.mask_output(select_last_lines(self.errors.strip() or self.output))
 
     def require_success(self, action: str, sid: str = "") -> str:
         """Return its output. Raises :class:`ServiceError` with the action and the reason, if it has failed."""
@@ -204,7 +208,7 @@ def run(
         if cgroup:
             prefix += [*_ENTER_CGROUP_COMMAND, str(cgroup)]
         if cgroup and leaves_daemons:
-            prefix += [sys.executable, "-P", "-m", cgroup_exec.__name__, str(cgroup)]
+            prefix += [sys.executable, "-P", "-m", "hacore.linux.cgroup_exec", str(cgroup)]
         child = subprocess.Popen(
             [*prefix, *command],
             env={**clean_environment(), **(variables or {}), **mark},

@@ -8,7 +8,7 @@ from contextlib import suppress
 from hacore.core.documents.checks import CheckResult
 from hacore.core.documents.rules import CheckOfNode
 from hacore.core.operations.driver import ServiceError
-from hacore.services import known_secrets, systemd
+from hacore.services import systemd
 from hacore.services.check_runner import MAX_REASON_LENGTH, run_check
 from hacore.services.last_output import read_journal_end
 
@@ -38,7 +38,7 @@ def _explain_inactive(unit: str) -> str:
         return f"{unit} {_VERBS.get(state, 'is not active')}"
     output = ""
     with suppress(ServiceError, OSError):
-        output = " ".join(known_secrets.mask(read_journal_end(unit, unit)).split())
+        output = " ".join(read_journal_end(unit, unit).split())
     cause = output[-MAX_REASON_LENGTH:] or properties.result
     return f"{unit} has failed: {cause}"
 

@@ -22,7 +22,7 @@ SECRET = "made\\up/CANARY"
 @pytest.fixture(autouse=True)
 def secret_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     monkeypatch.setattr(workers, "OUTPUT_WAIT_S", 60.0)
-    monkeypatch.setattr(known_secrets, "_spellings", set())
+    monkeypatch.setattr(known_secrets, "_spellings", {})
     (tmp_path / "secret").write_text(SECRET)
     return {"file": str(tmp_path / "secret")}
 
