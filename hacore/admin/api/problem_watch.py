@@ -24,6 +24,7 @@ from hacore.admin.api.notifications import send_notification
 from hacore.admin.api.status_reader import StatusReader, build_status
 from hacore.admin.api.store_access import open_as_operator
 from hacore.admin.api.store_outage import diagnose_outage
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.problem_changes import (
     LONG_DELAY_S,
     ChangeTimer,
@@ -34,6 +35,7 @@ from hacore.admin.explain.problem_changes import (
 )
 from hacore.admin.explain.problems import CLUSTER_SOURCE
 from hacore.core.documents.notices import NOTICES, Notice, Notices, Notification
+from hacore.core.documents.own_causes import OMITTED, drop_output
 from hacore.core.documents.schema import SETTINGS, dump, read_if_valid, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import HacoreError, StoreError, StoreUnavailableError
@@ -73,6 +75,11 @@ def _read_boot_outage(path: Path) -> _BootOutage | None:
         if outage.boot == boot_id():
             return outage
     return None
+
+
+def _read_without_output(reader: StatusReader) -> ClusterView:
+    view = reader.read_view()
+    return replace(view, unchecked=drop_output(view.unchecked), document_filter=DocumentFilter())
 
 
 class _OvertakenError(Exception):
@@ -183,7 +190,7 @@ class ProblemWatch:
         return is_alive and self._tracker.unchanged_s(theirs, at_s) >= limit_s
 
     def _queue_changes(self, reader: StatusReader) -> None:
-        view = reader.read_view()
+        view = _read_without_output(reader)
         problems = build_status(view).problems
         history = read_history(reader.store) if problems else ClusterHistory()
         old = self._notices
@@ -195,6 +202,8 @@ class ProblemWatch:
     def _deliver(self, store: Store) -> None:
         while self._notices.outbox:
             message, *rest = self._notices.outbox
+            if not message.has_no_output:
+                message = replace(message, body=f"{message.title}; {OMITTED}")
             if not self._try_sending(message):
                 self._failing_since_s = min(self._failing_since_s, self._clock())
                 if self._clock() >= self._failing_since_s + HANDOVER_S:
@@ -236,7 +245,8 @@ class ProblemWatch:
             return
         problem = outage.problem
         with suppress(StoreError), closing(open_as_operator(self._directory)) as store:  # it may refuse only writes
-            problem = next(iter(StatusReader(self._directory, store).read().problems), problem)
+            view = _read_without_output(StatusReader(self._directory, store))
+            problem = next(iter(build_status(view).problems), problem)
         change = describe_beginning(problem)
         message = compose_message([change], self._node, time_of_day_s())
         if self._try_sending(message):

@@ -226,4 +226,4 @@ def compose_message(changes: Collection[ProblemChange], node: str, time_of_day_s
     paragraphs = ["\n".join([change.title, *change.lines]) for change in ranked[:MAX_PARAGRAPHS]]
     when = datetime.fromtimestamp(time_of_day_s, UTC).astimezone().strftime("%Y-%m-%d %H:%M:%S %Z")
     paragraphs.append(f"Reported by hacore on {node} at {when}. `hacore status` shows all present problems.")
-    return Notification(first.notice.level, f"{first.title}{more}", "\n\n".join(paragraphs))
+    return Notification(first.notice.level, f"{first.title}{more}", "\n\n".join(paragraphs), has_no_output=True)

@@ -32,6 +32,8 @@ class Notification(Struct, frozen=True):
     level: NoticeLevel | Literal["info"]
     title: str
     body: str
+    has_no_output: bool = False
+    """Whether the body is known to quote no service. A sender of release 0.4.0 queues messages that may."""
 
 
 class Notices(Struct, frozen=True, omit_defaults=True):

@@ -16,6 +16,7 @@ from typing import Generic, TypeVar
 from hacore.core.daemons.base import Daemon
 from hacore.core.documents.decoders import prepare_decoders
 from hacore.core.documents.node_reports import TASK_REPORTS
+from hacore.core.documents.own_causes import drop_event_output
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     Clock,
@@ -168,7 +169,7 @@ class DaemonHost(ABC, Generic[D]):
     def emit(self, event: EmitEvent) -> None:
         """Log and record an event, and notify the operator, without waiting."""
         self.log.log_event(event)
-        self.notifier.notify(event)
+        self.notifier.notify(EmitEvent(event.event, drop_event_output(event.event, event.fields)))
         self.history.observe(event, None)
 
     def warn(self, message: str) -> None:

@@ -13,6 +13,7 @@ from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.explain.problem_changes import LONG_DELAY_S
 from hacore.core.documents.notices import NOTICES
+from hacore.core.documents.schema import STATUS, lrm_key
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import Unavailable
 from hacore.node.config.machine import URLS_FILE
@@ -146,3 +147,24 @@ def test_outage_at_boot_is_reported_once_by_the_failed_starts_and_its_end_later(
     site.watches["node1"].adopt_boot_outage()
     site.run(60)
     assert site.list_messages() == [("failure", "node1"), ("success", "node1")]
+
+
+@pytest.mark.parametrize("text", ["exited right after its start", "the agent has failed: CANARY (exit code 1)"])
+def test_message_has_the_cause_but_no_output(site: Site, text: str) -> None:
+    ((sid, record),) = site.cluster.value(STATUS)["services"].items()
+    request_id = record["request_id"]
+    key = lrm_key(record["node"])
+    detail = {"code": "failed", "subject": sid, "text": text, "output": "CANARY"}
+    problems = {sid: {"reason": f"{text}: 'CANARY'", "at_s": 1.0, "detail": detail}}
+    site.cluster.put(key, {**site.cluster.value(key), "results": {request_id: "unknown"}, "problems": problems})
+    site.run(60)
+    assert text.partition(":")[0].encode() in site.posts[0]
+    assert "CANARY" not in repr((site.posts, site.cluster.value(NOTICES)))
+
+
+def test_message_that_an_earlier_release_has_queued_loses_its_details(site: Site) -> None:
+    message = {"level": "critical", "title": "proc:web is down", "body": "Cause: it has exited: 'CANARY'"}
+    site.cluster.put(NOTICES, {"outbox": [message]})
+    site.run(10)
+    assert b"proc:web is down" in site.posts[0]
+    assert b"CANARY" not in site.posts[0]

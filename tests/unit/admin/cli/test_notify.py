@@ -1,6 +1,7 @@
 """``hacore cluster notify``: mail to a real SMTP server, a webhook to a real HTTP server."""
 
 import json
+import re
 import threading
 from collections.abc import Iterator
 from email.header import decode_header, make_header
@@ -13,6 +14,8 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Message
 from click.testing import Result
 
+from hacore.admin.api.notifications import send_notification
+from hacore.core.documents.notices import Notification
 from hacore.node.config.machine import URLS_FILE
 from tests.support.etcd.member import free_port
 from tests.unit.admin.cli.fake_cluster import run_hacore
@@ -87,3 +90,45 @@ def test_failed_notification_is_an_error(tmp_path: Path, hook: tuple[int, list[A
     result = run_notify(tmp_path, "--test")
     assert (result.exit_code, hook[1][0]["message"]) == (1, "this is a test")
     assert "no recipient could be notified" in result.stderr
+
+
+@pytest.mark.parametrize("bad", ["jsno://{}", "'json://{}'", "ops:CANARY@example.org", "CANARY", "json://"])
+def test_recipient_that_cannot_be_loaded_is_named(tmp_path: Path, hook: tuple[int, list[Any]], bad: str) -> None:
+    address = f"127.0.0.1:{hook[0]}"
+    lines = ["\ufeff# recipients", bad.format(f"ha:CANARY@{address}"), "", f"chat = json://{address}/", "; the end"]
+    (tmp_path / URLS_FILE).write_text("\r\n".join(lines))
+    result = run_notify(tmp_path, "--test")
+    assert (result.exit_code, len(hook[1])) == (1, 1)
+    assert re.findall(r"line \d", result.output) == ["line 2"]
+    assert "CANARY" not in result.output
+    assert "sent to all" not in result.output
+
+
+@pytest.mark.parametrize("option", ["", "&format=html"])
+def test_mail_has_no_markup_and_keeps_its_lines(tmp_path: Path, mails: tuple[int, list[Any]], option: str) -> None:
+    url = f"mailto://127.0.0.1:{mails[0]}?from=ha@example.org&to=ops@example.org&mode=insecure{option}"
+    (tmp_path / URLS_FILE).write_text(url)
+    assert not send_notification(tmp_path, Notification("info", "title", "<b>B</b>\n@home"))
+    parts = {part.get_content_type(): part.get_payload(decode=True) for part in mails[1][0].walk()}
+    assert parts["text/plain"].split() == [b"<b>B</b>", b"@home"]
+    assert parts.get("text/html") == (b"&lt;b&gt;B&lt;/b&gt;<br/>@home" if option else None)
+
+
+def test_chat_gets_no_mention_and_no_link(tmp_path: Path, hook: tuple[int, list[Any]]) -> None:
+    (tmp_path / URLS_FILE).write_text(f"json://127.0.0.1:{hook[0]}/")
+    markup = ["@channel", "@everyone", "@anna", "<!here>", "<@U1>", "<http://a|b>", "[a](http://b)"]
+    text = f"{' '.join(markup)} unit:a@everyone `hacore node join root@alpha`"
+    send_notification(tmp_path, Notification("info", text, text))
+    for field in ("title", "message"):
+        posted = hook[1][0][field]
+        assert not [word for word in markup if word in posted]
+        assert "root@alpha" in posted
+        assert posted.replace("\N{ZERO WIDTH SPACE}", "") == text
+
+
+def test_event_is_sent_without_the_output(tmp_path: Path, hook: tuple[int, list[Any]]) -> None:
+    (tmp_path / URLS_FILE).write_text(f"json://127.0.0.1:{hook[0]}/")
+    about = {"sid": "proc:web", "problem": "exited right after its start: 'CANARY'"}
+    event = {"node": "alpha", "event": "operation_failed", "about": about}
+    run_hacore(tmp_path, "cluster notify --all", input=json.dumps(event))
+    assert hook[1][0]["message"] == "proc:web had a problem on alpha: exited right after its start"
