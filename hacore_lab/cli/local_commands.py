@@ -16,6 +16,7 @@ from hacore.admin.cli.options import PATH, Directory
 from hacore.admin.cli.output import print_answer
 from hacore.admin.cli.parameters import from_signature, option
 from hacore.admin.cli.results import Change
+from hacore.admin.cli.terminal import style
 from hacore_lab.cli.lab_output import fit_lines
 from hacore_lab.local.event_feed import narrate
 
@@ -66,7 +67,7 @@ def demo(
         if is_json():
             print_json_line(event)
         elif "title" in event:
-            click.secho(f"\n{event['title']}", bold=True)
+            click.echo(style(f"\n{event['title']}", bold=True))
         elif sentence := narrate(event):
             click.echo(f"{event['t']:6.1f} s  {sentence}")
 
@@ -76,23 +77,23 @@ def demo(
 
 
 def _format_verdict(verdict: dict[str, Any]) -> str:
-    lines = [click.style("\nVerdict", bold=True)]
+    lines = [style("\nVerdict", bold=True)]
     for fault in verdict["faults"]:
-        what = f"{fault['seconds']:.2f} s" if fault["ok"] else click.style("NOT", fg="red")
+        what = f"{fault['seconds']:.2f} s" if fault["ok"] else style("NOT", fg="red")
         lines.append(f"  {fault['name']:<8} {fault['expectation']}: {what}")
     count = len(verdict["overlaps"])
-    overlaps = click.style(str(count), fg="red") if count else "none"
+    overlaps = style(str(count), fg="red") if count else "none"
     lines.append(f"  overlap  services that ran twice: {overlaps}")
     lines.append(f"  traces   {_format_trace(verdict['trace'])}")
     bounds = f"{verdict['bound_s']:.1f} s, or {verdict['bound_with_master_s']:.1f} s if the managing node fails"
     lines.append(f"  limit    a failover may take {bounds}")
-    lines.append("  ok" if verdict["ok"] else click.style("  FAILED", fg="red"))
+    lines.append("  ok" if verdict["ok"] else style("  FAILED", fg="red"))
     return "\n".join(lines)
 
 
 def _format_trace(trace: dict[str, Any]) -> str:
     if trace["problems"]:
-        return click.style("\n           ".join(trace["problems"]), fg="red")
+        return style("\n           ".join(trace["problems"]), fg="red")
     return f"all {trace['rows']} steps of the daemons were safe, and as the protocol demands"
 
 

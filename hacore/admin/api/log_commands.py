@@ -10,6 +10,7 @@ import os
 import re
 import shlex
 import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 
 from hacore.admin.api.arguments import get_configured, require_node
@@ -56,15 +57,28 @@ class ServiceLogs:
         """Whether the logs are on another machine."""
         return self._own_node not in {"", self.node}
 
-    def fetch(self, via: str, *, lines: int, follow: bool) -> None:
-        """Print the logs of another machine, which the command prefix ``via`` reaches. Raises OperationFailedError."""
+    def copy(self, via: str, write: Report, *, lines: int, follow: bool) -> int:
+        """Pass each line of the logs to ``write``, and return the exit code of their reader. Raises HacoreError.
+
+        The command prefix ``via`` reaches another machine.
+        """
+        if self.is_remote:
+            self._fetch(via, write, lines=lines, follow=follow)
+            return 0
+        commands = [["setpriv", "--pdeathsig=TERM", *words] for words in self.list_commands(lines=lines, follow=follow)]
+        if follow:
+            return _copy_output(commands, write)
+        exit_codes = [_copy_output([command], write) for command in commands]
+        return exit_codes[-1]
+
+    def _fetch(self, via: str, write: Report, *, lines: int, follow: bool) -> None:
         words = ["hacore", "-C", str(self._directory.resolve()), "logs", self._sid, f"--lines={lines}"]
         if follow:
             words.append("--follow")
         prefix = shlex.split(via.replace("{node}", self.node))
         remote = shlex.join(["env", f"{ASKED_NODE_VARIABLE}={self.node}", *words])
         try:
-            exit_code = subprocess.run([*prefix, remote], stdin=subprocess.DEVNULL, check=False).returncode
+            exit_code = _copy_output([[*prefix, remote]], write)
         except OSError as problem:
             cause = f"{prefix[0]}: {problem.strerror}"
         else:
@@ -96,7 +110,8 @@ class ServiceLogs:
         matches = [word for output, *_ in outputs.values() if isinstance(output, str) for word in output.split()]
         commands = []
         if others := "|".join(re.escape(part) for part in outputs if not any(outputs[part])):
-            advice = f"a local cluster has no journal; run `grep {sid} {directory}/nodes/*/console.log`"
+            search_text = shlex.join(("grep", sid, str(directory)))
+            advice = f"a local cluster has no journal; run `{search_text}/nodes/*/console.log`"
             if own_node:
                 search = [*journal, "--unit=hacore", rf"--grep=\b({others})\b"]
                 # journalctl finds the last matches only by searching backwards, and then prints the newest first.
@@ -117,6 +132,23 @@ class ServiceLogs:
             never_started = f"{sid} has not been started on {place}, so it has no output; `hacore why {sid}` shows why"
             raise HacoreError(never_started if resource else f"{place} has no output of {sid}")
         return commands
+
+
+def _copy_output(commands: list[list[str]], write: Report) -> int:
+    """Run the commands at the same time, and return the exit code of the last one. Raises OSError.
+
+    They do not get the terminal, because a log may have control sequences.
+    """
+    reading_end, writing_end = os.pipe()
+    with ExitStack() as stack:
+        output = stack.enter_context(os.fdopen(reading_end, errors="backslashreplace", newline="\n"))
+        with os.fdopen(writing_end, "wb") as pipe:
+            for command in commands:
+                process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=pipe))
+                stack.callback(process.terminate)
+        for line in output:
+            write(line)
+        return process.wait()
 
 
 def _read_resource(directory: Path, sid: str, node: str | None, warn: Report) -> Resource | None:

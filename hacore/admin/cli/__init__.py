@@ -16,6 +16,7 @@ from click.core import ParameterSource
 
 from hacore import __version__
 from hacore.admin import import_without_gc
+from hacore.admin.cli.terminal import filter_output
 from hacore.core.errors import ArgumentError, HacoreError
 
 Sections: TypeAlias = Mapping[str, Mapping[str, tuple[str, str]]]
@@ -171,6 +172,10 @@ class LazyGroup(click.Group):
 
 class MainGroup(LazyGroup):
     """Suggests what to type instead of a wrong command line, and shows an error for operators in one line."""
+
+    def main(self, *arguments: Any, **options: Any) -> Any:
+        with filter_output():
+            return super().main(*arguments, **options)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         ctx.meta["all words"] = list(args)

@@ -19,6 +19,7 @@ from hacore.admin.cli.options import flag, seconds_option
 from hacore.admin.cli.output import print_step, print_warnings, wrap
 from hacore.admin.cli.parameters import Function
 from hacore.admin.cli.results import Change
+from hacore.admin.cli.terminal import style
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
@@ -56,7 +57,7 @@ def _print_progress(text: str) -> None:
     if not isinstance(text, WaitStep):
         print_step(text)
     elif sys.stderr.isatty():
-        click.secho(wrap(text, "... "), err=True, dim=True)
+        click.echo(style(wrap(text, "... "), dim=True), err=True)
 
 
 def open_cluster() -> Cluster:

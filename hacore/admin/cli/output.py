@@ -19,12 +19,13 @@ import click
 from msgspec import to_builtins
 
 from hacore.admin.cli.json_output import is_json, set_answer
+from hacore.admin.cli.terminal import get_unfiltered, style, trust
 
 if TYPE_CHECKING:
     from hacore.admin.explain.codes import Condition
     from hacore.admin.explain.problems import ClusterProblem
 
-ERASE_LINE = "\r\033[K"
+ERASE_LINE = trust("\033[G\033[K")
 
 
 def format_columns(rows: Iterable[Sequence[object]]) -> list[str]:
@@ -49,10 +50,15 @@ def wrap(text: str, first: str = "", indent: str | None = None) -> str:
     indent = " " * len(first) if indent is None else indent
     width = get_width()
 
-    def protect(command: re.Match[str]) -> str:
-        return command[0].replace(" ", "\0") if len(indent + command[0]) < width else command[0]
+    def protect(found: re.Match[str]) -> str:
+        return found[0].replace(" ", "\0")
 
-    protected = re.sub(r"`[^`]*`", protect, " ".join(text.split()))
+    def protect_command(command: re.Match[str]) -> str:
+        return protect(command) if len(indent + command[0]) < width else command[0]
+
+    # The spaces in a quoted word of a command are part of a path or a value, so none is dropped or becomes a line end.
+    protected = re.sub(r"`[^`]*`", lambda command: re.sub(r"'[^'\n]*'", protect, command[0]), text)
+    protected = re.sub(r"`[^`]*`", protect_command, " ".join(protected.split()))
     wrapper = textwrap.TextWrapper(width, first, indent, break_long_words=False, break_on_hyphens=False)
     return wrapper.fill(protected).replace("\0", " ")
 
@@ -114,7 +120,7 @@ def format_problems(problems: Iterable[ClusterProblem]) -> list[str]:
 
 def _format_block(label: str, headline: str, fields: Iterable[tuple[str, str]]) -> list[str]:
     first = format_paragraph(f"{headline.removesuffix('.')}.", label)
-    return [click.style(first, bold=True), *format_fields(fields, min_width=len("Cause:"))]
+    return [style(first, bold=True), *format_fields(fields, min_width=len("Cause:"))]
 
 
 def format_value(value: Any) -> str:
@@ -180,10 +186,10 @@ def progress_bar(steps: int | None = None) -> Iterator[Callable[[str], None]]:
 
     Yields a function that counts one step and shows a text next to the bar.
     """
-    file = sys.stderr if sys.stderr.isatty() else io.StringIO()
+    file = get_unfiltered(sys.stderr) if sys.stderr.isatty() else io.StringIO()
     with click.progressbar(repeat(""), steps, item_show_func=lambda text: text, width=10, file=file) as bar:
         yield partial(bar.update, 1)
-        click.echo(ERASE_LINE, file, nl=False)
+        click.echo(ERASE_LINE, err=True, nl=False)
 
 
 def field_docs(struct: type) -> dict[str, str]:

@@ -27,6 +27,7 @@ from hacore.admin.cli.status_text import (
     judge_for_plugin,
     select_problems,
 )
+from hacore.admin.cli.terminal import clear_screen
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Severity, Subject
 from hacore.core.errors import HacoreError, NotFoundError
@@ -164,7 +165,7 @@ def _watch(directory: Path, reader: StatusReader, sid: str | None, verbose: bool
                 text = _build_text(reader, sid, verbose)
             except StoreError as problem:  # the next attempt may succeed
                 text = f"{format_outage(_diagnose_outage(directory))}\n\n{wrap(str(problem))}"
-            click.clear()
+            clear_screen()
             click.echo(text)
             time.sleep(REFRESH_INTERVAL_S)
 

@@ -6,10 +6,9 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-import click
-
 from hacore.admin.api.status_reader import ClusterStatus, build_status
 from hacore.admin.cli.output import format_fields, format_paragraph, format_problems, format_table, wrap
+from hacore.admin.cli.terminal import style
 from hacore.admin.explain.cluster_view import (
     ClusterView,
     NodeStatus,
@@ -61,7 +60,7 @@ def format_status(view: ClusterView, history: ClusterHistory, verbose: bool) -> 
         services.append((sid, _paint(state.label), _locate(view, sid, state), since, _remark(view, sid)))
     nodes = [(name, _paint(status.node_states[name]), _remark_on_node(status, name)) for name in status.nodes]
     return _join(
-        [click.style(wrap(status.summary.text), bold=True)],
+        [style(wrap(status.summary.text), bold=True)],
         format_table(("SERVICE", "STATE", "NODE", "SINCE", "NOTE"), services),
         format_table(("ON EVERY NODE", "WORKS ON", "FAILS ON", "UNKNOWN ON", "NEEDED BY"), _list_every_node(status)),
         format_table(("NODE", "STATE", "NOTE"), nodes),
@@ -86,7 +85,7 @@ def _join(*paragraphs: list[str]) -> str:
 
 
 def _paint(word: str) -> str:
-    return click.style(word, fg=_COLORS.get(word, "yellow"), bold=word == "FAILED" or None)
+    return style(word, fg=_COLORS.get(word, "yellow"), bold=word == "FAILED" or None)
 
 
 def _format_since(view: ClusterView, history: ClusterHistory, sid: str, state: ServiceState) -> str:
@@ -317,7 +316,7 @@ def format_outage(outage: StoreOutage) -> str:
         services = describe_extension(node, peer.extended_by) if peer.extended_by else "may be running"
         rows.append((node, "yes" if peer.addresses else "no", services))
     return _join(
-        [click.style(wrap("It is unknown which services run, so start none by hand."), bold=True)],
+        [style(wrap("It is unknown which services run, so start none by hand."), bold=True)],
         format_table(("NODE", "ANSWERS", "SERVICES"), rows),
         format_problems([outage.problem]),
     )

@@ -52,7 +52,7 @@ def test_list_of_commands_imports_none_of_them() -> None:
     imported = list_imports("--help")
     assert not imported & {"msgspec", "sqlite3", "transitions"}
     own = {name for name in imported if name.startswith("hacore.")}
-    assert own == {"hacore.admin", "hacore.admin.cli", "hacore.core", "hacore.core.errors"}
+    assert own == {"hacore.admin", "hacore.admin.cli", "hacore.admin.cli.terminal", "hacore.core", "hacore.core.errors"}
 
 
 @pytest.mark.parametrize("command", ["status", "move proc:web node2 --no-wait", "node drain node1 --no-wait"])

@@ -1,11 +1,9 @@
 """The output of the commands that run on one node: logs, servers, notifications and updates."""
 
 import os
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-import click
 import pytest
 import uvicorn
 
@@ -29,9 +27,7 @@ def cluster(directory: Path) -> Iterator[FakeCluster]:
     cluster.store.close()
 
 
-def test_logs(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("signal.signal", lambda *_: None)
-    monkeypatch.setattr(os, "execvp", lambda _, words: click.echo(subprocess.check_output(words), nl=False))
+def test_logs(cluster: FakeCluster) -> None:
     with compare_with_golden("logs", cluster.directory) as shell:
         shell.run_each("logs", "web", "proc:wbe", "proc:web --node node2", "proc:web --node nod2", "proc:web --via ''")
         shell.note("node1 runs it, and cannot be reached.")
