@@ -7,6 +7,7 @@ until its fence-peer handler has recorded in the store that the peer is outdated
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
@@ -211,7 +212,7 @@ def _run(sid: str, *command: str) -> str:
     result = run(sid, command, COMMAND_TIMEOUT_S)
     if result.code != 0:  # the last line of the output only names the command
         reason = " ".join(result.errors.split()) or result.reason
-        raise ServiceError(f"`{' '.join(command)}` failed: {reason}", sid)
+        raise ServiceError(f"`{shlex.join(command)}` failed: {reason}", sid)
     return result.output
 
 

@@ -8,6 +8,7 @@ and whenever the agent reports "not running". Of an agent that is not listed, on
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Callable, Mapping
 from functools import partial
 from hashlib import sha256
@@ -178,7 +179,7 @@ def _check_enabled(unit: str) -> Starters:
     """Search for the links of `systemctl enable`, without asking systemd."""
     if not any(ENABLED_LINKS.glob(f"*.target.*/{unit}")):
         return Starters(())
-    return Starters((f"{unit} is enabled",), commands=(f"systemctl disable {unit}",))
+    return Starters((f"{unit} is enabled",), commands=(f"systemctl disable {shlex.quote(unit)}",))
 
 
 def list_containers(agent: str, instance: str, parameters: Parameters) -> list[str]:

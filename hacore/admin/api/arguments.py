@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Sequence
 
 from hacore.core.documents.schema import InvalidNameError, Resource, check_node, check_sid, node_names_of, resources_of
@@ -56,7 +57,7 @@ def get_configured(configured: dict[str, Resource], sid: str) -> Resource:
         if sid in resource.part_ids():
             raise NotFoundError(
                 f"{sid} is a member of {group}; name the group instead. To change the member, run "
-                f"`hacore set {group} --set {sid.partition(':')[2]}.KEY=VALUE`"
+                f"`hacore set {group} --set {shlex.quote(sid.partition(':')[2])}.KEY=VALUE`"
             )
         if sid in resource.list_part_ids(group):
             raise NotFoundError(f"{sid} belongs to {group}; name that service instead")

@@ -90,10 +90,10 @@ def _convert_value(name: str, value: JSON) -> JSON:
 def _explain_unknown(name: str) -> str:
     short = name.removeprefix(TIMING)
     if short in INTERNAL_TIMING or short in _FINE_TUNING:
-        path = short if short in _FINE_TUNING else f"timing {short}"
+        words = short if short in _FINE_TUNING else f"timing {short}"
         return (
             f"{short} is no setting, because hacore chooses it; to override that, run "
-            f"`hacore cluster document settings {path} --set VALUE`"
+            f"`hacore cluster document settings {words} --set VALUE`"
         )
     known = {other.removeprefix(TIMING): other for other in SETTINGS} | _BY_STORED_NAME
     if similar := find_closest(short, known) or [other for other in known if short in other.split("_")]:

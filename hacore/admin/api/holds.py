@@ -149,7 +149,7 @@ def _refuse_project(sid: str, project: ComposeProject) -> RefusedError:
     hold = f"container:{project.name}"
     return UndeclaredError(
         f"{sid} starts the Compose project {project.name}, which may outlast its stop, so it could run twice; "
-        f"declare --holds {hold}",
+        f"declare --holds {quote(hold)}",
         [hold],
     )
 
@@ -161,7 +161,7 @@ def _refuse_policy(sid: str, part: Part, unit: str, project: ComposeProject, *, 
     )
     if not (is_replaceable and project.file) or "unit" in part.config:
         return RefusedError(text)
-    retirement = f"systemctl disable --now {quote(unit)} && docker compose --project-name {project.name} down"
+    retirement = f"systemctl disable --now {quote(unit)} && docker compose --project-name {quote(project.name)} down"
     replacement = Replacement(part.sid, f"container:{project.name}", f"compose={project.file}", retirement)
     return ReplaceableError(f"{text}; or use the type container, which overrides that setting", replacement)
 
@@ -170,7 +170,7 @@ def _refuse_mount(sid: str, hold: str, mount_unit: str) -> RefusedError:
     return UndeclaredError(
         f"{sid} pulls in {mount_unit}, which stays mounted after its stop, so two nodes could write there; leave a "
         f"disk to hacore with --disk, or give {mount_unit} StopWhenUnneeded=yes on every node, and declare "
-        f"--holds {hold}",
+        f"--holds {quote(hold)}",
         [hold],
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from typing import Literal
 
@@ -58,7 +59,9 @@ class SettingsEditor(StoreConnection):
 
         def insert(new: Draft) -> None:
             if id_ in new.rules:
-                raise RefusedError(f"rule {id_} already exists; remove it with `hacore cluster rule {id_} --remove`")
+                raise RefusedError(
+                    f"rule {id_} already exists; remove it with `hacore cluster rule {shlex.quote(id_)} --remove`"
+                )
             new.rules[id_] = rule
 
         return conclude(self, write_configuration(self, insert, dry_run=dry_run))

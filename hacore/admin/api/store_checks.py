@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -141,7 +142,8 @@ def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: 
         fix = f"run `hacore cluster create` without setting {' or '.join(['election_s', *overrides])}"
     elif overrides:  # one write, because either change alone may be refused
         kept = {name: value for name, value in settings.timing.items() if name not in overrides}
-        fix = f"run `hacore cluster document settings timing --set '{json.dumps({**kept, 'election_s': election_s})}'`"
+        value = shlex.quote(json.dumps({**kept, "election_s": election_s}))
+        fix = f"run `hacore cluster document settings timing --set {value}`"
     else:
         fix = f"run `hacore cluster document settings timing election_s --set {election_s:g}`"
     text = f"with corosync's timeouts (token {timeouts.token_s:g} s, consensus {timeouts.consensus_s:g} s)"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from math import ceil
 from pathlib import Path
@@ -139,7 +140,7 @@ def _advise(directory: Path, changes: dict[str, Any]) -> str:
     single = {name: value for name, value in changes.items() if name not in PRESETS.get(preset, {})}
     words = [f"timing.preset={preset}"] if preset else []
     words += [f"{name}={value}" for name, value in list_settings(Settings(timing=single)).items()]
-    commands = [f"`hacore cluster set {' '.join(words)}`"] if words else []
+    commands = [f"`hacore cluster set {shlex.join(words)}`"] if words else []
     commands += [
         f"`hacore cluster document settings timing {name} --set {value}`"
         for name, value in changes.items()

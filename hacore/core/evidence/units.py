@@ -23,6 +23,7 @@ A timer works while it is active, whether its job is idle, runs or has failed: a
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
@@ -344,7 +345,8 @@ def explain_failed_stop(unit: Unit) -> str:
         has_timed_out = command.was_killed or (memory.was_slow and command.setting == "ExecStop")
         if is_only_evidence or (memory.is_stopping and not (has_timed_out or memory.has_lost_disk)):
             failure = f"{command.setting}={command.program} has failed with status {command.status}"
-            return f"{failure}; end what it should have ended, then run `systemctl reset-failed {unit.name}`"
+            reset = f"systemctl reset-failed {shlex.quote(unit.name)}"
+            return f"{failure}; end what it should have ended, then run `{reset}`"
     return memory.stop_failure
 
 
@@ -387,7 +389,7 @@ def explain_failed_start(sid: str, units: Sequence[Unit]) -> Reason | None:
             failure = f"{unit.name} exited right after its start ({unit.result})"
         elif unit.state == "inactive":  # systemd unloads such a unit, and with it the reason
             failure = f"{unit.name} has exited without an error, or a condition or a dependency has prevented its start"
-        return Reason(Cause.FAILED, sid, failure, advice=f"see `journalctl -u {unit.name}`")
+        return Reason(Cause.FAILED, sid, failure, advice=f"see `journalctl -u {shlex.quote(unit.name)}`")
     return None
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 from hacore.core.errors import OperationFailedError
 from hacore.core.membership.machine_requests import Systemctl
 from hacore.core.protocol.requests import RequestGenerator
@@ -10,7 +12,8 @@ from hacore.core.protocol.requests import RequestGenerator
 def control_unit(verb: str, unit: str, *options: str) -> RequestGenerator[None]:
     """Run a command of systemctl."""
     if not (yield from Systemctl((verb, *options, unit))):
-        raise OperationFailedError(f"`systemctl {verb} {unit}` failed; see `journalctl -u {unit}`, then try again")
+        quoted = shlex.quote(unit)
+        raise OperationFailedError(f"`systemctl {verb} {quoted}` failed; see `journalctl -u {quoted}`, then try again")
 
 
 def stop_unit(unit: str, timeout_s: float) -> RequestGenerator[None]:

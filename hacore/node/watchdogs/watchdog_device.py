@@ -24,6 +24,7 @@ import errno
 import fcntl
 import os
 import re
+import shlex
 import struct
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -277,7 +278,7 @@ KERNEL_RECORD_SIZE = 8192
 
 def distrust_reason(watchdog: WatchdogInfo) -> str:
     """Return why the watchdog is not trusted to reset this machine, and how to fix that; "" if it is trusted."""
-    test_hint = f"test it: hacore node watchdog --reset {watchdog.path}"
+    test_hint = f"test it: hacore node watchdog --reset {shlex.quote(str(watchdog.path))}"
     if option := _find_harmful_option(watchdog):
         return f"with its module's option {option} it does not reset the machine in time; load it without this option"
     if watchdog.reset_test and not watchdog.reset_test.has_passed:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
@@ -102,7 +103,9 @@ def require_mounts(engine: Engine, layouts: Sequence[Layout]) -> None:
             for path in _list_paths(engine, source):
                 if point := find_unmounted(path):
                     raise ServiceError(
-                        f"the file system of {path} is not mounted", engine.sid, advice=f"run `mount {point}`"
+                        f"the file system of {path} is not mounted",
+                        engine.sid,
+                        advice=f"run `mount {shlex.quote(point)}`",
                     )
 
 
@@ -114,7 +117,8 @@ def require_images(engine: Engine, layouts: Sequence[Layout]) -> None:
         except HelperTimeoutError:
             raise
         except ServiceError as problem:
-            raise NotProvisionedError(replace(problem.reason, advice=f"run `{engine.program} pull {image}`")) from None
+            advice = f"run `{engine.program} pull {shlex.quote(image)}`"
+            raise NotProvisionedError(replace(problem.reason, advice=advice)) from None
 
 
 def list_data(engine: Engine, layout: Layout) -> list[str]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import shutil
 from collections.abc import Iterator
 from contextlib import suppress
@@ -184,7 +185,8 @@ def _explain_ceph_locks(guest: LibvirtGuest, domain: Element) -> str:
             if not _can_blocklist(guest, source, auth):
                 return f"{guest.sid} cannot write after a failover, because Ceph's {user} lacks mon 'profile rbd'"
         except ServiceError as problem:
-            return f"{problem}; so check with `ceph auth get {user}` that it has mon 'profile rbd', for a failover"
+            command = shlex.join(("ceph", "auth", "get", user))
+            return f"{problem}; so check with `{command}` that it has mon 'profile rbd', for a failover"
     return ""
 
 

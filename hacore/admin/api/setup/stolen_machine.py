@@ -113,7 +113,8 @@ class StolenMachineRemoval:
             for it in self.remaining[machine]
         ]
         if machine in self._nodes:
-            checks.append(f"grep -q '^node *= *\"{machine}\"' {self._directory.absolute() / CONFIG_NAME}")
+            config_path = shlex.quote(str(self._directory.absolute() / CONFIG_NAME))
+            checks.append(f"grep -q '^node *= *\"{machine}\"' {config_path}")
         try:
             self._run_on(machine, " && ".join(checks))
         except OperationFailedError as problem:
@@ -138,7 +139,7 @@ class StolenMachineRemoval:
     def _replace_authority(self) -> None:
         home = self._directory.absolute() / "authority"
         for node in self._nodes:  # renewals without the store go by these files
-            self._run_on(node, f"rm -f {home}/{self._name}.tar")
+            self._run_on(node, f"rm -f {shlex.quote(str(home))}/{self._name}.tar")
         if CertificateAuthority.from_pem((home / "authority.pem").read_bytes()).old:  # the thief may have both
             self._rotate("certificates")
             self._rotate("drop-old-authority")

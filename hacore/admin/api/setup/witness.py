@@ -9,6 +9,7 @@ Each step can be repeated, and raises RefusedError, StoreError and OperationFail
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -76,7 +77,8 @@ def join_as_witness(directory: Path, invitation: WitnessInvitation, report: Repo
     if has_authority(directory) or load_config(directory).node:
         raise RefusedError(
             "this machine has the keys of a node, which a witness must not keep; if the nodes have its secrets, too, "
-            f"run `systemctl disable --now hacore; rm -rf {directory} /var/lib/hacore/*`, and invite it again"
+            f"run `systemctl disable --now hacore; rm -rf {shlex.quote(str(directory))} /var/lib/hacore/*`, "
+            "and invite it again"
         )
     if not run_steps(directory, is_etcd_configured()):
         prepare_etcd(directory)
