@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
 
 MIN_SIMILARITY = 0.72
@@ -60,13 +61,13 @@ def suggest_type(word: str) -> str:
         return f"write unit:{name.removesuffix('.service')}"
     if standard == "stonith":
         agent = name or "AGENT"
-        return f"a fence device is no service; run `hacore node device NODE {agent}`"
+        return f"a fence device is no service; run `hacore node device NODE {shlex.quote(agent)}`"
     if standard == "nagios":
         return "give a service that plug-in as its --health-command"
     # crm_mon used to write ocf::heartbeat:IPaddr2.
     provider, _, agent = word.replace("::", ":").removeprefix("ocf:").rpartition(":")
     if provider and (standard == "ocf" or provider in _COMMON_PROVIDERS):
-        arguments = _ADD_BY_AGENT.get(agent, f"ocf:NAME --set agent={provider}:{agent}")
+        arguments = _ADD_BY_AGENT.get(agent, f"ocf:NAME --set agent={shlex.quote(provider)}:{shlex.quote(agent)}")
     elif word in _ADD_BY_AGENT and not word.islower():  # a word such as docker may mean anything
         arguments = _ADD_BY_AGENT[word]
     else:

@@ -36,7 +36,7 @@ NOT_NEEDED_FOR_SAFETY = {
         "services.container.container_layout",
         "services.data_paths",
         "services.libvirt.migration_watch",
-        "services.local_data",
+        "services.data_search",
         "services.unit.unit_data",
     ),
     "they affect only when a daemon runs or restarts, and the tables are safe for each delay": (

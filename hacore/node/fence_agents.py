@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -375,7 +376,7 @@ def _require_ended_guest(outlet: Outlet, until_s: float) -> None:
     if _run_status(query, until_s) != "on":
         raise PowerError(
             f"fence_virsh reports off, but libvirt does not state that {guest} was shut down, destroyed or has "
-            f"crashed; run `virsh domstate {guest} --reason` on its host"
+            f"crashed; run `virsh domstate {shlex.quote(guest)} --reason` on its host"
         )
 
 

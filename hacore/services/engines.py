@@ -7,6 +7,7 @@ An engine that does not answer is no error, because the start may first start th
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
@@ -104,7 +105,7 @@ class ListedContainer(Struct, frozen=True):
 
     def describe_policy(self) -> Autostart:
         """Return its restart policy as a starter."""
-        fix = f"remove that setting, and run `{self.engine} update --restart=no {self.name}`"
+        fix = f"remove that setting, and run `{self.engine} update --restart=no {shlex.quote(self.name)}`"
         if self.is_of_quadlet:
             fix = f"run `systemctl disable {PODMAN_RESTART_UNIT}`, or give the pod restartPolicy: Never and restart it"
         return Autostart(tuple(self.names), f"the container {self.name} has the restart policy {self.policy}", fix)
@@ -214,7 +215,7 @@ def _find_guest_autostarts() -> dict[str, Autostart]:
     found = {}
     for link in sorted(LIBVIRT_DIR.glob("*/autostart/*.xml")):
         if name := read_guest_name(link):  # a pool has no such name
-            fix = f"run `virsh autostart --disable {name}`"
+            fix = f"run `virsh autostart --disable {shlex.quote(name)}`"
             found[name] = Autostart((f"guest:{name}",), f"libvirt starts the guest {name} at boot", fix)
     return found
 

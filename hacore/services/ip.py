@@ -12,6 +12,7 @@ The monitor asks only the kernel, and runs no program. Of what the agent IPaddr2
 
 from __future__ import annotations
 
+import shlex
 import shutil
 from contextlib import suppress
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
@@ -225,7 +226,7 @@ def _select_link(sid: str, address: VirtualAddress) -> Link:
 def _check_carrier(link: Link) -> Report | None:
     if link.has_carrier:
         return None
-    return Report("failed", f"{link.name} has no link", f"see `ip link show {link.name}`")
+    return Report("failed", f"{link.name} has no link", f"see `ip link show {shlex.quote(link.name)}`")
 
 
 def _find_failure(instance: InterfaceAddress, link: Link, subnet_links: set[int]) -> Report | None:
@@ -263,7 +264,7 @@ def _await_detection(sid: str, address: VirtualAddress, link: Link) -> None:
 
     if not wait_until(is_decided, DETECTION_WAIT_S, POLL_INTERVAL_S):
         text = f"the duplicate address detection on {link.name} has not finished within {DETECTION_WAIT_S:g} s"
-        raise ServiceError(text, sid, advice=f"see `ip address show {link.name}`")
+        raise ServiceError(text, sid, advice=f"see `ip address show {shlex.quote(link.name)}`")
     for instance, holder in _find_instances(address).items():
         if failure := _find_failure(instance, holder, {link.index}):
             raise ServiceError(failure.text, sid, advice=failure.advice)

@@ -19,6 +19,7 @@ counts as stopped once nothing is left. That includes the container or guest tha
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from functools import partial
@@ -462,7 +463,7 @@ class _Resource:
         """Return a failure if the service needs a network link that is down. IPaddr2 does not notice."""
         interface = self.config.get("require_link")
         if interface and not has_link(self.sid, self.read_parameters(), interface):
-            return [Report("failed", f"{interface} has no link", f"see `ip link show {interface}`")]
+            return [Report("failed", f"{interface} has no link", f"see `ip link show {shlex.quote(interface)}`")]
         return []
 
     # -------------------------------------------------------------------------------------------------------- actions

@@ -18,6 +18,7 @@ from __future__ import annotations
 import os
 import pwd
 import re
+import shlex
 import shutil
 import socket
 import subprocess
@@ -264,7 +265,7 @@ def _prepare_user(sid: str, name: str) -> tuple[list[str], dict[str, str]]:
         user = pwd.getpwnam(name)
     except KeyError:
         raise ServiceError(
-            f"this node has no user {name}", sid, advice=f"run `useradd --system {name}` on each node"
+            f"this node has no user {name}", sid, advice=f"run `useradd --system {shlex.quote(name)}` on each node"
         ) from None
     if not (setpriv := shutil.which("setpriv")):
         raise ServiceError("the setting user needs the program setpriv", sid, advice="install util-linux")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import stat
 from collections.abc import Collection, Iterator
 from contextlib import suppress
@@ -111,7 +112,7 @@ def find_device(sid: str, name: str) -> str:
         advice = "name the DRBD, LVM or RAID device on top of them, or else one in /dev/disk/by-id"
         raise NotProvisionedError(f"{' and '.join(devices)} have the same name {name}", sid, advice=advice)
     if holders := _list_holders(locate_in_sysfs(devices[0])):
-        advice = f"name the device on top of it; see `lsblk {devices[0]}`"
+        advice = f"name the device on top of it; see `lsblk {shlex.quote(devices[0])}`"
         raise NotProvisionedError(f"the disk {name} belongs to /dev/{holders[0].name}", sid, advice=advice)
     return devices[0]
 

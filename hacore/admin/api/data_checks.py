@@ -15,7 +15,7 @@ from hacore.core.operations.driver import ServiceError
 
 def refuse_local_data(draft: Draft, sid: str, companions: Iterable[str], home: Path, node: str) -> None:
     """Raise RefusedError if this machine shows that a new service keeps data on a node's own disks."""
-    from hacore.services.local_data import DataSearch, list_moving_holds
+    from hacore.services.data_search import DataSearch, list_moving_holds
     from hacore.services.local_host import open_service
 
     resource = draft.services[sid]

@@ -80,7 +80,7 @@ def check_secret_modes(config: Config, paths: Iterable[Path]) -> Iterator[Condit
     for path in filter(Path.exists, paths):
         if path.stat().st_mode & 0o007 and "readable-files" not in config.accepted_risks:
             problem = f"{path} is accessible to all users"
-            yield WarningCode.FILE_EXPOSED(str(path), problem, f"run `chmod o= {path}`")
+            yield WarningCode.FILE_EXPOSED(str(path), problem, f"run `chmod o= {shlex.quote(str(path))}`")
 
 
 def list_secret_files(snapshot: Snapshot, *, only_certain: bool = False) -> list[Path]:
@@ -108,7 +108,7 @@ def _check_state_directory(state: Path, config: Config) -> Iterator[Condition]:
     forbidden = 0o022 if "readable-files" in config.accepted_risks else 0o077
     if state.exists() and (mode := state.stat().st_mode) & forbidden:
         problem = f"{state} is accessible to other users ({mode & 0o777:o})"
-        yield WarningCode.FILE_EXPOSED(str(state), problem, f"run `chmod 700 {state}`")
+        yield WarningCode.FILE_EXPOSED(str(state), problem, f"run `chmod 700 {shlex.quote(str(state))}`")
 
 
 def check_clock_rate(timing: Timing) -> Iterator[Condition]:
@@ -176,7 +176,7 @@ def _check_own_unit() -> Iterator[Condition]:
     if (state := properties.get("UnitFileState")) != "enabled":
         unit = "hacore" if state else Path(sys.prefix) / "lib/systemd/system/hacore.service"
         text = "hacore.service is missing, or not enabled"
-        yield WarningCode.UNIT_INACTIVE("hacore", text, f"run `systemctl enable {unit}`")
+        yield WarningCode.UNIT_INACTIVE("hacore", text, f"run `systemctl enable {shlex.quote(str(unit))}`")
     if properties.get("Delegate") == "no":
         text = "hacore.service has no Delegate=yes, so systemd may interfere with the control groups of services"
         yield WarningCode.GROUPS_UNAVAILABLE("", text, "add that line with `systemctl edit hacore`")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import time
 from collections.abc import Mapping
 from contextlib import closing, suppress
@@ -91,7 +92,7 @@ def call_cluster(directory: Path, request: Message, timeout_s: float = 10.0) -> 
         client = SocketClient(connect(directory / "cluster.sock", timeout_s))
     except OSError:
         raise ClusterNotRunningError(
-            f"no local cluster runs in {directory}; start it with `hacore -C {directory} local up`"
+            f"no local cluster runs in {directory}; start it with `hacore -C {shlex.quote(str(directory))} local up`"
         ) from None
     try:
         client.send(request, timeout_s)

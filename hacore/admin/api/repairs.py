@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
@@ -105,7 +106,8 @@ class Documents:
         answer = commit_change(self._store, seen, {key: new}, (*READ_KEYS, *locks))
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
-                f"the store did not answer: {answer.reason}", f"see `hacore cluster document {key}`; {OUTAGE_ADVICE}"
+                f"the store did not answer: {answer.reason}",
+                f"see `hacore cluster document {shlex.quote(key)}`; {OUTAGE_ADVICE}",
             )
         if not isinstance(answer, Committed):
             raise StoreUnavailableError("the cluster has changed meanwhile", "nothing was written, try again")

@@ -334,12 +334,14 @@ def rule(
     """
     if remove:
         if sids or any(options.values()):
-            raise click.UsageError(f"--remove takes only the rule's ID: `hacore cluster rule {id_} --remove`")
+            raise click.UsageError(
+                f"--remove takes only the rule's ID: `hacore cluster rule {shlex.quote(id_)} --remove`"
+            )
         report_change(open_cluster().remove_rule(id_, dry_run=dry_run), f"removed {id_}", dry_run=dry_run)
         return
     if ":" in id_ and id_ not in sids:
         raise click.UsageError(
-            f"the rule's ID comes before the services: `hacore cluster rule ID {' '.join((id_, *sids))}`"
+            f"the rule's ID comes before the services: `hacore cluster rule ID {shlex.join((id_, *sids))}`"
         )
     try:
         rule = store_rule({"services": list(sids), **options})

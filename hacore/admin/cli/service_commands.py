@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
-import signal
-import subprocess
+import sys
+from contextlib import suppress
 from typing import Any, Literal
 
 import click
@@ -479,13 +478,6 @@ def logs(
     from hacore.admin.api.log_commands import ServiceLogs
 
     found = ServiceLogs(directory, sid, node, print_warning)
-    if found.is_remote:
-        found.fetch(via, lines=lines, follow=follow)
-        return
-    *others, last = found.list_commands(lines=lines, follow=follow)
-    for words in others:
-        process = subprocess.Popen(["setpriv", "--pdeathsig=TERM", *words])  # ends with the last command
-        if not follow:
-            process.wait()
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the program would inherit
-    os.execvp(last[0], last)  # replaces this process
+    with suppress(KeyboardInterrupt):  # the usual end of --follow
+        # Without color=False, a log's colours would be shown as escapes.
+        sys.exit(found.copy(via, lambda line: click.echo(line, nl=False, color=False), lines=lines, follow=follow))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import os
 import re
+import shlex
 import signal
 import socket
 import stat
@@ -494,15 +495,14 @@ def certificates(
         f"certificates: valid until {made.certificate_expiry:%Y-%m-%d}",
         *format_columns(("", f"{node}.tar", ", ".join(names)) for node, names in made.names.items()),
         "install each archive on its node, as root:",
-        *(f"  ssh root@{node} tar -xC / < {made.home / node}.tar" for node in made.names),
+        *(f"  ssh root@{node} tar -xC / < {shlex.quote(str(made.home / node))}.tar" for node in made.names),
     ]
     if not rotation:
         lines.append("then give etcd these certificates and its users: docs/etcd.md")
     elif rotation != "certificates":
         lines.append("then restart etcd, one node at a time, so that it reads the new ca.pem:")
-        lines += (
-            f"  ssh root@{it} 'systemctl restart etcd && hacore -C {made.home.parent} doctor'" for it in made.names
-        )
+        script = f"systemctl restart etcd && hacore -C {shlex.quote(str(made.home.parent))} doctor"
+        lines += (f"  ssh root@{node} {shlex.quote(script)}" for node in made.names)
     answer = Certificates(
         changed=True,
         archives={node: str(made.home / f"{node}.tar") for node in made.names},

@@ -100,7 +100,9 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
 def _advise_on_check(view: ClusterView, node: str, name: str) -> str:
     unit = view.rules.checks[name].check.unit
     if unit and view.state.placement.checks.by_check[name][node].is_local:
-        return f"hacore does not start {unit}; on each such node, fix the cause, and run `systemctl start {unit}`"
+        return (
+            f"hacore does not start {unit}; on each such node, fix the cause, and run `systemctl start {quote(unit)}`"
+        )
     return "fix what the check tests; `hacore export` shows it"
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from msgspec import Struct
@@ -64,11 +65,11 @@ def check_timers(view: ClusterView) -> Conditions:
             continue
         age = format_age(view.time_of_day_s - run.began_at_s)
         outcome = "may have been cut off or missed" if run.result == UNKNOWN else f"has failed ({run.result})"
-        repeat = f"to repeat the run, use `systemctl start {timer.job}` on {service.node}"
+        repeat = f"to repeat the run, use `systemctl start {shlex.quote(timer.job)}` on {service.node}"
         yield WarningCode.TIMER_FAILING(
             sid,
             f"the last run of {timer.id}, {age} ago on {run.node}, {outcome}",
-            f"see `journalctl -u {timer.job}` there; {repeat}",
+            f"see `journalctl -u {shlex.quote(timer.job)}` there; {repeat}",
             outlook="that run is not repeated",
             event=f"{timer.id} {run.began_at_s}",
         )

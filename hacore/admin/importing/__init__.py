@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -55,7 +56,9 @@ def _translate(paths: Sequence[Path]) -> Translation:
 
 def _translate_xml(path: Path, content: bytes, paths: Sequence[Path]) -> Translation:
     if len(paths) > 1:
-        raise MalformedSourceError(f"{path}: a CIB describes a whole cluster; run `hacore import {path}`")
+        raise MalformedSourceError(
+            f"{path}: a CIB describes a whole cluster; run `hacore import {shlex.quote(str(path))}`"
+        )
     return translate_cib(path, content)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -171,7 +172,7 @@ class _PveTranslator(PveFiles, Struct):
             section.differ("node_unknown", text, entry, [sid])
         if starts_at_boot:
             tool = "qm" if section.kind == "vm" else "pct"
-            text = f"run `{tool} set {section.name} --onboot 0` on {node}, or hacore refuses it"
+            text = f"run `{tool} set {shlex.quote(section.name)} --onboot 0` on {node}, or hacore refuses it"
             section.differ("onboot", text, entry, [sid])
         if limit := section.options.pop("max_relocate", None):
             text = f"hacore does not give up after {limit.to_count()} other nodes, but keeps trying all allowed ones"

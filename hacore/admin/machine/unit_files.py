@@ -6,6 +6,7 @@ Each function can be repeated after an interruption. They raise RefusedError and
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 import stat
 import subprocess
@@ -85,4 +86,4 @@ def _link(prefix: Path, *patterns: str) -> None:
 
 def _run(*command: str) -> None:
     if not run_program(*command):
-        raise RefusedError(f"`{' '.join(command)}` has failed; run it to see why, then repeat this command")
+        raise RefusedError(f"`{shlex.join(command)}` has failed; run it to see why, then repeat this command")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hmac
 import os
+import shlex
 from base64 import b64decode
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -79,7 +80,7 @@ def read_password(path: Path) -> str:
     if len(password) < MIN_PASSWORD_LENGTH:
         raise InvalidInputError(
             f"the password in {path} has fewer than {MIN_PASSWORD_LENGTH} characters; "
-            f"run `openssl rand -base64 18 > {path}`"
+            f"run `openssl rand -base64 18 > {shlex.quote(str(path))}`"
         )
     return password
 

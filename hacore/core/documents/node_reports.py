@@ -13,6 +13,7 @@ after the data, so it survives when the service is removed or regrouped.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from enum import Enum
 from typing import Annotated, Generic, Literal, TypeAlias, TypeVar, cast, get_origin
@@ -415,7 +416,7 @@ def describe_outdated_replica(name: str, current: list[str] | None, node: str) -
 
 
 def advise_acceptance(name: str) -> str:
-    return f"hacore node accept-loss {name} NODE"
+    return f"hacore node accept-loss {shlex.quote(name)} NODE"
 
 
 def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:

@@ -10,6 +10,7 @@ refusals: see :mod:`hacore.core.manager.admission`.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, nullcontext
 
@@ -489,5 +490,5 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
     for id_, reasons in ignored.items():
         raise RefusedError(
             f"the removal of {node} would switch off rule {id_}, because {reasons[0]}; add another node first, or "
-            f"run `hacore cluster rule {id_} --remove`"
+            f"run `hacore cluster rule {shlex.quote(id_)} --remove`"
         )

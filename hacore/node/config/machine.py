@@ -37,6 +37,7 @@ from __future__ import annotations
 import errno
 import json
 import os
+import shlex
 from collections.abc import Sequence
 from importlib import import_module
 from ipaddress import ip_address
@@ -191,9 +192,10 @@ def find_exposure(directory: Path) -> tuple[str, str] | None:
     """
     for path in (directory, directory / CONFIG_NAME, directory / "store.db"):
         if exposed := find_exposed(path):
-            fix = f"use a directory that only root can change: `hacore -C /root/{directory.name}`"
+            fix = f"use a directory that only root can change: `hacore -C /root/{shlex.quote(directory.name)}`"
             if exposed in {path.absolute(), path.resolve()} and not is_shared(exposed):
-                fix = f"check its content, then run `chown root {exposed} && chmod go-w {exposed}`"
+                quoted = shlex.quote(str(exposed))
+                fix = f"check its content, then run `chown root {quoted} && chmod go-w {quoted}`"
             return f"other users can change {exposed}, and so the commands that hacore runs", fix
     return None
 

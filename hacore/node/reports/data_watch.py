@@ -12,7 +12,7 @@ from hacore.core.documents.node_reports import LOCAL_DATA_REPORT
 from hacore.core.operations.driver import ServiceError
 from hacore.linux.clock import now_s
 from hacore.node.reports.collectors import Collector
-from hacore.services.local_data import DataSearch, list_moving_holds
+from hacore.services.data_search import DataSearch, list_moving_holds
 from hacore.services.local_host import open_service
 
 FIRST_INTERVAL_S = 1.0

@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import shutil
 import threading
 from collections.abc import Collection, Sequence
@@ -347,7 +348,9 @@ class _Service:
         self.cgroup.seal()
         if not wait_until(kill, KILL_WAIT_S, POLL_INTERVAL_S):
             raise ServiceError(
-                "processes have survived SIGKILL", self.sid, advice=f"see `systemctl status '{self.engine.slice}'`"
+                "processes have survived SIGKILL",
+                self.sid,
+                advice=f"see `systemctl status {shlex.quote(self.engine.slice)}`",
             )
         record = self.read()
         containers = record.containers if record else []
@@ -360,7 +363,9 @@ class _Service:
         if (record and not containers) or _find_mounted(containers):
             self.engine.remove_all()
         if mounted := _find_mounted(containers):
-            raise ServiceError("the disk of its volume is still mounted", self.sid, advice=f"run `umount {mounted}`")
+            raise ServiceError(
+                "the disk of its volume is still mounted", self.sid, advice=f"run `umount {shlex.quote(mounted)}`"
+            )
         with suppress(FileNotFoundError):
             shutil.rmtree(self.directory)
         return containers
@@ -423,5 +428,5 @@ def _find_starters(engine: Engine) -> Starters:
 
 def _describe_strangers(engine: Engine, strangers: list[Stranger]) -> Reason:
     names = [stranger.name for stranger in strangers]
-    advice = f"run `{engine.program} rm --force {' '.join(names)}`"
+    advice = f"run `{engine.program} rm --force {shlex.join(names)}`"
     return Reason(Cause.OTHER, "", f"{names[0]} was created outside hacore", advice=advice)

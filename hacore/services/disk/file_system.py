@@ -7,6 +7,7 @@ another disk, so the record also has the disk's sequence number.
 
 from __future__ import annotations
 
+import shlex
 from contextlib import suppress
 from functools import cached_property
 from os.path import realpath
@@ -74,7 +75,7 @@ class FileSystem(Layer):
 
     def _refuse_mounts(self, mounts: list[Mount]) -> None:
         for mount in mounts:
-            advice = f"run `umount {mount.point}`, or choose another directory"
+            advice = f"run `umount {shlex.quote(mount.point)}`, or choose another directory"
             raise NotProvisionedError(f"{mount.source} is mounted on {mount.point}", self.sid, advice=advice)
 
     def start(self, timeout_s: float) -> None:

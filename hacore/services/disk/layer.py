@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
@@ -64,7 +65,7 @@ class Layer(ABC):
 
     def run(self, command: Sequence[str], timeout_s: float) -> str:
         """Return the output of a command. Raises :class:`ServiceError` if it fails."""
-        return run(self.sid, command, timeout_s).require_success(f"`{' '.join(command)}` failed", self.sid)
+        return run(self.sid, command, timeout_s).require_success(f"`{shlex.join(command)}` failed", self.sid)
 
     def unmount(self, mounts: Sequence[Mount], timeout_s: float) -> None:
         """Unmount these mounts in reverse order, each after those below it, and never lazily."""

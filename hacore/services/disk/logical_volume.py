@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 from hacore.core.operations.driver import ServiceError
@@ -41,7 +42,7 @@ class LogicalVolume(Layer):
         # With half of a mirror, two nodes could each continue with another half.
         self._run_lvm("lvchange", "--activate", "y", "--activationmode", "complete", self._name, timeout_s=timeout_s)
         if not self.is_active():
-            advice = f"run `lvchange --setactivationskip n {self._name}`, and see volume_list in lvm.conf"
+            advice = f"run `lvchange --setactivationskip n {shlex.quote(self._name)}`, and see volume_list in lvm.conf"
             raise ServiceError(f"LVM has skipped the activation of {self._name}", self.sid, advice=advice)
 
     def stop(self, timeout_s: float) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 from hacore.core.operations.driver import ServiceError
@@ -39,7 +40,7 @@ class PoolImport(Layer):
             self.run(("zfs", "mount", dataset), timeout_s)
         unlock_datasets(self.sid, self.hold.pool, timeout_s)
         if fault := self.find_fault(timeout_s):
-            raise ServiceError(fault, self.sid, advice=f"see `zpool status {self.hold.pool}`")
+            raise ServiceError(fault, self.sid, advice=f"see `zpool status {shlex.quote(self.hold.pool)}`")
         # udev names the volumes after the import has returned. LIO would skip a LUN whose name is still missing.
         if self.run(("zfs", "list", "-H", "-r", "-t", "volume", self.hold.pool), timeout_s):
             self.run(("zvol_wait",), timeout_s)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -136,7 +137,8 @@ def _read_enabled_units() -> Iterator[BootMount]:
             if settings.get("ConditionPathExists", "").startswith(_PERMISSIONS):
                 continue
             point = _find_point(unit)
-            starter = Starters((f"{unit} is enabled, and mounts {point}",), commands=(f"systemctl disable '{unit}'",))
+            command = f"systemctl disable {shlex.quote(unit)}"
+            starter = Starters((f"{unit} is enabled, and mounts {point}",), commands=(command,))
             yield BootMount(settings.get("What", ""), point, settings.get("Type", ""), starter)
 
 

@@ -7,6 +7,7 @@ so its rules are repeated here. tests/system/vm/test_volumes.py compares them wi
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -137,7 +138,8 @@ class VolumeGroup(Hold):
         settings = dict(re.findall(r"(?m)^\s*(\w+)=(.*)", _ask_lvm(sid, "lvmconfig")))
         searches = [raid_array.check_arrays_below(path) for path in self._list_disks(sid)]
         if any(self._is_autoactivated(volume, settings) for volume in volumes):
-            advice = f"if hacore activates all volumes of that group, run `vgchange --setautoactivation n {self.group}`"
+            command = f"vgchange --setautoactivation n {shlex.quote(self.group)}"
+            advice = f"if hacore activates all volumes of that group, run `{command}`"
             searches.append(Starters((f"udev activates the volume group {self.group}",), advice=(advice,)))
         return Starters.join(searches)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import sys
 from collections.abc import Collection, Iterable
@@ -140,7 +141,8 @@ class ZfsPool(Hold):
     def require_releasable(self, sid: str, /) -> None:
         if self.read_state() == "SUSPENDED":
             text = f"ZFS cannot export the suspended pool {self.pool}, which has lost its disks"
-            advice = f"reconnect them and run `zpool clear {self.pool}`; to fail over, run `hacore node fence NODE`"
+            command = f"zpool clear {shlex.quote(self.pool)}"
+            advice = f"reconnect them and run `{command}`; to fail over, run `hacore node fence NODE`"
             raise ServiceError(text, sid, advice=advice)
 
     def lacks_multihost(self, sid: str) -> bool:
@@ -153,7 +155,7 @@ class ZfsPool(Hold):
     def check_boot_starters(self, sid: str, /) -> Starters:
         searches = []
         if self.pool in _list_cached_pools(sid):
-            advice = f"on each node that has it in that file, run `zpool set cachefile=none {self.pool}`"
+            advice = f"on each node that has it in that file, run `zpool set cachefile=none {shlex.quote(self.pool)}`"
             searches.append(Starters((f"{CACHE_FILE} imports the pool {self.pool} at boot",), advice=(advice,)))
         if any(UNIT_DIRECTORY.glob(f"*.wants/{SCAN_UNIT}")):
             commands = (f"systemctl disable {SCAN_UNIT}",)

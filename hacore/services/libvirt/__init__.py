@@ -14,6 +14,7 @@ that they have seen running in the file ``SID.guest``.
 
 from __future__ import annotations
 
+import shlex
 import signal
 from collections.abc import Collection, Sequence
 from contextlib import suppress
@@ -121,7 +122,7 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
                 return None
         if status.job:
             return Busy(status.job.removesuffix(" out"))
-        remedy = f"run `virsh resume {guest.name}` there"
+        remedy = f"run `virsh resume {shlex.quote(guest.name)}` there"
         return Busy("paused", False, remedy, is_paused=True) if status.state == "paused" else None
 
     def read_details(self, sid: str, config: Config) -> Details:
@@ -147,7 +148,8 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
         name, managed = guest.name, (f"guest:{guest.name}",)
         if not (LIBVIRT_DIR / f"qemu/{name}.xml").exists():
             return Starters((), managed=managed)
-        fix = f"save it with `virsh dumpxml --inactive --security-info {name}`, and {_advise_undefine(name)}"
+        dump = f"virsh dumpxml --inactive --security-info {shlex.quote(name)}"
+        fix = f"save it with `{dump}`, and {_advise_undefine(name)}"
         stops = (("virsh", "--connect", LOCAL_URI, "destroy", name),) if guest.find_processes() else ()
         return Starters((f"libvirt has a definition of {name}",), stops, (), managed, outlasts_stop=True, advice=(fix,))
 
@@ -273,7 +275,7 @@ def _abort_migration(guest: LibvirtGuest) -> bool:
 
 
 def _advise_undefine(name: str) -> str:
-    return f"run `virsh undefine --keep-nvram --keep-tpm {name}`"
+    return f"run `virsh undefine --keep-nvram --keep-tpm {shlex.quote(name)}`"
 
 
 def _identify(guest: LibvirtGuest) -> str:

@@ -19,6 +19,7 @@ its permission, and a stop or a kill revokes it. Where the condition is not in f
 from __future__ import annotations
 
 import re
+import shlex
 import signal
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -399,9 +400,13 @@ def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
             advice = f"Quadlet names its unit {generated}, so use the id unit:{generated.removesuffix('.service')}"
         raise NoSuchServiceError(f"{name} does not exist on this node", sid, advice=advice)
     if state == "masked":
-        raise NoSuchServiceError(f"{name} is masked", sid, advice=f"on every node, run `systemctl unmask {name}`")
+        raise NoSuchServiceError(
+            f"{name} is masked", sid, advice=f"on every node, run `systemctl unmask {shlex.quote(name)}`"
+        )
     if state != "loaded":
-        raise NoSuchServiceError(f"{name} cannot be loaded ({state})", sid, advice=f"see `systemctl status {name}`")
+        raise NoSuchServiceError(
+            f"{name} cannot be loaded ({state})", sid, advice=f"see `systemctl status {shlex.quote(name)}`"
+        )
 
 
 def _read_startable(reader: UnitReader) -> tuple[list[str], dict[str, StartLinks]]:

@@ -5,6 +5,7 @@ All functions raise OSError and :class:`ServiceError`.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
@@ -138,7 +139,7 @@ def require_no_starter(owner: str, units: Sequence[str]) -> None:
     links = read_start_links(owner, units)
     unguarded = {name: replace(link, has_start_condition=False) for name, link in links.items()}
     if found := find_starters(units, unguarded).found:
-        paths = " ".join(str(start_condition.locate(unit)) for unit in units)
+        paths = shlex.join(str(start_condition.locate(unit)) for unit in units)
         raise ServiceError(
             f"it keeps its start condition on this node, because {'; '.join(found)}",
             owner,

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from contextlib import suppress
 from pathlib import Path
 
@@ -36,7 +37,7 @@ def require_movable(sid: str, name: str) -> None:
     else:
         return
     path, text = f"/etc/systemd/system/{name}.d/hacore.conf", r"\n".join(["[Timer]", *lines, ""])
-    command = f"printf '{text}' | install -Dm644 /dev/stdin {path} && systemctl daemon-reload"
+    command = f"printf {shlex.quote(text)} | install -Dm644 /dev/stdin {shlex.quote(path)} && systemctl daemon-reload"
     schedule = "" if calendars else " with your schedule in place of daily"
     raise NoSuchServiceError(
         f"{name} {problem}, so a move would repeat or skip runs",
