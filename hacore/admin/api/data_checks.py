@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from hacore.admin.api.configuration import Draft
 from hacore.core.documents.local_data import advise_on_local_data, describe_local_data, name_places
 from hacore.core.errors import RefusedError
 from hacore.core.manager.placement.filters import LATE_MOUNT, Placement
 from hacore.core.operations.driver import ServiceError
+
+if TYPE_CHECKING:
+    from hacore.admin.api.configuration import Draft
 
 
 def refuse_local_data(draft: Draft, sid: str, companions: Iterable[str], home: Path, node: str) -> None:

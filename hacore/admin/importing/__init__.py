@@ -56,9 +56,8 @@ def _translate(paths: Sequence[Path]) -> Translation:
 
 def _translate_xml(path: Path, content: bytes, paths: Sequence[Path]) -> Translation:
     if len(paths) > 1:
-        raise MalformedSourceError(
-            f"{path}: a CIB describes a whole cluster; run `hacore import {shlex.quote(str(path))}`"
-        )
+        advice = f"run `hacore import {shlex.quote(str(path))}`"
+        raise MalformedSourceError(f"{path}: a CIB describes a whole cluster; {advice}")
     return translate_cib(path, content)
 
 

@@ -161,6 +161,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
 
     def read_data_sources(self, sid: str, config: Config) -> DataSources:
         """Return the volumes, and the processes of all containers."""
+        self.validate(sid, config)
         service = _Service(sid, config)
         layouts = _list_layouts(service.engine, service.engine.read_project())
         places = [place for layout in layouts for place in list_data(service.engine, layout)]

@@ -79,6 +79,7 @@ class SideEffects:
         self.read = lambda part: self.footprints.get(part.sid, Footprint())
         self.write = lambda part, footprint: self.footprints.update({part.sid: footprint})
         self.read_all = self.footprints.values
+        self.list_mounted_disks = set
         self.list_shareable = lambda _: ()
         self.observe_activity = lambda name, *_: self.activities.get(name, Activity())
         self.find_held = lambda names: {name: self.held[name] for name in names if name in self.held}
