@@ -14,6 +14,9 @@ A node's devices are arranged in *levels*. The devices of a level are used toget
 supplies: all are switched off first, then the status of each is queried. The levels are tried in order until every
 device of one level reports off; the levels share the remaining time in proportion to their agents' timeouts.
 
+``off`` also succeeds for an outlet that was off before, and not every agent mentions that. So a device whose "off" is
+not explicit must report on first: only the change from on to off shows that it has cut any power.
+
 A power-on may overlap with a newer power-off. So both the power-on and those queries go through the outlets of a level
 one at a time, in the same order: see :mod:`hacore.core.protocol.tables.power_table`.
 
@@ -61,12 +64,16 @@ MISSING_ACTIONS = {
     "status": "cannot report whether a node is off",
     "reboot": "blocks the storage, network or scheduler of a node, but leaves the node running",
 }
-"""Why an agent without an action is refused. In ClusterLabs' fence-agents exactly the agents that do not switch power
-(``fabric_fencing`` in lib/fencing.py.py) have no ``reboot``."""
+"""Why an agent without an action is refused. In ClusterLabs' fence-agents, the agents that declare that they switch no
+power (``fabric_fencing`` in lib/fencing.py.py) have no ``reboot``."""
 
+UNFENCING_ATTRIBUTES = ("automatic", "on_target")
+"""With one of these, the fenced node is expected to run the action ``on`` itself, so ``off`` has left it running."""
 
 REFUSED_AGENTS = {
     "fence_ack_manual": "only records an operator's confirmation, as `hacore node fence NODE --already-off` does",
+    # https://github.com/ClusterLabs/fence-agents/blob/main/agents/aws_vpc_net/fence_aws_vpc_net.py
+    "fence_aws_vpc_net": "reports an instance off once its security groups are changed, although it still runs",
     "fence_crosslink": "reports a node off that does not answer a ping; it may have lost only its network",
     "fence_dummy": "switches nothing: it writes to a file, for tests",
     "fence_evacuate": "reports the state of OpenStack's compute service, not the power",
@@ -123,6 +130,8 @@ class AgentMetadata(Struct, frozen=True):
 
     actions: frozenset[str]
     parameters: Mapping[str, AgentParameter]
+    has_unfencing: bool = False
+    """Whether its action ``on`` has one of :data:`UNFENCING_ATTRIBUTES`."""
 
 
 def parse_metadata(text: str) -> AgentMetadata:
@@ -133,6 +142,7 @@ def parse_metadata(text: str) -> AgentMetadata:
     return AgentMetadata(
         frozenset(element.get("name", "") for element in root.iterfind("actions/action")),
         {name: _parse_parameter(current_names.get(name, name), element) for name, element in described.items()},
+        any(root.find(f"actions/action[@name='on'][@{name}='1']") is not None for name in UNFENCING_ATTRIBUTES),
     )
 
 
@@ -199,7 +209,7 @@ AGENT_PATH = "/usr/sbin:/sbin"
 """Where fence agents are searched for, in addition to the PATH."""
 STATUS_ON, STATUS_OFF = 0, 2
 ALREADY_OFF = "already off"
-"""Part of the output of ``off`` if there was nothing to switch off."""
+"""Part of the output of ``off`` if there was nothing to switch off. Only the explicit agents are sure to print it."""
 VIRSH_REASON_QUERY = " --reason | sed -E 's/^shut off .(shutdown|destroyed|crashed).$/idle/'"
 """Appended to the name of a guest, this makes fence_virsh report *on* exactly if the guest has ended.
 
@@ -262,7 +272,8 @@ def power_off(levels: Levels, until_s: float, were_on: Sequence[DeviceSettings] 
 
 def _switch_off(devices: Sequence[DeviceSettings], until_s: float, were_on: Sequence[DeviceSettings]) -> bool:
     """Switch one level off, and return whether it was off already. Raises :class:`PowerError`."""
-    found = map_in_parallel(lambda device: _find_outlets(device, until_s), devices)
+    # No outlet is switched unless all can count. Otherwise the next attempt would find one off, and fail for that.
+    found = map_in_parallel(lambda device: _prepare_power_off(device, until_s), devices)
     described = [
         (Device(device["agent"], is_explicit(device) and device in were_on), outlets)
         for device, outlets in zip(devices, found, strict=True)
@@ -271,6 +282,17 @@ def _switch_off(devices: Sequence[DeviceSettings], until_s: float, were_on: Sequ
     if doubt := explain_remaining_power([_read_state(outlets, until_s) for outlets in found]):
         raise PowerError(doubt)
     return all(were_off)
+
+
+def _prepare_power_off(device: DeviceSettings, until_s: float) -> list[Outlet]:
+    """Return the device's outlets. Raises :class:`PowerError` unless its "off" is explicit, or each one reports on."""
+    outlets = _find_outlets(device, until_s)
+    if not is_explicit(device):
+        for outlet in outlets:
+            was_off = _run_status(outlet, until_s) == "off"
+            if doubt := explain_doubtful_switch(Device(outlet.agent, is_off_credible=False), was_off=was_off):
+                raise PowerError(doubt)
+    return outlets
 
 
 def power_on(devices: Sequence[DeviceSettings], until_s: float) -> None:
@@ -309,6 +331,8 @@ def _query_metadata(agent: str, until_s: float) -> AgentMetadata:
     for action, reason in MISSING_ACTIONS.items():
         if action not in metadata.actions:
             raise RefusedAgentError(agent, reason)
+    if metadata.has_unfencing:
+        raise RefusedAgentError(agent, MISSING_ACTIONS["reboot"])
     return metadata
 
 

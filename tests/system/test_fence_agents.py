@@ -23,11 +23,16 @@ from tests.support.repository import ROOT
 from tests.support.waiting import ends_within, wait_for
 
 AGENT_SCRIPT = """
-# Its parameters say what it does: $off, $on and $status are commands.
+# Its parameters say what it does: $off, $on and $status are commands. $before replaces $status until the first `off`.
 echo "$action $name" >> "$log"
+if [ "$before" ] && [ ! -e "$log.$name$plug.switched" ]; then status=$before; fi
+if [ "$action" = off ]; then touch "$log.$name$plug.switched"; fi
 case $action in off) eval "$off" ;; on) eval "$on" ;; status) eval "$status" ;; *) exit 1 ;; esac
 """
-AGENT_PARAMETERS = ("off", "on", "status", "log", "name", "password", "plug", "plug_separator", "power_timeout")
+AGENT_PARAMETERS = (
+    *("before", "off", "on", "status"),
+    *("log", "name", "password", "plug", "plug_separator", "power_timeout"),
+)
 STATUS_OFF, STATUS_ON = "echo Status: OFF; exit 2", "echo Status: ON; exit 0"
 HANG_SCRIPT = 'sleep 1000 & echo $! > "$log.child"; wait'
 OUTLET_ON, OUTLET_OFF = "1", "2"
@@ -69,7 +74,9 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def device(log: Path, off: str = "exit 0", status: str = STATUS_OFF, **more: Any) -> dict[str, Any]:
-    return {"agent": "fence_test", "parameters": {"off": off, "status": status, "log": str(log), "name": "a", **more}}
+    """Return a device that reports on until it is switched."""
+    parameters = {"before": STATUS_ON, "off": off, "status": status, "log": str(log), "name": "a", **more}
+    return {"agent": "fence_test", "parameters": parameters}
 
 
 def logged_calls(log: Path) -> list[str]:
@@ -97,13 +104,64 @@ def power_off_error(*levels: list[dict[str, Any]], **options: float) -> str:
 
 def test_status_off_after_power_off_is_evidence(log: Path) -> None:
     switch_off([device(log)])
+    assert logged_calls(log) == ["status a", "off a", "status a"]
+
+
+@pytest.mark.parametrize(
+    ("before", "because"),
+    [(STATUS_OFF, "had nothing to switch off"), ("exit 1", "status exited with 1"), (HANG_SCRIPT, "timed out")],
+)
+def test_off_counts_only_directly_after_an_on(log: Path, before: str, because: str) -> None:
+    """fence_virt switches a guest "off" that is shut off already, and prints nothing."""
+    switch = device(log, before=before)
+    with pytest.raises(PowerError, match=because):
+        power_off([[switch]], now_s() + 5, were_on=[switch])
+    assert logged_calls(log) == ["status a"]
+
+
+def test_outlet_that_is_off_lets_the_next_level_try(log: Path) -> None:
+    assert switch_off([device(log, before=STATUS_OFF)], [device(log, name="b")]).endswith("(level 2) switched it off")
+
+
+def test_each_plug_must_be_on(log: Path) -> None:
+    switch = device(log, before=f'if [ "$plug" = 1 ]; then {STATUS_ON}; fi; {STATUS_OFF}', plug="1,2")
+    assert "nothing to switch off" in power_off_error([switch])
+    assert logged_calls(log) == ["status a", "status a"]
+
+
+def test_device_that_fails_for_a_while_does_not_spoil_the_next_attempt(log: Path) -> None:
+    assert "status exited with 1" in power_off_error([device(log), device(log, name="b", before="exit 1")])
+    assert switch_off([device(log), device(log, name="b")]).endswith("switched it off")
+
+
+def test_retry_after_a_lost_answer_is_no_evidence(log: Path) -> None:
+    assert "off exited with 1" in power_off_error([device(log, off="exit 1")])
+    assert "nothing to switch off" in power_off_error([device(log)])
+
+
+def test_agent_that_covers_a_crash_is_not_asked_first(log: Path) -> None:
+    write_fence_agent(log.parent / "fence_redfish", AGENT_SCRIPT, AGENT_PARAMETERS)
+    switch_off([{**device(log), "agent": "fence_redfish"}])
     assert logged_calls(log) == ["off a", "status a"]
+
+
+def test_agent_that_changes_security_groups_is_refused(log: Path) -> None:
+    write_fence_agent(log.parent / "fence_aws_vpc_net", AGENT_SCRIPT, AGENT_PARAMETERS)  # a stand-in
+    assert "although it still runs" in power_off_error([{**device(log), "agent": "fence_aws_vpc_net"}])
+    assert not log.exists()
+
+
+@pytest.mark.parametrize("attribute", ["automatic", "on_target"])
+def test_agent_whose_node_unfences_itself_is_refused(log: Path, attribute: str) -> None:
+    agent = log.parent / "fence_test"
+    agent.write_text(agent.read_text().replace('<action name="on"', f'<action name="on" {attribute}="1"'))
+    assert "leaves the node running" in power_off_error([device(log)])
 
 
 def test_outlets_are_queried_one_after_the_other(log: Path) -> None:
     slow = device(log, status=f'sleep 0.3; echo answered >> "$log"; {STATUS_OFF}')
     switch_off([slow, device(log, name="b")])
-    assert logged_calls(log)[2:] == ["status a", "answered", "status b"]
+    assert logged_calls(log)[4:] == ["status a", "answered", "status b"]
 
 
 def test_outlets_are_switched_on_one_after_the_other(log: Path) -> None:
@@ -114,7 +172,7 @@ def test_outlets_are_switched_on_one_after_the_other(log: Path) -> None:
 @pytest.mark.parametrize(("on", "because"), [("exit 1", "on exited with 1"), ("exit 0", "the status is off")])
 def test_power_on_ends_at_an_outlet_whose_command_may_still_arrive(log: Path, on: str, because: str) -> None:
     with pytest.raises(PowerError, match=because):
-        power_on([device(log, on=on), device(log, on="exit 0", name="b")], now_s() + MAX_WAIT_S)
+        power_on([device(log, on=on, before=STATUS_OFF), device(log, on="exit 0", name="b")], now_s() + MAX_WAIT_S)
     assert "on b" not in logged_calls(log)
 
 
@@ -137,7 +195,7 @@ def test_power_on_ends_at_an_outlet_whose_command_may_still_arrive(log: Path, on
 )
 def test_nothing_else_is_evidence(log: Path, off: str, status: str, because: str) -> None:
     assert power_off_error([device(log, off, status)]) == f"level 1: {because}"
-    assert logged_calls(log)[0] == "off a"
+    assert logged_calls(log)[:2] == ["status a", "off a"]
 
 
 @pytest.mark.parametrize(
@@ -160,7 +218,8 @@ def test_recent_on_is_not_enough(log: Path, agent: str, plug: str, status: str, 
     [("fence_ipmilan", {}, "0"), ("fence_ipmilan", {"power_wait": "3"}, "3"), ("fence_apc", {}, "")],
 )
 def test_agent_of_a_bmc_does_not_sleep_by_default(log: Path, agent: str, given: dict[str, str], used: str) -> None:
-    script = f'test $action = off && echo "$power_wait" > {log} && exit; {STATUS_OFF}'
+    script = f'test $action = off && echo "$power_wait" > {log} && exit; '
+    script += f"test -e {log} && {{ {STATUS_OFF}; }}; {STATUS_ON}"
     write_fence_agent(log.parent / agent, script, ["power_wait"])
     switch_off([{"agent": agent, "parameters": given}])
     assert logged_calls(log) == [used]
@@ -198,12 +257,12 @@ def test_no_agent_is_started_after_the_deadline(log: Path) -> None:
 def test_levels_are_tried_in_order_until_one_works(log: Path) -> None:
     first, second = device(log, "exit 1"), device(log, name="b")
     switch_off([first], [second], [device(log, name="c")])
-    assert logged_calls(log) == ["off a", "off b", "status b"]
+    assert logged_calls(log) == ["status a", "off a", "status b", "off b", "status b"]
 
 
 def test_hanging_level_leaves_time_for_the_next(log: Path) -> None:
     switch_off([device(log, HANG_SCRIPT)], [device(log, name="b")], within_s=4.0)
-    assert logged_calls(log) == ["off a", "off b", "status b"]
+    assert logged_calls(log) == ["status a", "off a", "status b", "off b", "status b"]
 
 
 def test_slow_level_gets_the_larger_share_of_the_time(log: Path) -> None:
@@ -214,7 +273,7 @@ def test_slow_level_gets_the_larger_share_of_the_time(log: Path) -> None:
 def test_all_devices_of_a_level_are_off_before_their_status_is_queried(log: Path) -> None:
     slow = device(log, 'sleep 0.5; echo "slow done" >> "$log"', name="slow")
     switch_off([slow, device(log)])
-    calls = logged_calls(log)
+    calls = logged_calls(log)[2:]
     assert sorted(calls[:2]) == ["off a", "off slow"]
     assert calls[2] == "slow done"
     assert sorted(calls[3:]) == ["status a", "status slow"]

@@ -142,8 +142,7 @@ def test_already_off_counts_only_after_an_on_while_alive(
 
 @pytest.mark.timed
 def test_watchdog_resets_the_node_if_the_fence_agent_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # The regular queries of the device hang, too, and one of them may be running at the end.
-    script = f'[ "$action" = off ] && echo $$ >> {tmp_path}/asked\nexec sleep 1000'
+    script = f'[ "$action" = status ] && exec echo Status: ON\necho $$ >> {tmp_path}/asked\nexec sleep 1000'
     write_fence_agent(tmp_path / "fence_hangs", script)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     with run_cluster(tmp_path, boot_s=600.0, timing=TIMING) as cluster:
