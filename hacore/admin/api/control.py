@@ -295,17 +295,38 @@ class Controller(StoreConnection):
         return self._queue_moves(before, FenceNode(node), partial(goals.fence_node, node), outcome, is_needed=is_needed)
 
     def confirm_off(self, node: str) -> Operation:
-        """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
+        """Confirm that a node is powered off, so that its services are recovered.
 
-        If the node is still running, its services will run twice and may corrupt data.
+        If the node is still running, its services will run twice and may corrupt data. Raises RefusedError if the
+        cluster is paused, or if a fence device of the node reports on.
         """
         before = self._check_fenceable(node)
+        self._refuse_powered_node(before.snapshot, node)
         revision = before.snapshot[agent_lock_key(node)].revision
         outcome = f"{node} counts as off, so its services can run elsewhere."
         is_needed = any(node in {record.node, record.target} for record in before.manager.services.values())
         is_needed = is_needed or node in before.manager.left_running or before.manager.get_power_state(node) == "off"
         goal = partial(goals.release_services, node)
         return self._queue(ConfirmOff(node, revision), goal, outcome=outcome, is_needed=is_needed)
+
+    def _refuse_powered_node(self, snapshot: Snapshot, node: str) -> None:
+        """Raise RefusedError if a fence device of the node reports on.
+
+        A device that does not answer is no obstacle, because a BMC loses its power together with its machine.
+        """
+        from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, query_levels
+
+        levels = settings_of(snapshot).fencing.get(node)
+        if not levels:
+            return
+        self.on_progress(f"asking the fence devices of {node}, for up to {QUERY_TIMEOUT_S:g} s")
+        for answer in query_levels(levels, QUERY_TIMEOUT_S):
+            if answer.state == "on":
+                raise RefusedError(
+                    f"{node} may be running: its fence device {answer.agent} (level {answer.level}) reports on; "
+                    "switch it off through that device, and repeat this command; if the device belongs to another "
+                    f"machine, run `hacore node device {node} --remove --level {answer.level}`"
+                )
 
     def _check_fenceable(self, node: str) -> ClusterView:
         """Return the present view. Raises NotFoundError and RefusedError unless the node can be fenced."""

@@ -150,12 +150,17 @@ def query_devices(store: Store, node: str, timeout_s: float) -> list[DeviceStatu
     If one reports off, this also waits for a heartbeat that refutes it.
     """
     settings = settings_of(read(store))
-    devices = [(number, device) for number, level in enumerate(get_levels(settings, node), 1) for device in level]
-    answers = map_in_parallel(lambda numbered: _query_device(*numbered, timeout_s=timeout_s), devices)
+    answers = query_levels(get_levels(settings, node), timeout_s)
     if any(answer.state == "off" for answer in answers) and _has_heartbeat(store, node, timing_of(settings).offline_s):
         problem = f"reports off, but {node} is running: check the device's address and plug"
         return [replace(answer, problem=problem) if answer.state == "off" else answer for answer in answers]
     return answers
+
+
+def query_levels(levels: list[list[FenceDevice]], timeout_s: float) -> list[DeviceStatus]:
+    """Query all these devices at the same time."""
+    devices = [(number, device) for number, level in enumerate(levels, 1) for device in level]
+    return map_in_parallel(lambda numbered: _query_device(*numbered, timeout_s=timeout_s), devices)
 
 
 def _has_heartbeat(store: Store, node: str, within_s: float) -> bool:
@@ -174,7 +179,7 @@ def _query_device(level: int, device: FenceDevice, *, timeout_s: float) -> Devic
     begin_s, state, problem = now_s(), "unknown", ""
     try:
         state = query_status(dump(device), begin_s + timeout_s)
-    except PowerError as unknown:
+    except (PowerError, OSError) as unknown:
         problem = str(unknown)
     return DeviceStatus(level, device.agent, state, round(now_s() - begin_s, 1), problem)
 

@@ -280,7 +280,7 @@ def fence(
     --already-off switches nothing: you confirm that NODE is powered off. If it is still running, its services will run
     twice and may corrupt data. `hacore status` asks for this when hacore cannot determine whether they still run:
     after a restore, or if NODE has failed during an update, or together with the nodes that could have kept its
-    services running.
+    services running. The confirmation is refused while a fence device of NODE reports on.
     """
     try:
         cluster = open_cluster()

@@ -154,6 +154,31 @@ def test_node_fence(cluster: FakeCluster) -> None:
     assert cluster.queued_commands() == ["fence node1", f"confirm-off node1 {revision}"]
 
 
+def give_devices(cluster: FakeCluster, agents: Path, *scripts: str) -> None:
+    """Give node1 one level per script, which is how its device answers."""
+    for number, script in enumerate(scripts):
+        write_fence_agent(agents / f"fence_own{number}", script)
+    levels = [[{"agent": f"fence_own{number}"}] for number in range(len(scripts))]
+    cluster.put(SETTINGS, {"fencing": {"node1": levels}})
+
+
+@pytest.mark.parametrize("first", ["echo Status: OFF; exit 2", "exit 1"])
+def test_confirmation_is_refused_while_a_device_reports_on(cluster: FakeCluster, agents: Path, first: str) -> None:
+    give_devices(cluster, agents, first, "echo Status: ON")
+    refusal = cluster.run_expecting(1, "node fence node1 --already-off --yes --no-wait").stderr
+    assert "fence_own1 (level 2) reports on" in " ".join(refusal.split())
+    assert cluster.queued_commands() == []
+
+
+@pytest.mark.parametrize("script", ["echo Status: OFF; exit 2", "exit 1", "sleep 1000"])
+def test_device_without_an_on_does_not_block_a_confirmation(cluster: FakeCluster, agents: Path, script: str) -> None:
+    give_devices(cluster, agents, script)
+    with patch("hacore.admin.api.node_queries.QUERY_TIMEOUT_S", 2.0):
+        cluster.run_ok("node fence node1 --already-off --yes --no-wait")
+    (command,) = cluster.queued_commands()
+    assert command.startswith("confirm-off node1")
+
+
 # --------------------------------------------------------------------------------------------------- real agents
 
 IPMI = "fence_ipmilan --set ip=10.0.0.11"
