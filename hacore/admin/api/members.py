@@ -25,7 +25,7 @@ from hacore.core.membership.machine_requests import RemoveEtcdMember
 from hacore.core.membership.shape_changes import remove_voter
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.node.config.directory import read_node_names, read_settings, timing_of
-from hacore.node.config.machine import has_authority, load_config
+from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.node.history.history_store import record_command
 from hacore.node.runtime.joining import identify_machine, try_to_register
 from hacore.node.runtime.member_host import is_listening, load_backend, open_admin, run_steps
@@ -177,11 +177,18 @@ class NodeEditor(StoreConnection):
         """Make this machine the node, and confirm that the machine that was the node is powered off. Needs root.
 
         Waits to see whether the old machine writes heartbeats, and raises RefusedError if it does. If that machine is
-        running but cut off, its services will run twice and may corrupt data.
+        running but cut off, its services will run twice and may corrupt data. Also raises RefusedError if this machine
+        is another node.
 
         If the hardware differs, the old machine's fence devices, drain and reports are dropped.
         """
         self.check_member(node)
+        own = load_config(self.directory).node
+        if own and own != node:
+            raise RefusedError(
+                f"this machine is the node {own}, so it cannot become {node}; run this command on the new {node}, "
+                f"or correct `node` in {self.directory / CONFIG_NAME} if this machine is that one"
+            )
         old = machine_of(read(self.store), node)
         registration = Registration(node, identify_machine(self.directory, node), is_confirmed=True)
 

@@ -355,8 +355,8 @@ def find_refused_machines(snapshot: Snapshot, node: str, time_of_day_s: float) -
 
 def advise_refused_machine(node: str) -> str:
     return (
-        "on a clone, run `systemctl disable --now hacore`; on new hardware, switch the old machine off and run "
-        f"`hacore node add {node} --replace`"
+        "if the refused machine is a clone, run `systemctl disable --now hacore` on it; if it has new hardware, "
+        f"make sure that the old machine is off, and run `hacore node add {node} --replace` on the refused one"
     )
 
 

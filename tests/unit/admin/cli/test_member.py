@@ -157,6 +157,18 @@ def test_repeated_replacement_inherits_nothing_after_an_outage(
     assert list_remains(cluster) == set()
 
 
+def test_machine_of_another_node_replaces_nothing(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    retire_node3(cluster)
+    pretend_replacement(cluster, monkeypatch, "other")
+    registered = cluster.value(machine_key("node3"))
+    (cluster.directory / "hacore.toml").write_text('node = "node1"')
+    assert "this machine is the node node1" in cluster.run_refused("node add node3 --replace --yes")
+    assert cluster.value(machine_key("node3")) == registered
+    assert list_remains(cluster) == EVERYTHING
+    (cluster.directory / "hacore.toml").write_text('node = "node3"')
+    cluster.run_ok("node add node3 --replace --yes")
+
+
 def test_refused_replacement_drops_nothing(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     retire_node3(cluster)
     pretend_replacement(cluster, monkeypatch, "other")
