@@ -29,7 +29,7 @@ MAX_CLIENTS = 64
 out."""
 
 MAX_WAIT_S = 1.0
-"""Selectors do not count the time that the machine is suspended, but CLOCK_BOOTTIME does: so waits are kept short."""
+"""Selectors do not count the time that the machine is suspended, but the node's clock does: so waits are kept short."""
 
 
 def get_number(message: Message, key: str) -> float:
@@ -120,7 +120,7 @@ class SocketClient:
         self._sock.sendall(encode(message))
 
     def receive(self, until_s: float) -> Message:
-        """Return the next message. Raises TimeoutError at ``until_s`` (CLOCK_BOOTTIME), and ConnectionError if the
+        """Return the next message. Raises TimeoutError at ``until_s``, and ConnectionError if the
         server has disconnected or its answer is malformed."""
         while not self._received:
             left_s = until_s - now_s()

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from hacore.linux import procfs
-from hacore.linux.clock import now_s
+from hacore.linux.clock import boot_time_s
 from hacore.linux.control_group import ControlGroup, find_cgroup, find_root
 from hacore.linux.tasks import share_calls
 from hacore.services import engines
@@ -46,7 +46,8 @@ def list_workloads() -> dict[str, float]:
         except (OSError, RecursionError):
             if is_of_root(group):
                 raise
-            workloads[group] = now_s()  # a user arranges the groups below it, and must not make each start fail
+            # A user arranges the groups below it, and must not make each start fail.
+            workloads[group] = boot_time_s()
             continue
         names = (procfs.read_file(f"/proc/{pid}/comm") for pid in pids)
         is_helper = cgroup.match("run-*.scope") and all(name == _SHARED_HELPER for name in names)
@@ -126,7 +127,7 @@ def is_of_root(group: str) -> bool:
 
 
 def find_start_s(pids: Collection[int]) -> float | None:
-    """Return when the oldest of these processes started, rounded up; None if none exists."""
+    """Return the CLOCK_BOOTTIME at which the oldest of these processes started, rounded up; None if none exists."""
     return min(((found.start_ticks + 1) * TICK_S for found in procfs.read_processes(pids)), default=None)
 
 

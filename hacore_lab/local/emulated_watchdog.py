@@ -7,7 +7,7 @@ one respect: once left armed, it cannot be opened again before a power cycle, be
 would disarm it.
 
 A connection corresponds to an open file. Its messages are JSON lines; ``t`` is when the client called, on the
-CLOCK_BOOTTIME that both ends share:
+clock that both ends share:
 
     {"do": "open", "timeout_s": 10.0, "t": 52.1}   answered {"ok": true}, {"error": "EBUSY"} or {"error": "EINVAL"}
     {"do": "feed", "t": 54.1}                      not answered; cancels an earlier magic
@@ -48,7 +48,7 @@ class EmulatedWatchdog:
 
     def __init__(self, path: Path, selector: selectors.BaseSelector) -> None:
         self.expires_s: float | None = None
-        """When the machine must be reset, on CLOCK_BOOTTIME. None: disarmed."""
+        """When the machine must be reset, on the node's clock. None: disarmed."""
         self._timeout_s = 0.0
         self._opener: Connection | None = None
         self._magic_close = False

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from typing import Any, TypeAlias
 
     Event: TypeAlias = dict[str, Any]
-    """A line of overlaps.jsonl: t (CLOCK_BOOTTIME, s), event (up, down, overlap), sid, node, pid; overlap: holder."""
+    """A line of overlaps.jsonl: t (the node's clock, s), event (up, down, overlap), sid, node, pid; overlap: holder."""
 
 LOG_NAME = "overlaps.jsonl"
 
@@ -119,8 +119,14 @@ def serve(directory: str, sid: str, node: str) -> None:
     _append(log, {"event": "down", **service})
 
 
+def _read_clock_s() -> float:
+    """Return the same time as hacore's ``now_s``."""
+    suspended_s = time.clock_gettime(time.CLOCK_BOOTTIME) - time.clock_gettime(time.CLOCK_MONOTONIC)
+    return suspended_s + time.clock_gettime(time.CLOCK_MONOTONIC_RAW)
+
+
 def _append(log: int, event: Event) -> None:
-    line = (json.dumps({"t": time.clock_gettime(time.CLOCK_BOOTTIME), **event}) + "\n").encode()
+    line = (json.dumps({"t": _read_clock_s(), **event}) + "\n").encode()
     if os.write(log, line) != len(line):  # one write, so that lines of several processes do not mix
         raise OSError(f"cannot write to {LOG_NAME}: the disk may be full")
 

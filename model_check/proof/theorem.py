@@ -21,7 +21,7 @@ PROOF_CONFIG = ModelConfig("everything", "All events.", " ".join(EVENTS), genera
 
 
 ASSUMPTIONS = {
-    "Clocks": "Each node's CLOCK_BOOTTIME never stops, and runs fast or slow by at most drift.",
+    "Clocks": "Each node's clock never stops, and runs fast or slow by at most drift.",
     "Timing": "The durations are safe: lock_ttl_s * (1 - drift) >= (watchdog_s + reset_s) * (1 + drift).",
     "Watchdog": (
         "Everything on a node has ended reset_s after a deadline of its LRM has passed. A separate model checks the "

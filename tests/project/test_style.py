@@ -20,7 +20,7 @@ WALL_CLOCK = {
     *("time.time", "time.time_ns", "time.localtime", "time.gmtime", "time.ctime", "time.CLOCK_REALTIME"),
     *("datetime.now", "datetime.utcnow", "datetime.today", "date.today"),
 }
-"""It jumps, and it can be set. Durations are measured on CLOCK_BOOTTIME."""
+"""It jumps, and it can be set. Durations are measured with now_s."""
 
 WALL_CLOCK_ALLOWED = {
     *("hacore/admin/machine/watchdog_tools.py", "hacore/linux/clock.py"),

@@ -5,7 +5,7 @@ client's code is the very same. With ``ipmi`` it is ipmi_watchdog, which has ``d
 module instead. It behaves as the kernel's watchdog core (drivers/watchdog/watchdog_dev.c) does: opening arms it with
 the timeout that it has, a second opener gets EBUSY, only a magic letter in the last write before the close disarms it,
 and with nowayout not even that. When it expires, it kills the process group whose number was written to ``victim``, as
-a machine's reset would, and the file ``expired`` contains the time (CLOCK_BOOTTIME). ``state`` shows whether it is
+a machine's reset would, and the file ``expired`` contains the time (``now_s``). ``state`` shows whether it is
 armed. A write to the file ``nowayout`` sets that option, as root may do at any time on a real machine.
 
     python -m tests.support.fuse_watchdog MOUNTPOINT '{"identity": "iTCO_wdt", "step_s": 2}'

@@ -43,7 +43,7 @@ class WatchdogMux(StateMachine):
         super().__init__(tables)
         self.timing = timing
         self.deadlines = {**deadlines}
-        """The deadline of each admitted client, on CLOCK_BOOTTIME. Clients that have vanished keep theirs."""
+        """The deadline of each admitted client, on the node's clock. Clients that have vanished keep theirs."""
         self.vanished_clients: set[int] = set()
         self.message: Message | None = None
         self.now_s = 0.0

@@ -12,7 +12,9 @@ if
 
     lock_ttl_s * (1 - drift)  >=  (watchdog_s + reset_s) * (1 + drift)
 
-CLOCK_BOOTTIME is slewed by NTP by at most 500 ppm (man 2 adjtimex), which is the default drift.
+No time daemon changes the rate of a node's clock, so its error is that of the hardware. The default drift is 500 ppm,
+the largest error that the kernel's NTP discipline can correct (man 2 adjtimex). Only softdog's timer is slewed, by at
+most a tenth, which is within the lateness that any watchdog may have.
 
 The formulas are at the top, each written once. They accept any object with the attributes of :class:`Timing` that
 supports arithmetic: numbers, exact fractions, or a solver's terms (``hacore cluster timing --synthesise``).

@@ -31,7 +31,7 @@ from hacore.node.runtime.member_host import EtcdMemberHost, lock_etcd_member, ru
 
 RETRY_INTERVAL_S = 10.0
 """How often a device is queried until it reports on. Only then does a later "off" count."""
-HISTORY_FILE = Path(CURRENT_FILE).with_name("devices.json")
+HISTORY_FILE = Path(CURRENT_FILE).with_name("power-history.json")
 
 
 def run_takeover(directory: Path) -> NoReturn:

@@ -1,6 +1,6 @@
 """The format of trace lines. Real and simulated daemons write the same lines.
 
-Every line has ``t`` (CLOCK_BOOTTIME in seconds, when the answer arrived), ``node`` and ``daemon``. A worker's lines
+Every line has ``t`` (the node's clock in seconds, when the answer arrived), ``node`` and ``daemon``. A worker's lines
 also have ``worker`` (the service) and ``request_id``. In addition, each line has exactly one of these:
 
 ``begin``    the start of a process: its ``boot`` (lines with the same boot have the same clock), its ``version``, the

@@ -2,13 +2,16 @@
 
 Each client has one connection, and sends JSON lines. ``n`` numbers them, and is repeated in the answer:
 
-    {"n": 1, "do": "open", "deadline_s": 61.0}        answered {"n": 1, "ok": true}
-    {"n": 2, "do": "keepalive", "deadline_s": 71.0}       or   {"n": 2, "refused": "the deadline has passed"}
+    {"n": 1, "do": "open", "reset_at_s": 61.0}        answered {"n": 1, "ok": true}
+    {"n": 2, "do": "keepalive", "reset_at_s": 71.0}       or   {"n": 2, "refused": "the deadline has passed"}
     {"n": 3, "do": "close"}
-    {"n": 1, "do": "resume"}                          answered {"n": 1, "ok": true, "deadline_s": 71.0}
+    {"n": 1, "do": "resume"}                          answered {"n": 1, "ok": true, "reset_at_s": 71.0}
 
-``deadline_s`` is absolute, on CLOCK_BOOTTIME. A client that disconnects, sends anything else, or does not read its
-answers is gone; the multiplexer gets one message ``gone`` for it, after all messages that the client had sent before.
+``reset_at_s`` is the deadline, on the node's clock. A client that disconnects, sends anything else, or does not read
+its answers is gone; the multiplexer gets one message ``gone`` for it, after all messages that the client had sent.
+
+After an update that has failed halfway, the other end may be of an earlier version. That knows only ``deadline_s``, on
+CLOCK_BOOTTIME, which can be minutes away from the node's clock. So each deadline is sent in both forms.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from msgspec import Struct
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import NO_ANSWER, Accepted, Message, Refused
 from hacore.linux import unix_socket
-from hacore.linux.clock import now_s
+from hacore.linux.clock import now_s, read_slew_s
 from hacore.linux.own_process import SurvivingRecord
 from hacore.linux.unix_socket import Connection, Server, SocketClient, connect, get_number
 from hacore.node.watchdogs import HardwareWatchdog
@@ -34,6 +37,17 @@ from hacore.node.watchdogs import HardwareWatchdog
 MAX_UNANSWERED = 64
 """The most unanswered messages per client. Clients wait for each answer, or time out, before they send the next
 message; one with more is disconnected."""
+
+
+def _encode_deadline(deadline_s: float) -> dict[str, float]:
+    return {"reset_at_s": deadline_s, "deadline_s": deadline_s + read_slew_s()}
+
+
+def _decode_deadline(message: unix_socket.Message) -> float:
+    """Return the message's deadline on the node's clock. Raises ValueError if it has none."""
+    if "reset_at_s" in message:
+        return get_number(message, "reset_at_s")
+    return get_number(message, "deadline_s") - read_slew_s()
 
 
 class WatchdogServer:
@@ -66,8 +80,8 @@ class WatchdogServer:
     def receive(self, until_s: float) -> Message | None:
         """Return the next message, which may be ``gone``; None if there is none by ``until_s``.
 
-        ``until_s`` is on CLOCK_BOOTTIME. If it has passed, messages that have arrived already are still returned. A
-        client that has never sent a message is never reported as gone.
+        ``until_s`` is on the node's clock. If it has passed, messages that have arrived already are still returned.
+        A client that has never sent a message is never reported as gone.
         """
         while not self._received:
             is_last = now_s() >= until_s
@@ -85,7 +99,7 @@ class WatchdogServer:
         if isinstance(answer, Refused):
             connection.send({"n": n, "refused": answer.reason})
         else:
-            deadline = {"deadline_s": answer.deadline_s} if answer.deadline_s else {}
+            deadline = _encode_deadline(answer.deadline_s) if answer.deadline_s else {}
             connection.send({"n": n, "ok": True, **deadline})
 
     def close(self) -> None:
@@ -97,7 +111,7 @@ class WatchdogServer:
         action, n = request.get("do"), request.get("n")
         if action not in ("open", "resume", "keepalive", "close") or not isinstance(n, int):
             raise ValueError("unknown message")
-        deadline_s = get_number(request, "deadline_s") if action in {"open", "keepalive"} else 0.0
+        deadline_s = _decode_deadline(request) if action in {"open", "keepalive"} else 0.0
         _, unanswered = self._clients.setdefault(connection.number, (connection, deque()))
         if len(unanswered) >= MAX_UNANSWERED:
             raise ValueError("too many unanswered messages")
@@ -131,11 +145,11 @@ class WatchdogClient:
         return self._client is not None
 
     def open(self, deadline_s: float) -> Accepted | Refused:
-        """Register with a deadline: the node is reset at ``deadline_s`` (CLOCK_BOOTTIME) unless it is moved before.
+        """Register with a deadline: the node is reset at ``deadline_s`` unless it is moved before.
 
         Refused means that this process is not registered.
         """
-        return self._register("open", deadline_s=deadline_s)
+        return self._register("open", **_encode_deadline(deadline_s))
 
     def resume(self) -> Accepted | Refused:
         """Register in the place of a client that has vanished; the answer has its deadline.
@@ -163,7 +177,7 @@ class WatchdogClient:
 
     def keepalive(self, deadline_s: float) -> Accepted | Refused:
         """Move the deadline. After a Refused because of a timeout, it may have been moved nevertheless."""
-        return self._ask("keepalive", now_s() + self._timeout_s, deadline_s=deadline_s)
+        return self._ask("keepalive", now_s() + self._timeout_s, **_encode_deadline(deadline_s))
 
     def close(self) -> Accepted | Refused:
         """Unregister, which removes the deadline. After a Refused this process may still be registered.
@@ -202,8 +216,9 @@ class WatchdogClient:
             if answer.get("n") == self._sent_count:
                 if answer.get("ok") is not True:
                     return Refused(str(answer.get("refused")))
-                deadline_s = answer.get("deadline_s")
-                return Accepted(deadline_s) if isinstance(deadline_s, int | float) else Accepted()
+                with suppress(ValueError):  # only the answer to ``resume`` has a deadline
+                    return Accepted(_decode_deadline(answer))
+                return Accepted()
 
     def _send_close(self) -> None:
         """Send ``close`` without waiting, so that an unanswered request leaves no deadline behind."""
@@ -223,7 +238,8 @@ def _error_text(problem: Exception) -> str:
 
 class _Content(Struct):
     timing: dict[str, int | float]
-    deadlines: dict[int, float]
+    deadlines: dict[int, dict[str, float]]
+    """By client, as in its messages."""
     connected: tuple[int, ...]
     """The clients whose connections are the record's last files. The first ones are the watchdog's."""
 
@@ -245,7 +261,7 @@ class MultiplexerRecord:
         first = len(files) - len(left.connected)
         self.timing = Timing.from_settings(left.timing) if data else None
         self.watchdog = resume(files[:first]) if data else None
-        self.deadlines = left.deadlines
+        self.deadlines = {client: _decode_deadline(saved) for client, saved in left.deadlines.items()}
         self.connections = dict.fromkeys(left.deadlines) | dict(zip(left.connected, files[first:], strict=True))
         """The descriptor of each client's connection; None for a client that was gone."""
 
@@ -254,7 +270,8 @@ class MultiplexerRecord:
     ) -> None:
         """Save these values and open files. Raises OSError if that fails; the record is empty then."""
         connected = tuple(number for number in deadlines if number in connections)
-        content = _Content(timing.settings(), dict(deadlines), connected)
+        encoded = {client: _encode_deadline(deadline_s) for client, deadline_s in deadlines.items()}
+        content = _Content(timing.settings(), encoded, connected)
         files = (*watchdog.files, *(connections[number] for number in connected))
         self._record.write(msgspec.json.encode(content), files)
 

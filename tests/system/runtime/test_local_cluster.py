@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from hacore.admin.api.node_queries import ClusterNotRunningError, LocalClusterError, call_cluster
+from hacore.linux.clock import read_slew_s
 from hacore.linux.procfs import read_file
 from tests.support.clusters.process_cluster import ROOT, Machines
 from tests.support.processes import python_words
@@ -115,8 +116,8 @@ class LocalClusterProcess(Machines):
             return 0
 
     def beats(self, node: str) -> list[float]:
-        """Return when the node's service was last alive, on CLOCK_BOOTTIME, to hundredths of a second."""
-        return [float(line) for line in (self.home(node) / "beats").read_text().splitlines()]
+        """Return when the node's service was last alive, on the node's clock, to hundredths of a second."""
+        return [float(line) - read_slew_s() for line in (self.home(node) / "beats").read_text().splitlines()]
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
+from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants
 from hacore_lab.local.demo import SERVICES, TIMING
 from tests.support.cluster_operator import CommandError
@@ -62,7 +63,7 @@ class FaultInjector:
                 self.cluster.send_signal(pid, number)
                 if number == signal.SIGSTOP:
                     self.paused[pid] = time.monotonic() + self.random.uniform(0, 6)
-                print(f"{time.clock_gettime(time.CLOCK_BOOTTIME):.3f} {number.name} {what} {pid}")
+                print(f"{now_s():.3f} {number.name} {what} {pid}")
 
     def move_service(self) -> None:
         """Request a random move. It may be refused, and a paused daemon may block the store."""

@@ -72,7 +72,9 @@ libc = ctypes.CDLL(None, use_errno=True)
 
 
 def now_s() -> float:
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    """Return the same time as hacore's function of this name."""
+    suspended_s = time.clock_gettime(time.CLOCK_BOOTTIME) - time.clock_gettime(time.CLOCK_MONOTONIC)
+    return suspended_s + time.clock_gettime(time.CLOCK_MONOTONIC_RAW)
 
 
 def report(event: str, detail: object = "") -> None:

@@ -18,7 +18,7 @@ from tests.support.processes import python_words, run_process
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT
 
-OPEN_LINE = b'{"n": 1, "do": "open", "deadline_s": 2}\n'
+OPEN_LINE = b'{"n": 1, "do": "open", "reset_at_s": 2}\n'
 OPENED = Message(1, "open", 2.0)
 """That line, from the first client."""
 
@@ -217,7 +217,7 @@ def test_receive_times_out(mux: WatchdogServer) -> None:
 
 def test_pending_messages_are_received_after_the_deadline(path: Path, mux: WatchdogServer) -> None:
     with connect(path, 5) as link:
-        link.sendall(b'{"n": 1, "do": "open", "deadline_s": 7.5}\n')
+        link.sendall(b'{"n": 1, "do": "open", "reset_at_s": 7.5}\n')
         mux.receive(0.0)  # lets it in
         assert mux.receive(0.0) == Message(1, "open", 7.5)
 
@@ -225,11 +225,11 @@ def test_pending_messages_are_received_after_the_deadline(path: Path, mux: Watch
 def test_partial_and_batched_messages(path: Path, mux: WatchdogServer) -> None:
     with connect(path, 5) as first, connect(path, 5) as second:
         first.sendall(b'{"n": 1, "do": "op')
-        second.sendall(b'{"n": 7, "do": "open", "deadline_s": 2}\n{"n": 8, "do": "close"}\n{"n"')
+        second.sendall(b'{"n": 7, "do": "open", "reset_at_s": 2}\n{"n": 8, "do": "close"}\n{"n"')
         assert receive(mux) == Message(2, "open", 2.0)
         assert receive(mux) == Message(2, "close")
         assert mux.receive(now_s() + 0.02) is None
-        first.sendall(b'en", "deadline_s": 3}\n')
+        first.sendall(b'en", "reset_at_s": 3}\n')
         assert receive(mux) == Message(1, "open", 3.0)
         mux.reply(2, Accepted())
         mux.reply(2, Refused("why"))
@@ -249,12 +249,12 @@ GARBAGE = [
     b'{"n": 2, "do": "fly"}\n',
     b'{"do": "close"}\n',
     b'{"n": 2, "do": "keepalive"}\n',
-    b'{"n": 2, "do": "keepalive", "deadline_s": "soon"}\n',
-    b'{"n": 2, "do": "keepalive", "deadline_s": true}\n',
-    b'{"n": 2, "do": "keepalive", "deadline_s": NaN}\n',
-    b'{"n": 2, "do": "keepalive", "deadline_s": Infinity}\n',
-    b'{"n": 2, "do": "keepalive", "deadline_s": 1' + b"0" * 400 + b"}\n",
-    b'{"n": 2, "do": "keepalive", "deadline_s": 3}\n' * 100,
+    b'{"n": 2, "do": "keepalive", "reset_at_s": "soon"}\n',
+    b'{"n": 2, "do": "keepalive", "reset_at_s": true}\n',
+    b'{"n": 2, "do": "keepalive", "reset_at_s": NaN}\n',
+    b'{"n": 2, "do": "keepalive", "reset_at_s": Infinity}\n',
+    b'{"n": 2, "do": "keepalive", "reset_at_s": 1' + b"0" * 400 + b"}\n",
+    b'{"n": 2, "do": "keepalive", "reset_at_s": 3}\n' * 100,
 ]
 
 
@@ -271,7 +271,7 @@ def test_only_clients_that_send_invalid_messages_are_disconnected(
         while (message := receive(mux)) != Message(2, "gone"):
             assert message == Message(2, "keepalive", 3.0)
         mux.reply(2, Accepted())  # the client is gone
-        good.sendall(b'{"n": 2, "do": "keepalive", "deadline_s": 3}\n')
+        good.sendall(b'{"n": 2, "do": "keepalive", "reset_at_s": 3}\n')
         assert receive(mux) == Message(1, "keepalive", 3.0)
 
 
@@ -287,7 +287,7 @@ def test_client_that_does_not_read_answers_is_disconnected(path: Path, mux: Watc
         link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
         for n in range(10000):
             try:
-                link.sendall(b'{"n": %d, "do": "keepalive", "deadline_s": 2}\n' % n)
+                link.sendall(b'{"n": %d, "do": "keepalive", "reset_at_s": 2}\n' % n)
             except OSError:
                 break
             if receive(mux).verb == "gone":

@@ -4,12 +4,12 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
 
+from hacore.linux.clock import now_s
 from hacore.linux.procfs import children
 from hacore_lab.local import overlap_detector
 from hacore_lab.local.overlap_detector import LOG_NAME, find_overlaps, read_events, running_services
@@ -58,7 +58,7 @@ def stop_process(process: subprocess.Popen[bytes], number: signal.Signals = sign
 
 
 def test_consecutive_instances_are_no_overlap(services: DemoServices) -> None:
-    before_s = time.clock_gettime(time.CLOCK_BOOTTIME)
+    before_s = now_s()
     first = services.serve("a")
     services.wait_for_events("up a")
     assert services.list_running() == {SID: ("a", first.pid)}
@@ -71,7 +71,7 @@ def test_consecutive_instances_are_no_overlap(services: DemoServices) -> None:
     assert find_overlaps(events) == []
     assert [event["pid"] for event in events] == [first.pid, first.pid, second.pid]
     assert {event["sid"] for event in events} == {SID}
-    times = [before_s, *(event["t"] for event in events), time.clock_gettime(time.CLOCK_BOOTTIME)]
+    times = [before_s, *(event["t"] for event in events), now_s()]
     assert times == sorted(times)
 
 
