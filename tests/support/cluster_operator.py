@@ -10,7 +10,7 @@ import json
 import shlex
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Literal, TypeAlias, TypedDict, TypeVar, Unpack
 
@@ -258,6 +258,12 @@ class Operator:
     def warnings(self, code: WarningCode) -> dict[str, Condition]:
         """Return the warnings of `status` that have this code, by subject."""
         return {warning.subject: warning for warning in self.status().warnings if warning.code is code}
+
+    def dismiss_untested_watchdogs(self, status: ClusterStatus) -> None:
+        """Dismiss these warnings of a status. A refusal is ignored, because the next status shows them again."""
+        if nodes := select_subjects(status.warnings, WarningCode.WATCHDOG_UNTESTED):
+            with suppress(CommandError):
+                self.dismiss(*nodes)
 
     def list_warnings(self) -> list[Condition]:
         """Return all warnings of `status`, whether or not the store answers."""

@@ -33,13 +33,19 @@ class WatchdogMachine:
         return int((self.root / "sys/class/watchdog" / self.device.name / "timeout").read_text())
 
     def expired_s(self) -> float | None:
-        """When it expired last, on CLOCK_BOOTTIME."""
+        """When it expired last, on the node's clock."""
         text = (self.root / "fuse/expired").read_text().strip()
         return float(text) if text else None
 
     def set_victim(self, group: int) -> None:
         """From now on it kills this process group when it expires."""
         (self.root / "fuse/victim").write_text(str(group))
+
+
+def format_passed_test(identity: str) -> str:
+    """Return the log that a successful `hacore node watchdog --reset` has left in an earlier boot."""
+    begin = {"identity": identity, "boot_id": "earlier", "date": "2026-01-01", "timeout_s": 6, "driver_timeout_s": 6}
+    return f"{json.dumps(begin)}\n{json.dumps({'waited_s': 6})}\n"
 
 
 @contextmanager

@@ -93,7 +93,10 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
         yield from diagnose_outage(directory).warnings
         yield from _check_peers(directory, None)
         return
-    yield from select_warnings(_refresh_own_reports(directory, node, view) if node else view)
+    refreshed = _refresh_own_reports(directory, node, view) if node else view
+    for warning in select_warnings(refreshed):
+        if warning.code is not WarningCode.WATCHDOG_UNTESTED:  # each doctor checks the watchdog of its own machine
+            yield warning
     yield from check_crash_coverage(view.snapshot)
     yield from store_checks.check_endpoints(directory, view.etcd)
     yield from store_checks.check_document_sizes(directory, view.unchecked)
@@ -101,7 +104,6 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
         yield from _check_latency(directory, took_s, view.timing)
         yield from store_checks.check_corosync(directory)
         yield from store_checks.check_pmxcfs_group(directory)
-        yield from machine_checks.check_clock_rate(view.timing)
     if node:
         yield from check_registration(directory, node, view.snapshot)
         yield from _check_peers(directory, view.snapshot)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 import socket
 import subprocess
@@ -19,7 +18,6 @@ from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pi
 from hacore.core.documents.rules import NodeCheck
 from hacore.core.documents.schema import RESOURCES, SETTINGS
 from hacore.core.operations.driver import ServiceError
-from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.control_group import find_cgroup
 from hacore.linux.netlink import TcpConnection, abort_connection
@@ -33,9 +31,6 @@ COARSE_CLOCKS = frozenset({"jiffies", "refined-jiffies", "pit"})
 CLOCKSOURCE_FILE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")
 MOUNT_COMMAND = "mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2 /sys/fs/cgroup/unified"
 SYSTEMD_DIR = Path("/run/systemd/system")
-CHRONY_FILES = (Path("/etc/chrony/chrony.conf"), Path("/etc/chrony.conf"))
-CHRONY_RATE_PPM = 83333.333
-"""By how much chronyd may change the rate of CLOCK_BOOTTIME by default (man 5 chrony.conf, maxslewrate)."""
 
 
 def check_service_types() -> Iterator[Condition]:
@@ -50,7 +45,7 @@ def check_node(directory: Path, node: str) -> Iterator[Condition]:
     node_pid = lock_holder_pid(state / "node.lock")
     yield from _check_secrets(directory, config)
     yield from _check_state_directory(state, config)
-    yield from _check_watchdog(directory)
+    yield from _check_watchdog(directory, node)
     yield from _check_pauses(directory, config)
     yield from _check_kernel(node_pid)
     if not node_pid:
@@ -111,18 +106,7 @@ def _check_state_directory(state: Path, config: Config) -> Iterator[Condition]:
         yield WarningCode.FILE_EXPOSED(str(state), problem, f"run `chmod 700 {shlex.quote(str(state))}`")
 
 
-def check_clock_rate(timing: Timing) -> Iterator[Condition]:
-    """Check that chronyd corrects the clock slowly enough. Other time daemons change its rate by at most 500 ppm."""
-    for path in filter(Path.exists, CHRONY_FILES):
-        texts = [file.read_text() for file in (path, *sorted(path.parent.glob("conf.d/*.conf")))]
-        limits = re.findall(r"^\s*maxslewrate\s+([\d.]+)", "\n".join(texts), re.MULTILINE | re.IGNORECASE)
-        rate_ppm = float(limits[-1]) if limits else CHRONY_RATE_PPM
-        if rate_ppm > timing.drift * 1e6:
-            text = f"chronyd may change the clock's rate by {rate_ppm / 1e4:.2g} %, so locks may expire too early"
-            yield WarningCode.CLOCK_RATE("", text, f"echo 'maxslewrate 400' >> {path} && systemctl restart chronyd")
-
-
-def _check_watchdog(directory: Path) -> Iterator[Condition]:
+def _check_watchdog(directory: Path, node: str) -> Iterator[Condition]:
     report = read_watchdog_status(directory)
     if report.problem or not report.uses:
         fix = "see `hacore node watchdog`, and docs/watchdog.md"
@@ -130,13 +114,14 @@ def _check_watchdog(directory: Path) -> Iterator[Condition]:
         return
     if report.warning:
         others = [module for module in report.modules if module != "softdog"]
-        first = f"modprobe {' or '.join(others)}, and restart the node; or else, " if others else ""
-        fix = f"{first}make the kernel reboot after a panic: sysctl kernel.panic=5 kernel.panic_on_oops=1"
+        fix = "give this machine a hardware watchdog; see docs/watchdog.md"
+        if others:
+            fix = f"modprobe {' or '.join(others)}, and restart the node"
         yield WarningCode.WATCHDOG_SOFTDOG(report.uses, f"{report.uses}: {report.warning}", fix)
     if not report.tested:
         text = f"{report.uses}: {NEVER_TESTED}; if it cannot, services may run twice"
         fix = f"run `{RESET_TEST_COMMAND}`, while hacore is stopped"
-        yield WarningCode.WATCHDOG_UNTESTED(report.uses, text, fix)
+        yield WarningCode.WATCHDOG_UNTESTED(node, text, fix)
 
 
 def _check_pauses(directory: Path, config: Config) -> Iterator[Condition]:

@@ -22,6 +22,7 @@ from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.stores import StoreError
 from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.kernel_panic import PANIC_SETTINGS, list_missing_settings
 from hacore.node.watchdogs.watchdog_device import (
     GETPRETIMEOUT,
     GETTIMELEFT,
@@ -98,9 +99,17 @@ def read_watchdog_status(directory: Path) -> WatchdogStatus:
         uses=str(chosen.path) if chosen else None,
         tested=str(chosen.reset_test) if chosen and chosen.reset_test else None,
         why=why,
-        warning=SOFTDOG_WARNING if chosen and chosen.is_softdog else None,
+        warning=_warn_of_softdog(chosen) if chosen and chosen.is_softdog else None,
         problem="" if is_emulated else _find_problem(directory, chosen, held),
     )
+
+
+def _warn_of_softdog(softdog: WatchdogInfo) -> str:
+    missing = list_missing_settings(softdog.root)
+    if not missing:
+        return SOFTDOG_WARNING
+    settings = " ".join(f"kernel.{name}={PANIC_SETTINGS[name]}" for name in missing)
+    return f"{SOFTDOG_WARNING}; a crash of the kernel also needs `sysctl {settings}`, which hacore sets when it starts"
 
 
 def _find_problem(directory: Path, watchdog: WatchdogInfo | None, held: dict[Path, list[int]]) -> str:

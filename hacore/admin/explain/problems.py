@@ -9,6 +9,7 @@ The one that is nearest to the cause leads it, and the others are listed as its 
     service/ID         a service fails, or cannot start
     check/NAME         a node check fails, on any number of nodes
     replica/ID         the data of a service is not fully replicated
+    watchdog_untested  the watchdogs of any number of nodes are untested, as in a new cluster
     CODE/SUBJECT       any other condition is a problem of its own
 
 A service that is down because of its node, a check or another service has the source of that.
@@ -178,6 +179,8 @@ def _rank_problem(problem: ClusterProblem) -> tuple[bool, ...]:
 
 
 def _name_own_source(condition: Condition) -> str:
+    if condition.code is WarningCode.WATCHDOG_UNTESTED:
+        return condition.code.value
     return f"{condition.code}/{condition.subject}".removesuffix("/")
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from hacore.node.config.machine import WatchdogDevice
 from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.kernel_panic import enable_reboot_after_panic
 from hacore.node.watchdogs.watchdog_device import choose_default, is_trusted
 
 HARDWARE_MARK = "expects-hardware-watchdog"
@@ -20,9 +21,17 @@ MODPROBE_TIMEOUT_S = 10.0
 
 
 def provide_watchdog(configured: WatchdogDevice, home: Path) -> None:
-    """Load softdog if the machine has no trusted watchdog, unless the operator has named a device."""
-    if configured.device != "auto":
-        return
+    """Prepare the watchdog at each start of the node, so that an update or a fallback gets the same as a set-up."""
+    if configured.device == "auto":
+        _fall_back_if_needed(home)
+    watchdog = configured.describe()
+    if watchdog and watchdog.is_softdog:
+        with suppress(OSError):  # as in a container; the doctor reports the settings that are missing
+            enable_reboot_after_panic(watchdog.root)
+
+
+def _fall_back_if_needed(home: Path) -> None:
+    """Load softdog if the machine has no trusted watchdog."""
     if not (trusted := _list_trusted()):
         with suppress(OSError, subprocess.TimeoutExpired):  # the LRM then reports that it has no watchdog
             subprocess.run(["modprobe", "softdog"], timeout=MODPROBE_TIMEOUT_S, check=False)

@@ -155,7 +155,7 @@ def read_reset_tests(root: Path) -> dict[str, ResetTest]:
 SYSTEM_ROOT = Path("/")
 """The root of this machine."""
 
-SOFTDOG_WARNING = "softdog is a timer in the kernel: it does not reset the machine if the kernel itself panics or hangs"
+SOFTDOG_WARNING = "softdog is a timer in the kernel: it does not reset the machine if the kernel itself hangs"
 
 
 class WatchdogInfo(Struct, frozen=True):

@@ -280,11 +280,15 @@ class DeployedCluster(SystemdCluster[Machine]):
         return {name: pid for name, pid in found.items() if pid}
 
     def settle(self) -> None:
-        """Wait until the service runs, and there are no warnings."""
+        """Wait until the service runs, and there are no warnings. Those of untested watchdogs are dismissed."""
 
         def is_settled() -> bool:
-            status = next(iter(self.running_machines().values())).operator.try_status()
-            if status is None or status.warnings:
+            operator = next(iter(self.running_machines().values())).operator
+            status = operator.try_status()
+            if status is None:
+                return False
+            if status.warnings:
+                operator.dismiss_untested_watchdogs(status)
                 return False
             states = status.service_states
             is_web_up = states.get("proc:web", ServiceState.RUNNING) is ServiceState.RUNNING

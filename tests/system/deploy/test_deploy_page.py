@@ -72,7 +72,8 @@ def check_outputs(cluster: DeployedCluster) -> None:
 def check_empty_cluster(cluster: DeployedCluster) -> None:
     status = cluster.operate("gamma").status()
     assert status.node_states == dict.fromkeys(THREE, NodeState.ONLINE)
-    assert status.warnings == []
+    untested = [(WarningCode.WATCHDOG_UNTESTED, name) for name in THREE]
+    assert [(warning.code, warning.subject) for warning in status.warnings] == untested
     for name in cluster.machines:
         codes = {finding.code for finding in cluster.operate(name).doctor()}
         assert codes - {WarningCode.WATCHDOG_PAUSES} == {WarningCode.WATCHDOG_UNTESTED}

@@ -65,8 +65,12 @@ class ProxmoxCluster(SystemdCluster[HostMachine]):
 
         def is_settled() -> bool:
             time.sleep(2)
-            status = self.machines["pve3"].operator.try_status()
-            if status is None or status.warnings:
+            operator = self.machines["pve3"].operator
+            status = operator.try_status()
+            if status is None:
+                return False
+            if status.warnings:
+                operator.dismiss_untested_watchdogs(status)
                 return False
             return [*status.service_states.values()] == [ServiceState.RUNNING] * 2
 

@@ -66,6 +66,7 @@ class NfsSite(Site):
     guide = "file-server.md"
     skipped_steps: ClassVar[Sequence[str]] = ("SMB", "iSCSI")
     nodes = ("alpha", "beta")
+    watchdog_identity = "Software Watchdog"
     services: ClassVar[Sequence[str]] = (GROUP,)
     servers: ClassVar[Mapping[str, str]] = {"nfs": "NFS server"}
     """By the name of the client's mount."""

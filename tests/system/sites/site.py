@@ -14,11 +14,13 @@ from functools import partial
 from pathlib import Path
 from typing import ClassVar
 
+from hacore.node.watchdogs.watchdog_info import LOG_PATH
 from tests.support.cluster_operator import Operator
 from tests.support.doc_commands import read_steps
 from tests.support.machine import Machine
 from tests.support.processes import run_in_background
 from tests.support.repository import ROOT
+from tests.support.watchdog_machine import format_passed_test
 from tests.support.web_hook import collect_posts
 from tests.system.deploy.machines import THREE, DeployedCluster
 from tests.system.sites.clients import Client
@@ -71,6 +73,7 @@ class Site(ABC):
     skipped_steps: ClassVar[Sequence[str]] = ()
     """Words in the headings of those that the site leaves out."""
     nodes: ClassVar[Sequence[str]] = THREE
+    watchdog_identity: ClassVar[str] = "FUSE watchdog"
     services: ClassVar[Sequence[str]]
     """Those that an operator moves, the most important one first. Others follow them by a rule."""
 
@@ -151,9 +154,16 @@ class Site(ABC):
 
     def set_up_manager(self) -> Manager:
         """Form the cluster, and return its manager, which has no services yet."""
+        for node in self.nodes:
+            self._record_watchdog_test(node)
         self.form_cluster()
         self.run_on(self.nodes, ENABLE_NOTIFICATIONS)
         return HacoreManager(self.operator, self.services)
+
+    def _record_watchdog_test(self, node: str) -> None:
+        """Leave the result of the test with a reset, which the guides ask for before a machine runs services."""
+        self.machines[node].run_ok(f"install -d -m 700 /{LOG_PATH.parent}")
+        self.machines[node].write(f"/{LOG_PATH}", format_passed_test(self.watchdog_identity))
 
     def copy_examples(self) -> None:
         """Put the examples into the machines' current directory."""

@@ -252,9 +252,9 @@ def test_hardware_watchdog_resets_after_a_kernel_panic(machines: SavedMachines) 
         assert vm.has_event("WATCHDOG")
 
 
-def test_softdog_does_not_reset_after_a_kernel_panic(machines: SavedMachines) -> None:
-    """A second watchdog, with twice the timeout, resets the machine."""
+def test_kernel_with_softdog_reboots_after_a_panic(machines: SavedMachines) -> None:
+    """Otherwise a second watchdog, with twice the timeout, resets the machine."""
     with machines.resume("softdog", "panic") as vm:
         vm.wait_for("panicking")
         vm.wait_for("SHUTDOWN")
-        assert vm.has_event("WATCHDOG"), vm.format_events()
+        assert not vm.has_event("WATCHDOG"), vm.format_events()

@@ -50,7 +50,6 @@ class HealthyHost:
         patch.setattr(machine_checks, "SYSTEMD_DIR", path)
         patch.setattr(systemd, "read_units", lambda _, names: [WEB_UNIT for _ in names])
         patch.setattr(unit_reader, "ENABLED_LINKS", path)
-        patch.setattr(machine_checks, "CHRONY_FILES", (path / "chrony.conf",))
         patch.setattr(machine_checks, "read_watchdog_status", lambda _: self.watchdog)
         patch.setattr(machine_checks, "unavailable_reason", lambda _: "")
         patch.setattr(machine_checks, "can_abort_connections", lambda: True)

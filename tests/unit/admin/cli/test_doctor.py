@@ -146,10 +146,6 @@ WARNING_CASES: dict[str, tuple[str, Change]] = {
     "unit disabled": ("unit_inactive", printing(hacore="UnitFileState=disabled")),
     "no unit": ("unit_inactive", printing(hacore="UnitFileState=")),
     "unit without delegation": ("groups_unavailable", printing(hacore="UnitFileState=enabled\nDelegate=no")),
-    "chronyd changes the clock's rate": (
-        "clock_rate",
-        lambda host: (host.path / "chrony.conf").write_text("makestep 1 3\n"),
-    ),
     "no control groups": ("groups_unavailable", answering(machine_checks, "unavailable_reason", "not mounted")),
     "kernel that aborts no connections": (
         "kernel_no_tcp_abort",
@@ -178,13 +174,6 @@ def test_virtual_machine_is_accepted_by_a_declaration(host: HealthyHost) -> None
     host.become_virtual()
     host.write(INSECURE_ETCD.format(accepted='"paused-vm"', login=""))
     assert "watchdog_pauses" not in host.list_codes("warn")
-
-
-def test_limited_clock_rate_is_accepted(host: HealthyHost) -> None:
-    (host.path / "chrony.conf").write_text("maxslewrate 1000\n")
-    (host.path / "conf.d").mkdir()
-    (host.path / "conf.d" / "hacore.conf").write_text("MaxSlewRate 400\n")
-    assert "clock_rate" not in host.list_codes("warn")
 
 
 @pytest.mark.parametrize(

@@ -27,8 +27,8 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.reports.softdog_fallback import has_fallen_back, provide_watchdog
 from hacore.node.stores import StoreError
 from hacore.node.watchdogs import watchdog_info
-from hacore.node.watchdogs.watchdog_info import SOFTDOG_IDENTITY
 from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, PmxcfsBackend
+from tests.support.described_watchdogs import HARDWARE, SOFTDOG, make_watchdogs
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member
 
 
@@ -166,21 +166,6 @@ def test_watchdog_selection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     (tmp_path / "dev").mkdir()
     (tmp_path / "dev" / "watchdog3").touch()
     assert WatchdogDevice("auto").find_path() == tmp_path / "dev" / "watchdog3"
-
-
-HARDWARE, SOFTDOG = "i6300ESB timer", SOFTDOG_IDENTITY
-
-
-def make_watchdogs(root: Path, identities: list[str]) -> Path:
-    """Return a root whose sysfs describes these watchdogs. The first is open."""
-    (root / "dev").mkdir(parents=True)
-    for number, identity in enumerate(identities):
-        (root / f"dev/watchdog{number}").touch()
-        sysfs = root / f"sys/class/watchdog/watchdog{number}"
-        sysfs.mkdir(parents=True)
-        for name, text in {"identity": identity, "nowayout": "0", "state": "inactive" if number else "active"}.items():
-            (sysfs / name).write_text(text)
-    return root
 
 
 @pytest.mark.parametrize(
