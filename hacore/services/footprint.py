@@ -19,7 +19,7 @@ from hacore.core.evidence.side_effects import Baseline, Footprint
 from hacore.core.operations.driver import Part, Starters, as_service_error
 from hacore.core.operations.footprints import SideEffectHost
 from hacore.linux import procfs
-from hacore.linux.clock import boot_id, now_s
+from hacore.linux.clock import boot_id, boot_time_s
 from hacore.linux.tasks import share_calls
 from hacore.services import holds, systemd
 from hacore.services.holds.address import list_addresses
@@ -55,7 +55,7 @@ class LocalSideEffects(SideEffectHost):
     def take_baseline(self, pids: Collection[int] = ()) -> Baseline:
         with as_service_error(_SUBJECT):
             names = {*list_shared_mounts(), *list_addresses()}
-            return Baseline(find_start_s(pids) or now_s(), names, [index for index, _ in socket.if_nameindex()])
+            return Baseline(find_start_s(pids) or boot_time_s(), names, [index for index, _ in socket.if_nameindex()])
 
     def list_newer(self, baseline: Baseline) -> dict[str, bool]:
         with as_service_error(_SUBJECT):

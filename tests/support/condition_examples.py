@@ -243,6 +243,7 @@ EXAMPLES = {
     WarningCode.IN_TRANSITION: in_state("request_start"),
     WarningCode.NODES_UNCHECKED: Example(nodes={"node2": "unknown"}),
     WarningCode.WATCHDOG_FALLBACK: Example({"softdog/node1": True}),
+    WarningCode.WATCHDOG_UNTESTED: Example({"untested_watchdog/node1": "i6300ESB timer"}),
     WarningCode.MOVE_CANCELLED: Example(record={"state": "migrate", "target": "node2", "cancellation": "it hangs"}),
     WarningCode.MOVE_INTERRUPTED: Example(
         record={"failed_target": "node2", "was_stopped_for_move": True}, status={"failures": {"node2": {WEB: 1}}}

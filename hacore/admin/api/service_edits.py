@@ -259,10 +259,10 @@ class ServiceEditor(StoreConnection):
         return conclude(self, write_configuration(self, drop, dry_run=dry_run))
 
     def dismiss(self, names: Sequence[str], *, dry_run: bool = False) -> list[str]:
-        """End warnings: the past events of a service, a lost network, or side effects such as ``mount:/backup``.
+        """End warnings: the past events of a service, a lost network, a node's untested watchdog, or side effects.
 
-        A side effect then belongs to none of the services that have its warning. For a container or guest that starts
-        at boot, these are all services with a command or a unit.
+        A side effect, such as ``mount:/backup``, then belongs to none of the services that have its warning. For a
+        container or guest that starts at boot, these are all services with a command or a unit.
         Returns these services, and the other names. Raises NotFoundError for a name that is in no such warning.
         """
 

@@ -417,6 +417,7 @@ def dismiss(names: tuple[str, ...] = argument(metavar="NAME...", required=True),
 
     With a service, this ends the warnings about its past: a second copy, a failed run of its timer, or a failed move.
     With a network such as 10.0.1.0/24, it ends the warning that this network is lost. The next such event warns again.
+    With a node, it ends the warning that the node's watchdog is untested.
 
     With a container, guest, unit, mount or address that appeared while services were starting, these services can move
     again. If it does belong to one of them, that service may run twice after a move, so declare it instead, with the

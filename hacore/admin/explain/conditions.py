@@ -43,6 +43,7 @@ from hacore.admin.explain.service_conditions import (
 )
 from hacore.admin.explain.standby_conditions import check_standbys
 from hacore.admin.explain.timer_status import check_timers
+from hacore.admin.explain.watchdog_conditions import check_watchdog_tests
 from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
 from hacore.core.documents.schema import dismissed_of, node_names_of
 from hacore.core.documents.shape import etcd_urls_of
@@ -86,6 +87,7 @@ def _check_all(view: ClusterView) -> Conditions:
     yield from check_leases(view)
     yield from check_networks(view)
     yield from check_store(view)
+    yield from check_watchdog_tests(view)
     yield from _check_authority(view)
     yield from _check_lost_machines(view)
     if view.etcd:

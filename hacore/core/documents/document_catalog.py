@@ -321,6 +321,7 @@ DOCUMENT_TYPES = (
     _describe_report(node_reports.BOOT_STARTERS_REPORT, "What activates the disks of services when the node boots."),
     _describe_report(node_reports.POOLS_REPORT, "The node's host id for ZFS, and its pools without multihost."),
     _describe_report(node_reports.SOFTDOG_REPORT, "Whether the node has fallen back to softdog."),
+    _describe_report(node_reports.UNTESTED_WATCHDOG_REPORT, "The node's watchdog, if it was never tested."),
     _describe_report(node_reports.AUTHORITY_REPORT, "Whether the node has the certificate authority."),
     _describe_report(
         node_reports.ADDRESSES_REPORT, "The node's own addresses and gateways, which no service may take."

@@ -279,6 +279,8 @@ DEVICES_REPORT = NodeReport("devices/", dict[str, list[str]])
 """By other node with a fence device that fails this node's queries: the errors of each level; "" if it has none."""
 SOFTDOG_REPORT = NodeReport[bool | None]("softdog/", bool, Lifetime.BOOT)
 """Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
+UNTESTED_WATCHDOG_REPORT = NodeReport[str | None]("untested_watchdog/", str)
+"""The identity of the node's watchdog, if that was never seen to reset the machine; otherwise ""."""
 AUTHORITY_REPORT = NodeReport[bool | None]("authority/", bool)
 """Whether the node has a copy of the certificate authority."""
 AddressRole: TypeAlias = Literal["own", "gateway"]

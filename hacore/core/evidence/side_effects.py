@@ -35,6 +35,7 @@ class Baseline(Struct):
     """A machine at one moment. Control groups have an age, but mounts and addresses must be listed."""
 
     at_s: float
+    """On CLOCK_BOOTTIME, as the starts of processes are."""
     names: set[str]
     """The mounts and addresses."""
     interfaces: list[int]

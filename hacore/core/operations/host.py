@@ -117,7 +117,7 @@ class ServiceHost(ABC):
 
     @abstractmethod
     def read_clock_s(self) -> float:
-        """Return the node's CLOCK_BOOTTIME."""
+        """Return the time of the node's clock."""
 
     @abstractmethod
     def read_time_of_day_s(self) -> float:

@@ -4,7 +4,7 @@ A daemon's round is a generator: it yields requests and is sent the answers. All
 requests. The runtime answers them from devices, the simulator from its simulated cluster. Each request is a point at
 which the process may be paused, killed or cut off, and each request with its answer is one line of the trace.
 
-Times are seconds on the node's CLOCK_BOOTTIME (man 2 clock_gettime), which continues while the machine is suspended and
+Times are seconds on the node's clock (``hacore.linux.clock.now_s``), which continues while the machine is suspended and
 cannot be set. It is never compared with another node's clock.
 """
 
@@ -136,7 +136,7 @@ class Transact(Request[Committed | Conflict | Unavailable]):
 
 
 class Clock(Request[float]):
-    """CLOCK_BOOTTIME in seconds."""
+    """The node's clock, in seconds."""
 
 
 class WallClock(Request[float]):

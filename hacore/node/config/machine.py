@@ -100,6 +100,14 @@ class WatchdogDevice(Struct, frozen=True, forbid_unknown_fields=True):
         """Continue with the open files of a multiplexer that has died. Raises OSError if the device does not answer."""
         return LinuxWatchdog.resume(files)
 
+    def describe(self) -> watchdog_info.WatchdogInfo | None:
+        """Return what is known of the device; None if it is emulated or missing."""
+        if self.device == "auto":
+            return choose_default(watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT))
+        if self.device and Path(self.device).exists():
+            return watchdog_info.describe(Path(self.device))
+        return None
+
     def find_path(self) -> Path:
         """Return the device's path. Raises OSError if there is no watchdog."""
         if self.device != "auto":

@@ -29,6 +29,7 @@ from hacore.core.documents.node_reports import (
     LOAD_REPORT,
     MOUNTS_REPORT,
     SOFTDOG_REPORT,
+    UNTESTED_WATCHDOG_REPORT,
     Autostart,
     LoadReport,
     NodeReport,
@@ -54,6 +55,7 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.reports.addresses import find_reserved_addresses
 from hacore.node.reports.device_problems import name_device, read_problems
 from hacore.node.reports.softdog_fallback import has_fallen_back
+from hacore.node.reports.untested_watchdog import name_untested_watchdog
 from hacore.node.reports.usage import Reading, read_cgroup, read_machine, read_size
 from hacore.node.stores import Store, StoreError
 from hacore.services import engines, known_secrets
@@ -108,6 +110,7 @@ def list_plain_collectors(directory: Path, home: Path, config: machine.Config) -
     yield PlainCollector(MOUNTS_REPORT, 10.0, lambda it: find_hanging_mounts(home, it.settings.list_exempt_mounts()))
     if device := config.watchdog.device:
         yield PlainCollector(SOFTDOG_REPORT, 60.0, lambda _: has_fallen_back(device, home))
+        yield PlainCollector(UNTESTED_WATCHDOG_REPORT, 60.0, lambda _: name_untested_watchdog(config.watchdog))
     if isinstance(config.store, EtcdBackend) and config.store.ca:
         yield PlainCollector(AUTHORITY_REPORT, 10.0, lambda _: machine.has_authority(directory))
     if not config.store.is_local:

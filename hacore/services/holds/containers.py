@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.operations.driver import Starters
-from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.clock import boot_time_s, time_of_day_s
 from hacore.services import engines
 from hacore.services.engines import ContainerEnd, ListedContainer
 from hacore.services.holds.kind import HoldKind, select_present
@@ -142,9 +142,9 @@ def _describe_activity(members: Collection[ListedContainer], running: Collection
 
 
 def _has_begun(container: ListedContainer, since_s: float) -> bool:
-    """Whether the container was started after this time of the node's clock."""
+    """Whether the container was started after this time of CLOCK_BOOTTIME."""
     now_at_s = time_of_day_s()
-    return now_at_s - (now_s() - since_s) <= container.started_at_s <= now_at_s
+    return now_at_s - (boot_time_s() - since_s) <= container.started_at_s <= now_at_s
 
 
 def _is_steady(activity: Activity, seen: Collection[str] | None) -> bool:
