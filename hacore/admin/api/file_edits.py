@@ -20,6 +20,7 @@ from hacore.admin.api.cluster_file import ClusterFile, merge_rules, parse_tables
 from hacore.admin.api.cluster_settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.configuration import Configuration, Draft, read_valid
 from hacore.admin.api.control import follow
+from hacore.admin.api.disk_removals import refuse_disk_removal
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import FileText, Mistakes, format_key, render_entries
 from hacore.admin.api.file_words import NEEDS, drop_empty_tables, drop_own_rules, mask_entry, select_every_node
@@ -69,6 +70,16 @@ class Export(Struct, frozen=True):
     warnings: tuple[str, ...]
 
 
+class _MergeOptions(Struct, frozen=True):
+    """How a file is put into the configuration: see :meth:`FileEditor.apply`."""
+
+    prune: bool
+    restart: bool
+    allow_disk_removal: bool
+    with_state: Collection[str]
+    """The services whose tables have the key ``state``."""
+
+
 class FileEditor(StoreConnection):
     """The methods of ``Cluster`` for cluster files."""
 
@@ -114,6 +125,7 @@ class FileEditor(StoreConnection):
         prune: bool = False,
         stop: bool = False,
         restart: bool = False,
+        allow_disk_removal: bool = False,
         timeout_s: float | None = None,
         dry_run: bool = False,
     ) -> Applied:
@@ -121,7 +133,8 @@ class FileEditor(StoreConnection):
 
         What the file does not name remains; with ``prune`` it is removed, or gets its default. With ``stop``, the
         pruned services are stopped before that, and the method waits for this like ``Operation.wait``. With
-        ``restart``, running services are restarted if a change needs that.
+        ``restart``, running services are restarted if a change needs that. A service whose table has no ``state`` keeps
+        its stored one. A service loses a disk only with ``allow_disk_removal``.
 
         Done when the services of the file are in their requested states and have passed their health checks, and a new
         timing is used. Raises an error that is both InvalidInputError and RefusedError, with all mistakes and their
@@ -130,8 +143,10 @@ class FileEditor(StoreConnection):
         source = FileText.read(path)
         first = read_valid(self)  # an unreadable service would count as new, and could be started a second time
         with Mistakes(source) as mistakes:
-            file = parse_tables(read_limited_tables(source, len(resources_of(first))), mistakes)
-            edit = partial(_merge_file, self.directory, file, mistakes, prune=prune, restart=restart)
+            tables = read_limited_tables(source, len(resources_of(first)))
+            file = parse_tables(tables, mistakes)
+            options = _MergeOptions(prune, restart, allow_disk_removal, _list_with_state(tables))
+            edit = partial(_merge_file, self.directory, file, mistakes, options)
             if stop or dry_run:  # no service is stopped for a file that has a mistake
                 draft = write_configuration(self, partial(edit, may_run=stop), dry_run=True, mistakes=mistakes)
             if dry_run:
@@ -144,7 +159,15 @@ class FileEditor(StoreConnection):
         applied = _conclude_file(self, file, draft)
         return replace(applied, _draft=Draft(first, draft.result)) if pruned else applied  # it shows both steps
 
-    def apply_edits(self, original: Path, edited: Path, *, restart: bool = False, dry_run: bool = False) -> Applied:
+    def apply_edits(
+        self,
+        original: Path,
+        edited: Path,
+        *,
+        restart: bool = False,
+        allow_disk_removal: bool = False,
+        dry_run: bool = False,
+    ) -> Applied:
         """Apply the differences between two cluster files: the text of ``export()``, and an edited copy.
 
         Other changes since the export remain, and so do the secrets whose masks are in their places. Done when the
@@ -164,7 +187,8 @@ class FileEditor(StoreConnection):
             changed = {sid: entry for sid, entry in merged["services"].items() if entry != stored["services"].get(sid)}
             files.append(parse_tables({**merged, "services": changed}, mistakes))
             spared = merged["services"].keys() - changed.keys()
-            _merge_file(self.directory, files[-1], mistakes, new, prune=True, restart=restart, spared=spared)
+            options = _MergeOptions(True, restart, allow_disk_removal, _list_with_state(merged))
+            _merge_file(self.directory, files[-1], mistakes, options, new, spared=spared)
 
         with mistakes:
             draft = write_configuration(self, merge, dry_run=dry_run, mistakes=mistakes)
@@ -188,8 +212,18 @@ def _mask_tables(tables: Mapping[str, JSON]) -> dict[str, JSON]:
 def _export_tables(directory: Path, configuration: Configuration) -> dict[str, JSON]:
     """Return the tables without the fence devices of removed nodes, because a file can name only members."""
     tables = configuration.to_tables()
+    for service in tables["services"].values():  # without the key, `apply` would leave another state as it is
+        service.setdefault("state", "started")
     devices = {node: entry for node, entry in tables["fence_devices"].items() if node in configuration.nodes}
     return tables | {"settings": export_settings(directory, configuration.settings), "fence_devices": devices}
+
+
+def _list_with_state(tables: Mapping[str, JSON]) -> list[str]:
+    """Return the services of a file that have the key ``state``. The tables may have mistakes."""
+    services = tables.get("services")
+    if not isinstance(services, dict):
+        return []
+    return [sid for sid, table in services.items() if isinstance(table, dict) and "state" in table]
 
 
 def _list_unknown_names(configuration: Configuration, rule: Rule) -> list[str]:
@@ -271,10 +305,9 @@ def _merge_file(
     directory: Path,
     file: ClusterFile,
     mistakes: Mistakes,
+    options: _MergeOptions,
     new: Draft,
     *,
-    prune: bool,
-    restart: bool,
     spared: Collection[str] = (),
     may_run: bool = False,
 ) -> None:
@@ -283,7 +316,7 @@ def _merge_file(
     ``may_run`` is for a preview in which the pruned services are not stopped yet.
     """
     old, changes = new.old, file.settings
-    if prune:
+    if options.prune:
         others = drop_own_rules(old.rules, spared)
         new.rules = {id_: rule for id_, rule in old.rules.items() if id_ not in others}
         new.services = {sid: resource for sid, resource in old.services.items() if sid in spared}
@@ -294,13 +327,19 @@ def _merge_file(
             with mistakes.at("services", sid, "node"):
                 require_node(new.snapshot, wanted.node)
         resource = wanted
+        is_read = ("services", sid) not in mistakes.unread
         if stored := old.services.get(sid):
-            resource = _merge_service(stored, wanted)
+            if is_read and sid not in options.with_state:  # an operator may have stopped it for a repair
+                resource = replace(resource, state=stored.state)
+            resource = _merge_service(stored, resource)
             with mistakes.at("services", sid):
-                resource = update_version(new.before, sid, stored, resource, restart=restart)
-        if restart and is_outdated(new.before, sid, resource):  # also by an earlier change
+                resource = update_version(new.before, sid, stored, resource, restart=options.restart)
+        if options.restart and is_outdated(new.before, sid, resource):  # also by an earlier change
             resource = replace(resource, restart_version=resource.version)
         new.services[sid] = resource
+        if is_read and not options.allow_disk_removal:
+            with mistakes.at("services", sid):
+                refuse_disk_removal(new, sid)
     new.rules = merge_rules(file, drop_own_rules(new.rules, file.services), old.rules, new.services, mistakes)
     new.settings = merge_settings(directory, new.settings, changes)
     new.set_fence_devices(file.fence_devices)

@@ -18,6 +18,7 @@ from hacore.admin.api.arguments import (
 from hacore.admin.api.change_checks import check_rules_are_followed
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import follow, read_view
+from hacore.admin.api.disk_removals import refuse_disk_removal
 from hacore.admin.api.file_text import Refusals
 from hacore.admin.api.file_words import change_own_rules
 from hacore.admin.api.service_options import (
@@ -147,6 +148,7 @@ class ServiceEditor(StoreConnection):
         *,
         restart: bool = False,
         skip_search: bool = False,
+        allow_disk_removal: bool = False,
         dry_run: bool = False,
         **options: Any,
     ) -> Applied:
@@ -154,8 +156,9 @@ class ServiceEditor(StoreConnection):
 
         With ``restart``, the service is restarted if a changed setting needs that. Raises RefusedError if another
         service uses the new unit, address or disk, or, unless the other nodes report that it is absent there. With
-        ``skip_search``, and in a dry run, they are not asked. Done when the service is in its requested state, and has
-        passed the health checks that the options set.
+        ``skip_search``, and in a dry run, they are not asked. Also raises RefusedError if the service would lose a
+        disk, unless ``allow_disk_removal`` is set. Done when the service is in its requested state, and has passed the
+        health checks that the options set.
         """
         check_option_types(options)
 
@@ -165,6 +168,8 @@ class ServiceEditor(StoreConnection):
             if skip_search and _needs_admission(new.before, sid, options):
                 wanted = replace(wanted, searched_version=wanted.version)
             new.services[sid] = wanted
+            if not allow_disk_removal:
+                refuse_disk_removal(new, sid)
             change_own_rules(new.rules, sid, options)
 
         def is_awaited(draft: Draft) -> bool:

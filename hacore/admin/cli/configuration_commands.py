@@ -28,6 +28,7 @@ from hacore.admin.cli.api_calls import Wait, open_cluster, report
 from hacore.admin.cli.completion import OptionalService, complete_service
 from hacore.admin.cli.json_output import is_json, set_answer, without_json
 from hacore.admin.cli.options import (
+    AllowDiskRemoval,
     ClusterFile,
     Directory,
     DryRun,
@@ -78,7 +79,8 @@ def export(
       hacore export proc:web
       hacore export --schema > cluster.schema.json
 
-    With SERVICE, prints only that service and its rules. Keys that have their defaults are left out.
+    With SERVICE, prints only that service and its rules. Keys that have their defaults are left out, except for
+    state.
 
     The file does not state where services run, so it stays the same after a failover. Passwords and environment
     variables are masked, and `hacore apply` refuses a masked value. Secrets that are kept in files on the nodes need no
@@ -102,6 +104,7 @@ def apply(
     prune: bool = option("Remove what FILE does not name; such settings get their defaults."),
     stop: bool = option("With --prune: first stop the services that it removes, and wait for that."),
     restart: Restart,
+    allow_disk_removal: AllowDiskRemoval,
     wait_s: Wait,
 ) -> None:
     """Make the services, rules, fence devices and settings agree with FILE, in one transaction.
@@ -116,8 +119,9 @@ def apply(
     in FILE are in their states, and have passed the health checks in FILE. If FILE has a mistake, or a change is
     refused, nothing is written. `hacore export` prints a file to begin with; `-` is stdin.
 
-    An entry in FILE replaces that entry as a whole. The node of a service counts only when the service is added.
-    Without --stop, --prune removes no service that may be running.
+    An entry in FILE replaces that entry as a whole. But a service without the key state keeps its state, and a new one
+    is started. The node of a service counts only when the service is added. Without --stop, --prune removes no service
+    that may be running. Without --allow-disk-removal, no service loses a disk.
 
     Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 nothing was written, unless the message
     states otherwise; 2 usage error.
@@ -126,7 +130,13 @@ def apply(
         raise click.UsageError("--stop requires --prune")
     timeout_s = None if wait_s == inf else wait_s
     applied = open_cluster().apply(
-        path, prune=prune, stop=stop, restart=restart == "now", timeout_s=timeout_s, dry_run=dry_run
+        path,
+        prune=prune,
+        stop=stop,
+        restart=restart == "now",
+        allow_disk_removal=allow_disk_removal,
+        timeout_s=timeout_s,
+        dry_run=dry_run,
     )
     if not is_json():
         print_lines(format_change(applied, dry_run=dry_run))
@@ -229,6 +239,7 @@ def edit(
         metavar="DIR",
     ),
     restart: Restart,
+    allow_disk_removal: AllowDiskRemoval,
     wait_s: Wait,
 ) -> None:
     cluster = open_cluster()
@@ -240,8 +251,11 @@ def edit(
             path.write_text(text, encoding="utf-8")
         elif not path.is_file():
             raise click.UsageError(f"{path} is missing; give --resume the directory that `hacore edit` has printed")
+    apply_edits = partial(
+        cluster.apply_edits, original, edited, restart=restart == "now", allow_disk_removal=allow_disk_removal
+    )
     try:
-        applied = _edit_until_applied(edited, partial(cluster.apply_edits, original, edited, restart=restart == "now"))
+        applied = _edit_until_applied(edited, apply_edits)
     except BaseException:
         command = shlex.join(("hacore", "-C", str(cluster.directory), "edit", "--resume", str(directory)))
         # A prompt without an answer has left its line open.

@@ -91,6 +91,9 @@ Directory: TypeAlias = Annotated[Path, click.pass_obj]
 """The value of -C. It must be the first parameter."""
 ClusterFile: TypeAlias = Annotated[Path, click.argument("path", metavar="FILE", type=_FILE_OR_STDIN)]
 DryRun: TypeAlias = Annotated[bool, flag("--dry-run", help="Change nothing; only list what would change.")]
+AllowDiskRemoval: TypeAlias = Annotated[
+    bool, flag("--allow-disk-removal", help="Let a service lose a disk, or get it on another directory.")
+]
 Yes: TypeAlias = Annotated[bool, flag("--yes", help="Skip the confirmation prompt.")]
 Restart: TypeAlias = Annotated[
     str,

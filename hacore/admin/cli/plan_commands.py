@@ -198,14 +198,19 @@ def report_change(
         report(applied, wait_s, summary, answer=answer)
 
 
-def format_change(applied: Applied, *, dry_run: bool, is_asking: bool = False) -> Iterator[str]:
-    """Yield the lines that describe the differences of a change, and its effects."""
+def format_differences(applied: Applied) -> Iterator[str]:
+    """Yield a line for each entry that differs, and below it one for each of its values. Secrets are masked."""
     for difference in applied.differences:
         yield f"{difference.action} {difference.section} {difference.name}"
         for key, values in difference.values.items():
             old, new = ("default" if value is None else json.dumps(value) for value in values)
             text = {"add": new, "change": f"{old} -> {new}", "remove": old}[difference.action]
             yield f"    {key}: {text}" if key else f"    {text}"
+
+
+def format_change(applied: Applied, *, dry_run: bool, is_asking: bool = False) -> Iterator[str]:
+    """Yield the lines that describe the differences of a change, and its effects."""
+    yield from format_differences(applied)
     if effects := format_plan(applied.plan, applied.restarts, is_preview=dry_run):
         yield from ("", *effects, "") if applied.differences else effects
     if dry_run and any(event.kind == "service_added" for event in applied.plan.events):

@@ -17,10 +17,20 @@ from hacore.admin.cli.api_calls import Wait, open_cluster
 from hacore.admin.cli.completion import Service, complete_node, complete_service
 from hacore.admin.cli.corrected_command import advise_corrected_command
 from hacore.admin.cli.json_output import is_json, without_json
-from hacore.admin.cli.options import Directory, DryRun, Restart, as_type, flag, health_options, seconds, seconds_option
-from hacore.admin.cli.output import format_paragraph, print_answer, print_warning
+from hacore.admin.cli.options import (
+    AllowDiskRemoval,
+    Directory,
+    DryRun,
+    Restart,
+    as_type,
+    flag,
+    health_options,
+    seconds,
+    seconds_option,
+)
+from hacore.admin.cli.output import format_paragraph, print_answer, print_lines, print_warning
 from hacore.admin.cli.parameters import Decorator, Function, argument, command, from_signature, option
-from hacore.admin.cli.plan_commands import ConfigurationChange, describe_change, report_change
+from hacore.admin.cli.plan_commands import ConfigurationChange, describe_change, format_differences, report_change
 from hacore.admin.cli.results import Change
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 
@@ -221,7 +231,10 @@ stopped with the configuration with which it was started. `hacore status` shows 
 The command waits for a new state, for a restart, and until a new health check has passed. If one fails, it exits
 with 1, and the change stays in effect.
 
-A change is refused if the new address, disk, unit or container is already in use on another node.
+The command prints each value that it changes. An option with a list, such as --disk, replaces the whole list.
+
+A change is refused if the new address, disk, unit or container is already in use on another node. It is also refused
+if the service would lose a disk, unless you add --allow-disk-removal.
 
 To change the node of a service, use `hacore move`.
 
@@ -289,6 +302,7 @@ def change(
     *,
     restart: Restart,
     no_check: bool = option("Do not check whether the new configuration runs on other nodes."),
+    allow_disk_removal: AllowDiskRemoval,
     wait_s: Wait,
     dry_run: DryRun,
     **options: Any,
@@ -297,7 +311,16 @@ def change(
         raise click.UsageError(
             f"nothing to change; give an option, such as --state stopped, or run `hacore restart {sid}`"
         )
-    changed = open_cluster().change(sid, restart=restart == "now", skip_search=no_check, dry_run=dry_run, **options)
+    changed = open_cluster().change(
+        sid,
+        restart=restart == "now",
+        skip_search=no_check,
+        allow_disk_removal=allow_disk_removal,
+        dry_run=dry_run,
+        **options,
+    )
+    if changed.differences and not (dry_run or is_json()):  # before the wait, because the change stays if that fails
+        print_lines(format_differences(changed))
     has_check = options.get("health") or any(options.get("member_health", {}).values())
     if not ("state" in options or restart == "now" or has_check):
         wait_s = None
