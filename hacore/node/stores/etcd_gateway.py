@@ -45,6 +45,9 @@ findings/etcd-applies-writes-that-it-rejects-for-quota.sh."""
 _LEARNER = "not supported for learner"
 """A part of the error with which an etcd member that does not vote yet refuses a request, before it is carried out."""
 
+_OLD_LOGIN = "revision of auth store is old"
+"""The error for a JSON web token from before the last change of any user or role. The request was not carried out."""
+
 _ADVICE = {
     "too large": "raise --max-request-bytes on all members",
     "larger than max": "raise --max-request-bytes on all members",
@@ -167,7 +170,7 @@ class Gateway:
         with self._pools[endpoint].lend(connect_s) as connection:
             token = self._get_token(endpoint, "", until_s)
             status, body = self._exchange(connection, path, message, token, until_s)
-            if status == UNAUTHENTICATED and self._login:  # the token has expired, and the request was not carried out
+            if self._login and _is_token_refused(status, body):
                 token = self._get_token(endpoint, token, until_s)
                 status, body = self._exchange(connection, path, message, token, until_s)
             if status != http.client.OK:
@@ -215,6 +218,11 @@ class Gateway:
             raise NoAnswerError(str(problem), sent=False) from problem
 
 
+def _is_token_refused(status: int, body: bytes) -> bool:
+    """Whether the token has expired or is outdated, so that the request was not carried out."""
+    return status == UNAUTHENTICATED or (status != http.client.OK and _OLD_LOGIN.encode() in body)
+
+
 def refusal_error(endpoint: EtcdEndpoint, status: int, body: bytes) -> NoAnswerError | StoreError:
     """Return the exception for a response that reports a failure."""
     try:
@@ -227,7 +235,7 @@ def refusal_error(endpoint: EtcdEndpoint, status: int, body: bytes) -> NoAnswerE
             f"{endpoint.url} does not answer like etcd's gateway (HTTP {status})",
             "check that this is the client port, and that etcd runs with --enable-grpc-gateway",
         )
-    if _LEARNER in message:
+    if _LEARNER in message or _OLD_LOGIN in message:  # the users may have changed again since the last login
         return NoAnswerError(f"{endpoint.url}: {message}", sent=False)
     if code in _TRANSIENT_CODES or "too many requests" in message:
         return NoAnswerError(f"{endpoint.url}: {message}", sent=True)

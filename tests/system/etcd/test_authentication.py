@@ -213,3 +213,18 @@ def test_key_that_is_not_json_is_read_as_text(tmp_path: Path) -> None:
     with one_member(tmp_path) as member, member.connect() as store:
         call_member(member.url, "kv/put", {"key": "L2hhY29yZS94", "value": "eA=="})
         assert read_snapshot(store)["x"].value == "x"
+
+
+def test_json_web_token_is_replaced_after_a_change_of_the_roles(tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("a test key")
+    options = ("--bcrypt-cost=4", f"--auth-token=jwt,priv-key={tmp_path}/key,sign-method=HS256")
+    with one_member(tmp_path, options=options) as own, own.connect() as setup:
+        setup.gateway.call("/v3/auth/user/add", {"name": "root", "password": "test", "options": {}}, idempotent=True)
+        setup.gateway.call("/v3/auth/role/add", {"name": "root"}, idempotent=True)
+        setup.gateway.call("/v3/auth/user/grant", {"user": "root", "role": "root"}, idempotent=True)
+        setup.gateway.call("/v3/auth/enable", {}, idempotent=True)
+        with closing(EtcdStore((own.url,), MAX_WAIT_S, login=("root", "test"))) as daemon:
+            daemon.gateway.call("/v3/auth/role/add", {"name": "before-a-read"}, idempotent=True)
+            since = read_snapshot(daemon)
+            daemon.gateway.call("/v3/auth/role/add", {"name": "before-a-write"}, idempotent=True)
+            assert daemon.transact({"a": 0}, {"a": 1}) == Committed(since.revision + 1)
