@@ -3,7 +3,7 @@
 The monitor asks only the kernel, and runs no program. Of what the agent IPaddr2 does besides adding the address:
 
 - kept: finding the interface, the broadcast address, waiting for IPv6's duplicate address detection, and announcing
-  the address to the neighbors;
+  the address to the neighbors, which the monitor repeats for a while;
 - added: a link without carrier is a failure; the stop searches all interfaces; an IPv6 address is not chosen as the
   source of new connections; and the removal of an IPv4 address leaves the others of its subnet;
 - left out: bringing the link up, which would undo an operator's decision; and the options that are off by default, such
@@ -36,6 +36,7 @@ from hacore.core.operations.driver import (
 from hacore.linux import netlink
 from hacore.linux.neighbors import announce
 from hacore.linux.netlink import InterfaceAddress, Link
+from hacore.services.announcements import Announcements
 from hacore.services.execution import pause, wait_until
 from hacore.services.execution.helper_process import run
 from hacore.services.settings import TypeSettings
@@ -122,16 +123,16 @@ class IpDriver(Inspectable, Killable):
         return Starters((), managed=(f"address:{_parse_address(sid, config).ip}",))
 
     def observe(self, sid: str, config: Config) -> Observations:
-        """Return whether any interface has the address, and whether clients can reach it there."""
+        """Return whether any interface has the address, and whether clients can reach it there. Announce it if due."""
         address = _parse_address(sid, config)
         held = _find_instances(address)
-        if not held:
-            return [Report("stopped", f"no interface has the address {address.ip}"), HeldResource("")]
-        subnet_links = _list_subnet_links(address)
-        for instance, link in held.items():
-            if failure := _find_failure(instance, link, subnet_links):
-                return [failure, HeldResource(f"{address.ip} is configured on {link.name}")]
-        return [Report("running", f"{address.ip} is configured")]
+        Announcements(self.home, sid).repeat(address.ip, held.values())
+        return _observe_instances(address, held)
+
+    def observe_unstarted(self, sid: str, config: Config) -> Observations:
+        """Return the same without an announcement, because the address may belong on another node."""
+        address = _parse_address(sid, config)
+        return _observe_instances(address, _find_instances(address))
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return whether any interface has the address. Without a link it is a second copy all the same."""
@@ -150,12 +151,14 @@ class IpDriver(Inspectable, Killable):
                 if _find_instances(address):
                     raise
             if _find_instances(address):
+                Announcements(self.home, sid).begin(address.ip)
                 return
         advice = "see the log of the node's network manager"
         raise ServiceError(f"another program keeps removing {address.ip}", sid, advice=advice)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Remove the address from all interfaces, whatever its prefix is there."""
+        Announcements(self.home, sid).end()  # first, because the removal may fail
         address = _parse_address(sid, config)
         for _ in range(TRIES):  # `flush` may miss an address while others are being removed
             held = _find_instances(address)
@@ -166,7 +169,7 @@ class IpDriver(Inspectable, Killable):
                     _keep_secondaries(link.name)
             # Unlike `delete`, this succeeds if a network manager has just removed the address, or its interface.
             _run_ip(sid, "flush", "to", str(address.ip))
-        return self.observe(sid, config)
+        return self.observe_unstarted(sid, config)
 
     def kill(self, sid: str, config: Config) -> Observations:
         return self.stop(sid, config, 0)
@@ -178,6 +181,16 @@ def _find_instances(address: VirtualAddress) -> dict[InterfaceAddress, Link]:
     links = netlink.read_links() if instances else {}
     # An interface that was deleted between the two requests has taken its addresses with it.
     return {found: links[found.interface] for found in instances if found.interface in links}
+
+
+def _observe_instances(address: VirtualAddress, held: dict[InterfaceAddress, Link]) -> Observations:
+    if not held:
+        return [Report("stopped", f"no interface has the address {address.ip}"), HeldResource("")]
+    subnet_links = _list_subnet_links(address)
+    for instance, link in held.items():
+        if failure := _find_failure(instance, link, subnet_links):
+            return [failure, HeldResource(f"{address.ip} is configured on {link.name}")]
+    return [Report("running", f"{address.ip} is configured")]
 
 
 def _list_subnet_links(address: VirtualAddress) -> set[int]:

@@ -3,15 +3,19 @@
 import json
 import os
 import subprocess
+from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import ip_interface
 from pathlib import Path
 from threading import Timer
+from unittest.mock import patch
 
 import pytest
 
 from hacore.core.evidence.observations import Report
-from hacore.core.operations.driver import NotProvisionedError, ServiceError, StartRefusedError
+from hacore.core.operations.driver import Config, NotProvisionedError, ServiceError, StartRefusedError
+from hacore.linux.clock import now_s
+from hacore.services import announcements
 from hacore.services.ip import IpDriver
 from hacore.services.registry import list_exclusive_uses
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls
@@ -258,3 +262,41 @@ def test_interface_is_found_by_the_narrowest_subnet_and_never_guessed(tmp_path: 
 def test_exclusive_use_equals_that_of_ipaddr2(address: str) -> None:
     agent = {"agent": "heartbeat:IPaddr2", "parameters": {"ip": address.partition("/")[0]}}
     assert list_exclusive_uses(SID, {"ip": address})[1:] == list_exclusive_uses("ocf:web", agent)[1:]
+
+
+def is_announced_by(observe: Callable[[str, Config], object], address: str) -> bool:
+    """Whether a client that still has the former node in its cache follows after one call."""
+    ip = str(ip_interface(address).ip)
+    run_shell(f"ip -n client neighbor replace {ip} lladdr {FORMER_NODE} dev eth0 nud reachable")
+    observe(SID, {"ip": address})
+    return FORMER_NODE not in read_output("ip", "-n", "client", "neighbor", "show", ip)
+
+
+@both_families
+@in_own_namespaces
+def test_probe_repeats_the_announcement_for_a_while(tmp_path: Path, address: str) -> None:
+    run_shell(f"{NETWORK}ip -n client ntable change name arp_cache dev eth0 locktime 0")
+    driver = IpDriver(tmp_path, "node1")
+    driver.start(SID, {"ip": address})
+    assert [is_announced_by(driver.observe, address) for _ in range(2)] == [True, True]
+    with patch.object(announcements, "now_s", lambda: now_s() + announcements.REPEAT_S):
+        assert [is_announced_by(driver.observe, address) for _ in range(2)] == [True, False]
+    run_shell("ip -n client link set eth0 down; until ip link show front | grep -q NO-CARRIER; do sleep 0.02; done")
+    driver.observe(SID, {"ip": address})
+    run_shell("ip -n client link set eth0 up; until ip link show front | grep -q 'state UP'; do sleep 0.02; done")
+    assert is_announced_by(driver.observe, address)
+
+
+@in_own_namespaces
+def test_only_the_node_that_owns_the_address_announces_it(tmp_path: Path) -> None:
+    run_shell(f"{NETWORK}ip -n client ntable change name arp_cache dev eth0 locktime 0")
+    driver = IpDriver(tmp_path, "node1")
+    run_shell(f"ip address add {V4} dev front")
+    assert not is_announced_by(driver.observe, V4), "it is a second copy"
+    driver.start(SID, {"ip": V4})
+    assert not is_announced_by(driver.glance, V4)
+    assert not is_announced_by(driver.observe_unstarted, V4)
+    wrap_next_call(tmp_path, "exit 1")
+    with pytest.raises(ServiceError):
+        driver.stop(SID, {"ip": V4}, 0)
+    assert not is_announced_by(driver.observe, V4), "its stop has begun"
