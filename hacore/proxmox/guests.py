@@ -23,7 +23,7 @@ import json
 import math
 import re
 import signal
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -128,6 +128,8 @@ ABORT_WAIT_S = 60.0
 POLL_INTERVAL_S = 0.5
 MIN_GUEST_ID = 100
 DISK_KEY = re.compile(r"rootfs|(mp|ide|sata|scsi|virtio|efidisk|tpmstate)\d+")
+_NEEDS_NO_VOLUME = re.compile(r"none|.*[:/]vm-\d+-cloudinit(\.\w+)?")
+"""What a CD-ROM drive may have without an image. Proxmox creates a missing cloud-init drive at the start."""
 REMOVE_LOCK_SCRIPT = r"""sed '/^\[/,$!{/^lock:/d}' "$0" > "$0.tmp.$$" && mv "$0.tmp.$$" "$0" """
 """``qm unlock`` works only on the node that has the file. The sections of snapshots are left as they are."""
 
@@ -138,6 +140,39 @@ class ProxmoxSettings(TypeSettings, frozen=True):
     start_timeout_s: Seconds = 120.0
     migrate_timeout_s: Seconds = 3600.0
     recover_from_replica: Flag = False
+
+
+class _Drive(Struct, frozen=True):
+    """A disk or a CD-ROM of a guest."""
+
+    volume: str
+    """``STORAGE:NAME``, or a path."""
+    is_cdrom: bool
+    is_shared: bool
+    is_replicated: bool
+    """Whether a replication of the guest includes it."""
+    nodes: frozenset[str]
+    """The nodes to which its storage is limited; none if it has no limit."""
+
+    @classmethod
+    def parse(cls, volume: str, options: Mapping[str, str], storages: Mapping[str, Any]) -> _Drive:
+        """Read the options of a drive. ``storages`` has Proxmox's entries by their names."""
+        storage = storages.get(volume.partition(":")[0], {})
+        return cls(
+            volume,
+            is_cdrom=options.get("media") == "cdrom",
+            is_shared=options.get("shared") == "1" or bool(storage.get("shared")),
+            is_replicated=options.get("replicate") != "0" and not volume.startswith("/"),
+            nodes=frozenset(re.findall(r"[^,;\s]+", storage.get("nodes", ""))),
+        )
+
+    def is_allowed_on(self, node: str) -> bool:
+        return not self.nodes or node in self.nodes
+
+
+def _select_local_disks(drives: Collection[_Drive]) -> dict[str, bool]:
+    """Return the disks that are not shared, each with whether it is replicated. Other nodes may have a CD-ROM, too."""
+    return {drive.volume: drive.is_replicated for drive in drives if not (drive.is_shared or drive.is_cdrom)}
 
 
 class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
@@ -276,7 +311,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 
         try:
             # Proxmox would refuse to migrate a guest with a device of the host, which the target may have, too.
-            if self._has_ended(sid, config) and not self._list_local_disks(sid, self.node):
+            if self._has_ended(sid, config) and self._has_disks_on(sid, self.node, target):
                 self._move_config(sid, self.node, target)
             else:
                 command = (self.tool, "migrate", _guest_id(sid), target, *self.migrate_options)
@@ -345,6 +380,14 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
             raise NoSuchServiceError(
                 "no node has a guest of this type with this id", sid, advice=f"see `{self.tool} list`"
             )
+        risks = (
+            self._explain_local_disks(sid, config, owner),
+            self._explain_local_images(sid, owner),
+            self._explain_limited_storages(sid, owner),
+        )
+        return "; ".join(filter(None, risks))
+
+    def _explain_local_disks(self, sid: str, config: Config, owner: str) -> str:
         disks = self._list_local_disks(sid, owner)
         if not disks:
             return ""
@@ -355,20 +398,51 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
             return f"{text}, so a recovery on {targets} loses all changes since the last replication"
         return f"{text}, so it is recovered on {targets} only with recover_from_replica=true, which may lose data"
 
-    def _list_local_disks(self, sid: str, node: str) -> dict[str, bool]:
-        """Return the volumes and paths that are not shared, each with whether replication includes it."""
-        disks = {}
+    def _explain_local_images(self, sid: str, owner: str) -> str:
+        images = [drive.volume for drive in self._list_drives(sid, owner) if drive.is_cdrom and not drive.is_shared]
+        if not images:
+            return ""
+        return (
+            f"{sid} has a local CD-ROM ({', '.join(images)}), so it cannot be migrated, and starts only on nodes that "
+            "have it, too; eject it"
+        )
+
+    def _explain_limited_storages(self, sid: str, owner: str) -> str:
+        for drive in self._list_drives(sid, owner):
+            if drive.nodes and (drive.nodes <= {owner} or not drive.nodes.issuperset(_read_members(sid))):
+                nodes = ", ".join(sorted(drive.nodes))
+                return f"the storage of {drive.volume} is limited to {nodes}, so {sid} cannot start on any other node"
+        return ""
+
+    def _list_drives(self, sid: str, node: str) -> list[_Drive]:
+        """Return the disks and the CD-ROMs without which the guest does not start."""
+        volumes = {}
         for key, value in self._read_settings(sid, node).items():
             options = _parse_options(value)
-            if DISK_KEY.fullmatch(key) and options.get("media") != "cdrom" and options.get("shared") != "1":
-                disks[options.get("file") or options.get("volume", "")] = options.get("replicate") != "0"
-        shared = {entry["storage"] for entry in _query(sid, "/storage") if entry.get("shared")} if disks else ()
-        local = (disk for disk in disks if disk.partition(":")[0] not in shared)
-        return {disk: disks[disk] and not disk.startswith("/") for disk in local}
+            volume = options.get("file") or options.get("volume", "")
+            is_empty = options.get("media") == "cdrom" and _NEEDS_NO_VOLUME.fullmatch(volume)
+            if DISK_KEY.fullmatch(key) and not is_empty:
+                volumes[volume] = options
+        storages = {entry["storage"]: entry for entry in _query(sid, "/storage")} if volumes else {}
+        return [_Drive.parse(volume, options, storages) for volume, options in volumes.items()]
+
+    def _list_local_disks(self, sid: str, node: str) -> dict[str, bool]:
+        """Return the volumes and paths that are not shared, each with whether replication includes it."""
+        return _select_local_disks(self._list_drives(sid, node))
+
+    def _has_disks_on(self, sid: str, owner: str, node: str) -> bool:
+        """Whether all disks of the guest are on storage that ``node`` shares with its ``owner``."""
+        drives = self._list_drives(sid, owner)
+        return not _select_local_disks(drives) and all(drive.is_allowed_on(node) for drive in drives)
 
     def _require_disks(self, sid: str, config: Config, owner: str) -> None:
         """Raise :class:`ServiceError` unless this node has the current disks, or a replica may take their place."""
-        disks = self._list_local_disks(sid, owner)
+        drives = self._list_drives(sid, owner)
+        for drive in drives:
+            if not drive.is_allowed_on(self.node):
+                advice = "keep the guest on the nodes of that storage, with `hacore set --only-on`"
+                raise ServiceError(f"{self.node} does not have the storage of {drive.volume}", sid, advice=advice)
+        disks = _select_local_disks(drives)
         if not disks:
             return
         text = f"its disks are on {owner}"
@@ -427,7 +501,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         if owner != self.node:
             holder = verdicts.find_holder(self.node, owner, released_by, partial(self._status_on, sid))
             is_released = bool(owner) and not holder
-            return NodeTies(holder, is_left_behind=is_released and not self._list_local_disks(sid, owner))
+            return NodeTies(holder, is_left_behind=is_released and self._has_disks_on(sid, owner, self.node))
         disks = self._list_local_disks(sid, self.node)
         for path in disks:
             if path.startswith("/"):
@@ -549,7 +623,12 @@ def _run_json(sid: str, kind: type, *command: str) -> Any:
 
 def _is_online(sid: str, node: str) -> bool:
     """Whether the node is online in the quorate part of the cluster. Raises :class:`ServiceError` without quorum."""
+    return bool(_read_members(sid).get(node, {}).get("online") == 1)
+
+
+def _read_members(sid: str) -> dict[str, Any]:
+    """Return the entry of each node of the Proxmox cluster. Raises :class:`ServiceError` without quorum."""
     match _run_json(sid, dict, "cat", f"{PVE_ROOT}/.members"):
         case {"cluster": {"quorate": 1}, "nodelist": dict(nodes)}:
-            return node in nodes and nodes[node].get("online") == 1
+            return nodes
     raise ServiceError("this node has no quorum in the Proxmox cluster", sid, advice="see pvecm status")

@@ -205,3 +205,36 @@ def test_add_refuses_an_unknown_guest_and_warns_of_a_replica(pve: FakeProxmox, t
     pve.answer("/cluster/replication", {"guest": 100, "target": "pve3"})
     (warning,) = check_new_service(tmp_path, "pve2", VM, Resource("pve1", config={"recover_from_replica": True}), ())
     assert "a recovery on pve3 loses all changes since the last replication" in warning.text
+
+
+@pytest.mark.parametrize(
+    ("drive", "is_local"),
+    [("local-zfs:iso/installer.iso", True), ("cdrom", True), ("ceph:iso/installer.iso", False), ("none", False)],
+)
+def test_local_cdrom_is_a_risk_but_prevents_no_failover(pve: FakeProxmox, drive: str, *, is_local: bool) -> None:
+    pve.config(VM).write_text(f"scsi0: ceph:vm-100-disk-0\nide2: {drive},media=cdrom\n")
+    assert ("has a local CD-ROM" in pve.guest().check_recovery()) == is_local
+    pve.set_local_node("pve2")
+    pve.write_members(offline="pve1")
+    pve.guest().claim(["pve1"])  # this node may have the same image
+    assert pve.nodes_with(VM) == ["pve2"]
+
+
+@pytest.mark.parametrize("drive", ["scsi0: san:vm-100-disk-0", "ide2: san:iso/installer.iso,media=cdrom"])
+def test_guest_stays_on_the_nodes_of_its_shared_storage(pve: FakeProxmox, drive: str) -> None:
+    pve.config(VM).write_text(f"{drive}\n")
+    everywhere = ",".join(path.name for path in pve.pve.glob("nodes/*"))
+    pve.answer("/storage", {"storage": "san", "shared": 1, "nodes": everywhere})
+    assert not pve.guest().check_recovery()
+
+    pve.answer("/storage", {"storage": "san", "shared": 1, "nodes": "pve3,pve1"})
+    assert "is limited to pve1, pve3" in pve.guest().check_recovery()
+    pve.write("migrate.does", "exit 255")
+    with pytest.raises(MoveFailedError, match="qm migrate"):
+        pve.guest().migrate("pve2")
+    pve.set_local_node("pve2")
+    pve.write_members(offline="pve1")
+    assert not pve.guest().read_registration(["pve1"]).is_left_behind
+    with fails("pve2 does not have the storage of san:"):
+        pve.guest().claim(["pve1"])
+    assert pve.nodes_with(VM) == ["pve1"]
