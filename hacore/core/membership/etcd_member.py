@@ -35,7 +35,7 @@ from hacore.core.membership.machine_requests import (
     TakeoverCause,
     WriteFile,
 )
-from hacore.core.membership.unit_control import control_unit, start_unit, stop_unit
+from hacore.core.membership.unit_control import control_unit, reload_units, start_unit, stop_unit
 from hacore.core.protocol.requests import WORKED_FILE, Clock, Read, RequestGenerator, Snapshot, WallClock, ask
 
 ETCD_DIRECTORY = "/etc/etcd"
@@ -80,7 +80,7 @@ ETCD_AUTO_COMPACTION_RETENTION=10m
 ETCD_SNAPSHOT_COUNT=1000
 ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=500
 """
-"""etcd ignores an unknown variable, but 3.6 does not start if a setting has both its experimental and its new name."""
+"""The experimental names work up to etcd 3.6. For later releases, see _RENAME_SCRIPT."""
 IDENTITY_PREFIXES = ("ETCD_NAME=", "ETCD_LISTEN_CLIENT_U", "ETCD_LISTEN_PEER_", "ETCD_ADVERTISE_", "ETCD_INITIAL_")
 
 STOP_TIMEOUT_S = 3.0
@@ -111,6 +111,19 @@ CURRENT_FILE = "/run/hacore-takeover/current.json"
 """Exists while the member of a pair is current."""
 PROBE_FILE = f"{DATA_PARENT}/hacore.probe"
 
+RENAMED_FILE = "/run/hacore-etcd-renamed"
+_RENAME_SCRIPT = (
+    'program=$$(systemctl show --value --property=ExecStart %n | cut -d" " -f2 | cut -d= -f2); '
+    'if $$program --version | grep -Eq "^etcd Version: (3[.]([7-9]|[1-9][0-9])|[4-9])"; then '
+    'sed -nE "s/^ETCD_(EXPERIMENTAL_)?(PEER_SKIP_CLIENT_SAN_|SNAPSHOT_CATCHUP_)/ETCD_\\\\2/p" '
+    f"{SETTINGS_FILE}; fi > {RENAMED_FILE}"
+)
+"""Gives the experimental settings their new names, if the unit is about to start etcd 3.7 or later.
+
+No file serves all releases: 3.5 has only the old names, 3.7 only the new ones, and 3.6 does not start with both. The
+program may change between any two starts, so each start decides.
+"""
+
 UNIT_DIRECTORY = "/etc/systemd/system/etcd.service.d"
 UNIT_FILE = f"{UNIT_DIRECTORY}/hacore.conf"
 UNIT_SETTINGS = f"""\
@@ -124,6 +137,9 @@ ConditionPathExists=!{OUTDATED_FILE}
 [Service]
 Restart=always
 RestartSec=2
+# etcd 3.7 ignores the settings that have EXPERIMENTAL_ in their names.
+ExecStartPre=-+/bin/sh -c '{_RENAME_SCRIPT}'
+EnvironmentFile=-{RENAMED_FILE}
 EnvironmentFile=-{DECISION_FILE}
 """
 
@@ -190,6 +206,13 @@ def install_unit_settings() -> RequestGenerator[None]:
     """Write the drop-in of etcd's unit. It takes effect when systemd reloads its units."""
     yield from MakeDirectory(UNIT_DIRECTORY)
     yield from write_durably(UNIT_FILE, UNIT_SETTINGS)
+
+
+def refresh_unit_settings() -> RequestGenerator[None]:
+    """Replace a drop-in that another release of hacore has written. The member is not restarted."""
+    if (yield from ReadFile(UNIT_FILE)) not in {"", UNIT_SETTINGS}:
+        yield from install_unit_settings()
+        yield from reload_units()
 
 
 def has_etcd_joined() -> RequestGenerator[bool]:

@@ -253,6 +253,17 @@ def test_unit_obeys_the_hold_the_mark_and_the_decision(machine: ScriptedMachine)
     assert f"EnvironmentFile=-{DECISION_FILE}" in service
 
 
+def test_only_an_outdated_drop_in_is_replaced_and_the_member_keeps_running(machine: ScriptedMachine) -> None:
+    machine.files.pop(UNIT_FILE, None)
+    machine.run(etcd_member.refresh_unit_settings())
+    assert UNIT_FILE not in machine.files, "hacore has set up no member"
+    machine.files[UNIT_FILE] = "# Written by hacore."
+    machine.run(etcd_member.refresh_unit_settings())
+    assert machine.files[UNIT_FILE] == etcd_member.UNIT_SETTINGS
+    assert machine.has_done("daemon-reload")
+    assert not any(effect.endswith(("start etcd", "stop etcd")) for effect in machine.effects)
+
+
 def test_decision_forces_the_member_out_of_reach_of_daemons_and_peers(machine: ScriptedMachine) -> None:
     machine.run(etcd_member.record_decision(may_be_old=True, generation=7))
     assert {
