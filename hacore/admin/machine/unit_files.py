@@ -16,10 +16,13 @@ from pathlib import Path
 from hacore.admin.machine.processes import is_active, is_enabled
 from hacore.core.errors import RefusedError
 from hacore.core.membership.etcd_member import SETTINGS_DIRECTORY, SETTINGS_FILE
-from hacore.linux.file_access import replace_file
+from hacore.linux.file_access import read_head, replace_file
 from hacore.linux.systemd_units import run_program
 
 LOCAL_PREFIX = Path("/usr/local")
+NEEDRESTART_DIRECTORY = Path("/etc/needrestart")
+NEEDRESTART_SOURCE = "lib/needrestart/hacore.conf"
+"""The exception for needrestart, below the prefix of the wheel."""
 ETCD_UNIT_FILE = Path("/etc/systemd/system/etcd.service")
 ETCD_UNIT = """\
 # Written by hacore.
@@ -44,6 +47,8 @@ WantedBy=multi-user.target
 def install_own_units() -> None:
     """Link the command and the units of the wheel into /usr/local, and create their user and directories.
 
+    Also link the exception for needrestart, which may be installed later.
+
     They are links, so that an update with pip also updates them.
     """
     prefix = Path(sys.prefix)
@@ -52,8 +57,16 @@ def install_own_units() -> None:
     _link(prefix, "bin/hacore", "lib/sysusers.d/hacore.conf", "lib/tmpfiles.d/hacore.conf")
     _run("systemd-sysusers", "hacore.conf")
     _run("systemd-tmpfiles", "--create", "hacore.conf")
+    _link_file(prefix / NEEDRESTART_SOURCE, NEEDRESTART_DIRECTORY / "conf.d/hacore.conf")
     _link(prefix, "lib/systemd/system/hacore-*", "lib/systemd/system/hacore.service")  # the last one marks the end
     _run("systemctl", "daemon-reload")
+
+
+def lacks_needrestart_exception() -> bool:
+    """Whether needrestart is installed, and no line of its settings names hacore."""
+    main = NEEDRESTART_DIRECTORY / "needrestart.conf"
+    texts = map(read_head, (main, *NEEDRESTART_DIRECTORY.glob("conf.d/*.conf")))
+    return main.exists() and not any(re.search(r"(?m)^[^#\n]*hacore", text) for text in texts)
 
 
 def has_usable_etcd_unit() -> bool:
@@ -77,11 +90,14 @@ def install_etcd_unit() -> None:
 
 def _link(prefix: Path, *patterns: str) -> None:
     for source in (path for pattern in patterns for path in prefix.glob(pattern)):
-        link = LOCAL_PREFIX / source.relative_to(prefix)
-        link.parent.mkdir(parents=True, exist_ok=True)
-        if not link.exists():
-            link.unlink(missing_ok=True)  # it may lead to an installation that was removed
-            link.symlink_to(source)
+        _link_file(source, LOCAL_PREFIX / source.relative_to(prefix))
+
+
+def _link_file(source: Path, link: Path) -> None:
+    link.parent.mkdir(parents=True, exist_ok=True)
+    if not link.exists():
+        link.unlink(missing_ok=True)  # it may lead to an installation that was removed
+        link.symlink_to(source)
 
 
 def _run(*command: str) -> None:
