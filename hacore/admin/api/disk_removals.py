@@ -11,11 +11,11 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from hacore.admin.api.configuration import Draft
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.disk_names import is_unstable, split_disk
 from hacore.core.documents.node_reports import read_stable_names
-from hacore.core.documents.schema import STORAGE_HOLDS, join_names
+from hacore.core.documents.redaction import mask_secrets
+from hacore.core.documents.schema import STORAGE_HOLDS, Resource, join_names
 from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import Part, ServiceError
 
@@ -31,15 +31,15 @@ class _Storage(Struct, frozen=True):
     """The names by which it is recognized without a directory."""
 
     def describe(self) -> str:
-        return f"{self.name} on {self.directory}" if self.directory else self.name
+        name = str(mask_secrets(self.name))  # an agent may mount a URL
+        return f"{name} on {self.directory}" if self.directory else name
 
 
-def refuse_disk_removal(draft: Draft, sid: str) -> None:
+def refuse_disk_removal(view: ClusterView, sid: str, old: Resource, new: Resource) -> None:
     """Raise RefusedError if the service loses a disk, or gets it on another directory."""
     from hacore.services.registry import list_parts
 
-    old, new = draft.old.services.get(sid), draft.services[sid]
-    if old is None or old.config == new.config:
+    if old.config == new.config:
         return
     try:
         kept = [storage for part in list_parts(sid, new.config) for storage in _list_storages(part)]
@@ -50,7 +50,7 @@ def refuse_disk_removal(draft: Draft, sid: str) -> None:
     for part in old_parts:
         with suppress(ServiceError):
             had += _list_storages(part)
-    lost = [storage.describe() for storage in had if not _is_kept(draft.before, sid, storage, kept)]
+    lost = [storage.describe() for storage in had if not _is_kept(view, sid, storage, kept)]
     if lost:
         raise RefusedError(
             f"{sid} would lose the disk {join_names(lost)}, and would then start without that data; list each disk "
@@ -64,7 +64,7 @@ def _list_storages(part: Part) -> list[_Storage]:
 
     uses = find_driver(part.sid).describe_uses(part.sid, part.config)
     holds = [name for name in uses.holds if name.startswith(STORAGE_HOLDS)]
-    if not holds:
+    if holds in ([], ["mount:."]):  # an agent without its directory has never mounted anything
         return []
     directory = next((name.removeprefix("mount:") for name in holds if name.startswith("mount:")), "")
     if part.sid.startswith("disk:"):  # its exclusive uses tell the volumes of one group apart
@@ -90,7 +90,7 @@ def _is_same_or_corrected(view: ClusterView, sid: str, old: str, new: str) -> bo
         return True
     if is_unstable(old):  # only the service's node can show which disk that is
         names = read_stable_names(view.snapshot, view.manager.services.get(sid), old)
-        return not names or is_among(new, names)
+        return not names or is_among(new, names) or is_unstable(new)  # the last has a refusal with better advice
     try:
         old_devices = {read_number(path) for path in list_devices(sid, old)}
         new_devices = {read_number(path) for path in list_devices(sid, new)}

@@ -327,19 +327,18 @@ def _merge_file(
             with mistakes.at("services", sid, "node"):
                 require_node(new.snapshot, wanted.node)
         resource = wanted
-        is_read = ("services", sid) not in mistakes.unread
         if stored := old.services.get(sid):
+            is_read = ("services", sid) not in mistakes.unread
             if is_read and sid not in options.with_state:  # an operator may have stopped it for a repair
                 resource = replace(resource, state=stored.state)
             resource = _merge_service(stored, resource)
             with mistakes.at("services", sid):
                 resource = update_version(new.before, sid, stored, resource, restart=options.restart)
+                if not options.allow_disk_removal:
+                    refuse_disk_removal(new.before, sid, stored, resource)
         if options.restart and is_outdated(new.before, sid, resource):  # also by an earlier change
             resource = replace(resource, restart_version=resource.version)
         new.services[sid] = resource
-        if is_read and not options.allow_disk_removal:
-            with mistakes.at("services", sid):
-                refuse_disk_removal(new, sid)
     new.rules = merge_rules(file, drop_own_rules(new.rules, file.services), old.rules, new.services, mistakes)
     new.settings = merge_settings(directory, new.settings, changes)
     new.set_fence_devices(file.fence_devices)

@@ -102,8 +102,8 @@ class Documents:
             raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
         draft = Draft(DocumentFilter().apply(seen), DocumentFilter().apply(with_documents(seen, {key: new})))
         _add_repaired_services(seen[RESOURCES].value, draft)
-        for sid in draft.services:
-            refuse_disk_removal(draft, sid)
+        for sid in sorted(draft.redefined):
+            refuse_disk_removal(draft.before, sid, draft.old.services[sid], draft.services[sid])
         ChangeChecks(self._cluster).run(draft)
         locks = (agent_lock_key(node) for node in draft.old.nodes if node not in draft.nodes)
         answer = commit_change(self._store, seen, {key: new}, (*READ_KEYS, *locks))

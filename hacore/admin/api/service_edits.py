@@ -169,7 +169,7 @@ class ServiceEditor(StoreConnection):
                 wanted = replace(wanted, searched_version=wanted.version)
             new.services[sid] = wanted
             if not allow_disk_removal:
-                refuse_disk_removal(new, sid)
+                refuse_disk_removal(new.before, sid, current, wanted)
             change_own_rules(new.rules, sid, options)
 
         def is_awaited(draft: Draft) -> bool:

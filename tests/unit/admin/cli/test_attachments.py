@@ -51,6 +51,7 @@ def test_service_keeps_its_name_and_its_own_settings(cluster: FakeCluster) -> No
         "ip": "203.0.113.50/24",
         "disk": "/dev/disk/by-id/SHARED:/srv/db",
         "health": {"command": "ping"},
+        "state": "started",
     }
     parts = list_parts("proc:db", cluster.resources["proc:db"]["config"])
     assert {part.sid: part.config for part in parts} == {
@@ -113,8 +114,8 @@ def test_set_replaces_and_removes_the_values(cluster: FakeCluster) -> None:
     add(cluster, f"unit:db {IP} {DISK}")
     cluster.run_ok("set unit:db --ip 203.0.113.51/24 --ip 2001:db8::51/64")
     assert list_part_ids(cluster, "unit:db") == ["ip:203.0.113.51", "ip:2001-db8--51", "disk:srv-db", "unit:db"]
-    cluster.run_ok("set unit:db --ip '' --disk ''")
-    assert export(cluster, "unit:db") == {}
+    cluster.run_ok("set unit:db --ip '' --disk '' --allow-disk-removal")
+    assert export(cluster, "unit:db") == {"state": "started"}
 
 
 def test_disk_cannot_follow_a_mount_below_its_directory(cluster: FakeCluster) -> None:

@@ -17,7 +17,7 @@ from tests.unit.admin.cli.transcript import compare_with_golden
 
 WEB, DB, SECRET = "proc:web", "proc:db", "s3cret"
 CHANGE = "s/serve/serve2/"
-DELETE_DB = "/proc:db/d; /query/d"
+DELETE_DB = "/proc:db/,/^$/d"
 Edit = Callable[..., Result]
 
 
@@ -97,7 +97,7 @@ def test_changes_of_other_commands_remain(cluster: FakeCluster, edit: Edit) -> N
     [
         (CHANGE, f"set {WEB} --command other", 'services."proc:web".command was set to "other" while'),
         (CHANGE, f"remove {WEB}", 'services."proc:web" was removed while'),
-        ("/proc:web/d; /serve/d; /TOKEN/d", f"set {WEB} --comment needed", 'services."proc:web" was set to'),
+        ("/proc:web/,/^$/d", f"set {WEB} --comment needed", 'services."proc:web" was set to'),
     ],
 )
 def test_conflict_changes_nothing(cluster: FakeCluster, edit: Edit, script: str, command: str, message: str) -> None:
@@ -112,7 +112,7 @@ def test_deleted_entries_are_removed_unless_they_may_run(cluster: FakeCluster, e
     with cluster.run_master():
         assert "may be running on node2" in edit(DELETE_DB, "n").stderr
         cluster.run_ok(f"stop {DB} --timeout 60")
-    assert edit(f"{DELETE_DB}; /stopped/d; /scheduler/d", "y").exit_code == 0
+    assert edit(f"{DELETE_DB}; /scheduler/d", "y").exit_code == 0
     assert ([*cluster.resources], cluster.value(SETTINGS)) == ([WEB], {})
 
 

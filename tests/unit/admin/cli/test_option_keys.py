@@ -12,7 +12,7 @@ from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 pytestmark = pytest.mark.usefixtures("no_wait_for_searches")
 
-NO_CONFIGURATION = {"--dry-run", "--json", "--no-check", "--no-wait", "--restart", "--timeout"}
+NO_CONFIGURATION = {"--allow-disk-removal", "--dry-run", "--json", "--no-check", "--no-wait", "--restart", "--timeout"}
 """The options that only control the command."""
 DECLARED = {f"--{declared.key}".replace("_", "-") for declared in SERVICE_SETTINGS.values()}
 """These have their test in test_declared_settings.py."""
