@@ -94,6 +94,10 @@ class ListedContainer(Struct, frozen=True):
         return bool(self.unit) and quadlets.is_generated(self.unit)
 
     @property
+    def stop_command(self) -> tuple[str, ...]:
+        return self.engine, "stop", self.id
+
+    @property
     def has_policy(self) -> bool:
         return self.policy not in {"", "no", "never"}
 
@@ -194,7 +198,7 @@ def check_starters(names: Collection[str] | None = None) -> Starters:
         is_starter = container.starts_at_boot() if container.is_of_quadlet else container.has_policy
         if is_starter and (names is None or not {*container.names}.isdisjoint(names)):
             found.append(container.describe_policy())
-            stops += [(container.engine, "stop", container.name)] if container.is_running else []
+            stops += [container.stop_command] if container.is_running else []
     for guest, autostart in _find_guest_autostarts().items():
         if names is None or f"guest:{guest}" in names:
             found.append(autostart)

@@ -175,7 +175,7 @@ class CopySearch:
         problems = []
         for name in self._list_held(job, own):
             try:
-                self.host.side_effects.stop_copy(name)
+                self.stop_hold(job, name)
             except ServiceError as problem:  # the other holds must end all the same
                 problems.append(problem)
         if problems:
@@ -251,6 +251,10 @@ class CopySearch:
 
     def stop_revived(self, job: Job, part: Part) -> None:
         """End what another starter has started of the part."""
+
+    def stop_hold(self, job: Job, name: str) -> None:
+        """End a hold of the service. Raises :class:`ServiceError` if that could do harm."""
+        self.host.side_effects.stop_copy(name)
 
     def is_shared(self, part: Part) -> bool:
         """Whether other nodes on this machine would find the same instance."""

@@ -14,13 +14,15 @@ from functools import partial
 
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.evidence.verdicts import UNKNOWN, judge
-from hacore.core.operations.driver import Part, ServiceError
+from hacore.core.operations.driver import Part, ServiceError, as_service_error
 from hacore.core.operations.searches import CopySearch, is_present, shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import FindCopies, FindServices, Job, Outcome, StopCopy
 from hacore.linux.tasks import Task, TaskRunner, start_all
 from hacore.node.reports.collectors import make_problem
 from hacore.node.runtime.workers import Workers
+from hacore.services import container_ownership
+from hacore.services.container_ownership import Definition
 from hacore.services.engines import run_stop_command
 from hacore.services.execution import CancelledError, OperationThread, raise_if_cancelled
 from hacore.services.local_host import LocalHost
@@ -115,14 +117,50 @@ class CopyFinder(CopySearch):
     def stop_revived(self, job: Job, part: Part) -> None:
         for command in self._list_stop_commands(job, part):
             run_stop_command(part.sid, command)
+        for hold in self._list_agent_containers(part):  # the agent's stop would end all containers with that name
+            foreign = container_ownership.list_foreign(hold, self._read_definition([part]))
+            container_ownership.refuse_foreign(hold, foreign)
+
+    def stop_hold(self, job: Job, name: str) -> None:
+        if not name.startswith("container:"):
+            super().stop_hold(job, name)
+            return
+        with as_service_error(name):
+            container_ownership.stop_own(name, self._read_definition(self._list_valid_parts(job)))
 
     def _list_stop_commands(self, job: Job, part: Part) -> Sequence[Sequence[str]]:
         """Return the commands that stop what another starter has started."""
         # The driver's own stop is not used, because a guest's clean shutdown would write for minutes.
+        commands: Sequence[Sequence[str]] = ()
         with suppress(ServiceError):
             if not self.shares_machine:
-                return Service(self.workers, part.sid, part.config, job.holds).check_starters().stop_commands
-        return ()
+                commands = Service(self.workers, part.sid, part.config, job.holds).check_starters().stop_commands
+        if not commands:
+            return ()
+        definition = self._read_definition(self._list_valid_parts(job))
+        holds = (*job.holds, *self._list_agent_containers(part))
+        foreign = [container for hold in holds for container in container_ownership.list_foreign(hold, definition)]
+        spared = [container.stop_command for container in foreign]
+        return [command for command in commands if command not in spared]
+
+    def _list_valid_parts(self, job: Job) -> list[Part]:
+        with suppress(ServiceError):  # the declared holds of an invalid service are stopped all the same
+            return self.workers.list_parts(job.sid, job.config)
+        return []
+
+    def _list_managed(self, part: Part, kind: str) -> list[str]:
+        """Return the holds of one kind, such as ``unit``, that the part's type manages."""
+        with suppress(ServiceError):
+            holds = self.workers.get_driver(part.sid).describe_uses(part.sid, part.config).holds
+            return [name for name in holds if name.startswith(f"{kind}:")]
+        return []
+
+    def _list_agent_containers(self, part: Part) -> list[str]:
+        return self._list_managed(part, "container") if part.sid.startswith("ocf:") else []
+
+    def _read_definition(self, parts: Sequence[Part]) -> Definition:
+        units = [name.removeprefix("unit:") for part in parts for name in self._list_managed(part, "unit")]
+        return Definition.read(parts, units)
 
     def is_shared(self, part: Part) -> bool:
         """Whether any node on this machine would find the same instance, as with a unit or an address."""

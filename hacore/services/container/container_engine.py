@@ -17,6 +17,7 @@ from typing import Annotated, Any, Literal, TypeAlias
 from msgspec import Meta, Struct, field
 
 from hacore.core.operations.driver import Config, ServiceError
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.linux import procfs
 from hacore.linux.user_files import UTF8_ADVICE
 from hacore.services.engines import is_available
@@ -135,12 +136,14 @@ class Container(Struct, frozen=True):
 
 
 class Stranger(Struct, frozen=True, array_like=True, order=True):
-    """A container of the service that hacore has not created."""
+    """A container with the service's name or Compose file that hacore has not created."""
 
     name: str
     is_running: bool
     is_one_off: bool
     """Whether it is from ``compose run``. Nothing starts such a container again."""
+    is_own: bool = False
+    """Whether its Compose file or its image shows that it is the service's. Otherwise hacore must not end it."""
 
 
 def _is_server(service: Mapping[str, Any]) -> bool:
@@ -150,6 +153,11 @@ def _is_server(service: Mapping[str, Any]) -> bool:
     return bool(
         service.get("restart") in {"always", "unless-stopped"} or service.keys() & {"ports", "expose"} or is_checked
     )
+
+
+def _name_repository(image: str) -> str:
+    """Return an image without its version, and without the registry that an engine may add to a short name."""
+    return re.sub(r"^(docker\.io/(library/)?|localhost/)|(:[\w.-]+)?(@.*)?$", "", image)
 
 
 def _parse_signal(text: str) -> int:
@@ -271,12 +279,29 @@ class Engine:
         if self.compose_file:  # Docker prints labels as A=B,C=D, and Podman as JSON
             file = re.escape(normpath(self.compose_file))
             pattern = rf'(com\.docker\.compose\.project(=|":"){self.name}|[=,"]{file})[,"]'
-        text = self.call("ps", "--all", "--format={{.Names}} {{.State}} {{json .Labels}}", timeout_s=QUERY_TIMEOUT_S)
-        return sorted(
-            Stranger(line.split()[0], not _ENDED.match(line.split()[1]), bool(_ONE_OFF.search(line)))
-            for line in text.splitlines()
-            if re.search(pattern, line) and _LABEL not in line
-        )
+        columns = "{{.Names}} {{.State}} {{.Image}} {{json .Labels}}"
+        text = self.call("ps", "--all", f"--format={columns}", timeout_s=QUERY_TIMEOUT_S)
+        lines = (line for line in text.splitlines() if re.search(pattern, line) and _LABEL not in line)
+        return sorted(map(self._parse_stranger, lines))
+
+    def _parse_stranger(self, line: str) -> Stranger:
+        name, state, image, labels = line.split(" ", 3)
+        if self.compose_file:  # Compose names a project after its directory, so the name is no evidence
+            file = re.escape(normpath(self.compose_file))
+            is_own = bool(re.search(rf'\.project\.config_files(=|":")([^,"=]*,)*{file}[,"]', labels))
+        else:
+            is_own = _name_repository(image) == _name_repository(str(self.config.get("image")))
+        return Stranger(name, not _ENDED.match(state), bool(_ONE_OFF.search(labels)), is_own)
+
+    def describe_strangers(self, strangers: Sequence[Stranger]) -> Reason:
+        """Return what is wrong with these containers. The advice removes only those that are the service's."""
+        if own := [stranger.name for stranger in strangers if stranger.is_own]:
+            advice = f"run `{self.program} rm --force {' '.join(own)}`"
+            return Reason(Cause.OTHER, "", f"{own[0]} was created outside hacore", advice=advice)
+        kind, source = ("project", "Compose file") if self.compose_file else ("container", "image")
+        text = f"{strangers[0].name} has the service's name, but another {source}, so hacore does not end it"
+        advice = f"if it is a copy of the service, remove it; otherwise create that {kind} under another name"
+        return Reason(Cause.OTHER, "", text, advice=advice)
 
     def remove(self, ids: Sequence[str]) -> None:
         """Remove these containers, but not their volumes."""
@@ -291,7 +316,8 @@ class Engine:
         """Remove the containers of the service, also those of earlier starts, and its networks."""
         if ids := self._list_own():
             self.remove(ids)
-        if self.compose_file:
+        # Networks have only the name of their project, which an unrelated one may have, too.
+        if self.compose_file and all(stranger.is_own for stranger in self.list_strangers()):
             self.call("network", "prune", "--force", f"--filter=label=com.docker.compose.project={self.name}")
 
     def _list_own(self) -> list[str]:

@@ -11,6 +11,7 @@ from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.operations.driver import Starters
 from hacore.linux.clock import boot_time_s, time_of_day_s
 from hacore.services import engines
+from hacore.services.container_ownership import Definition, stop_own
 from hacore.services.engines import ContainerEnd, ListedContainer
 from hacore.services.holds.kind import HoldKind, select_present
 from hacore.services.workloads import (
@@ -83,9 +84,8 @@ class ContainerKind(HoldKind):
         self._watched[name] = {container.id: container for container in containers if _name_piece(container) in pieces}
 
     def stop_copy(self, name: str) -> None:
-        for container in engines.list_containers():
-            if container.is_running and name in container.names:
-                engines.run_stop_command(name, (container.engine, "stop", container.id))
+        """Stop the containers that the name alone identifies, such as those of a Quadlet."""
+        stop_own(name, Definition())
 
     def _ask_engines(self, running: Collection[str]) -> Collection[str]:
         """Update the known containers, and return the engines that have answered."""
