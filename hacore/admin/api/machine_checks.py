@@ -15,6 +15,7 @@ from hacore import __version__
 from hacore.admin.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pid
+from hacore.admin.machine.unit_files import NEEDRESTART_DIRECTORY, NEEDRESTART_SOURCE, lacks_needrestart_exception
 from hacore.core.documents.rules import NodeCheck
 from hacore.core.documents.schema import RESOURCES, SETTINGS
 from hacore.core.operations.driver import ServiceError
@@ -165,6 +166,10 @@ def _check_own_unit() -> Iterator[Condition]:
     if properties.get("Delegate") == "no":
         text = "hacore.service has no Delegate=yes, so systemd may interfere with the control groups of services"
         yield WarningCode.GROUPS_UNAVAILABLE("", text, "add that line with `systemctl edit hacore`")
+    if lacks_needrestart_exception():
+        text = "needrestart may restart hacore.service after an upgrade of a library, which stops or moves its services"
+        fix = f"run `ln -sf {Path(sys.prefix) / NEEDRESTART_SOURCE} {NEEDRESTART_DIRECTORY}/conf.d/`"
+        yield WarningCode.UNIT_RESTARTED("hacore", text, fix)
     # A running node sets its status text to "hacore VERSION ...".
     match properties.get("StatusText", "").split():
         case ["hacore", version, *_] if version != __version__:

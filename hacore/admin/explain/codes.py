@@ -329,6 +329,8 @@ class WarningCode(StrEnum):
     """The kernel cannot abort TCP connections, which [a stop may need](outages.md#ordinary-stops)."""
     UNIT_INACTIVE = "unit_inactive", "this machine"
     """hacore does not run, it or a unit of `every_node` is not enabled, or a pair lacks `hacore-takeover.service`."""
+    UNIT_RESTARTED = "unit_restarted", "this machine"
+    """needrestart lacks the exception for hacore, so an upgrade of a library may stop or move the node's services."""
     VERSION_DIFFERS = "version_differs", "this machine"
     """The running version is not the installed one."""
     PEER_UNREACHABLE = "peer_unreachable", "this machine"

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from hacore.core.documents.schema import PAIR_KEY, PEERS
 from hacore.core.documents.shape import endpoints_of
+from hacore.core.membership.etcd_member import refresh_unit_settings
 from hacore.core.membership.machine_requests import SaveShape
 from hacore.core.membership.shape_changes import adopt_shape, settle_pair
 from hacore.core.protocol.requests import Handlers, Snapshot
@@ -57,6 +58,7 @@ def settle_shape(directory: Path, report: Callable[[str], object]) -> None:
 def follow_shape(directory: Path, endpoints: Collection[str], *, is_pair: bool) -> None:
     """Write both into hacore.toml, and run the takeover daemon if this machine is a node of a pair.
 
+    Also brings the drop-in of etcd's unit up to date, because a CRM calls this after each update of hacore.
     Does nothing without endpoints, as on an etcd that hacore has not set up. Raises HacoreError and OSError.
     """
     if not endpoints:
@@ -67,6 +69,7 @@ def follow_shape(directory: Path, endpoints: Collection[str], *, is_pair: bool) 
             path = directory / CONFIG_NAME
             handlers: Handlers = {SaveShape: lambda it: _rewrite_config(path, it.endpoints, is_pair=it.is_pair)}
             run_steps(directory, adopt_shape([*endpoints], is_pair=is_pair), handlers=handlers)
+            run_steps(directory, refresh_unit_settings())
 
 
 def _rewrite_config(path: Path, endpoints: Collection[str], *, is_pair: bool) -> None:

@@ -46,7 +46,6 @@ from hacore.core.operations.driver import (
     Uses,
     as_service_error,
 )
-from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, Busy
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
@@ -198,7 +197,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         engine = Engine(sid, config)
         if not is_abort:
             super().unlock(sid, config, is_abort)
-        elif names := [it.name for it in engine.list_strangers() if it.is_running and it.is_one_off]:
+        elif names := [it.name for it in engine.list_strangers() if it.is_running and it.is_one_off and it.is_own]:
             engine.call("stop", *names)
 
     def glance(self, sid: str, config: Config) -> Observations:
@@ -337,7 +336,7 @@ class _Service:
     def observe_strangers(self) -> list[Leftover]:
         """Return the containers of the service that run here outside hacore."""
         strangers = self.find_strangers()
-        return [Leftover(str(_describe_strangers(self.engine, strangers)))] if strangers else []
+        return [Leftover(str(self.engine.describe_strangers(strangers)))] if strangers else []
 
     def end(self) -> list[Container]:
         """Kill all processes, remove all addresses, and verify both; return the containers that have ended."""
@@ -422,12 +421,7 @@ def _find_starters(engine: Engine) -> Starters:
     strangers = [stranger for stranger in engine.list_strangers() if stranger.is_running or not stranger.is_one_off]
     if not strangers:
         return Starters(())
-    reason = _describe_strangers(engine, strangers)
-    commands = tuple((engine.program, "stop", stranger.name) for stranger in strangers if stranger.is_running)
+    reason = engine.describe_strangers(strangers)
+    own = (stranger for stranger in strangers if stranger.is_running and stranger.is_own)
+    commands = tuple((engine.program, "stop", stranger.name) for stranger in own)
     return Starters((reason.text,), commands, advice=(reason.advice,))
-
-
-def _describe_strangers(engine: Engine, strangers: list[Stranger]) -> Reason:
-    names = [stranger.name for stranger in strangers]
-    advice = f"run `{engine.program} rm --force {shlex.join(names)}`"
-    return Reason(Cause.OTHER, "", f"{names[0]} was created outside hacore", advice=advice)

@@ -296,7 +296,7 @@ class Engine:
     def describe_strangers(self, strangers: Sequence[Stranger]) -> Reason:
         """Return what is wrong with these containers. The advice removes only those that are the service's."""
         if own := [stranger.name for stranger in strangers if stranger.is_own]:
-            advice = f"run `{self.program} rm --force {' '.join(own)}`"
+            advice = f"run `{self.program} rm --force {shlex.join(own)}`"
             return Reason(Cause.OTHER, "", f"{own[0]} was created outside hacore", advice=advice)
         kind, source = ("project", "Compose file") if self.compose_file else ("container", "image")
         text = f"{strangers[0].name} has the service's name, but another {source}, so hacore does not end it"

@@ -122,7 +122,7 @@ def test_correction_to_another_disk_takes_a_restart(stored: FakeCluster, monkeyp
     assert expected in stored.run_refused(f"set {SID} --set {DEVICE}={OTHER}")
     changed = stored.run_ok("export").replace(UNSTABLE, OTHER)
     assert expected in stored.apply_refused(changed)
-    stored.apply(changed, "--restart now")
+    stored.apply(changed, "--restart now --allow-disk-removal")
     assert stored.resources[SID]["restart_version"] == 1
 
 

@@ -52,6 +52,7 @@ class HealthyHost:
         patch.setattr(unit_reader, "ENABLED_LINKS", path)
         patch.setattr(machine_checks, "read_watchdog_status", lambda _: self.watchdog)
         patch.setattr(machine_checks, "unavailable_reason", lambda _: "")
+        patch.setattr(machine_checks, "lacks_needrestart_exception", lambda: False)
         patch.setattr(machine_checks, "can_abort_connections", lambda: True)
         cluster.put(SETTINGS, {"fencing": {"node2": [[{"agent": "fence_stand_in", "parameters": {}}]]}})
         cluster.put(RESOURCES, {"unit:web": {"node": "node2"}})

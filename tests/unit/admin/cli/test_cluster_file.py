@@ -266,7 +266,7 @@ def test_rule_keeps_its_service_from_being_pruned(cluster: FakeCluster) -> None:
 
 def test_node_counts_when_a_service_is_managed_again(cluster: FakeCluster) -> None:
     cluster.apply(WEB + 'state = "unmanaged"')
-    assert cluster.apply(WEB + 'node = "node3"').plan["nodes"] == {"proc:web": "node3"}
+    assert cluster.apply(WEB + 'node = "node3"\nstate = "started"').plan["nodes"] == {"proc:web": "node3"}
     assert list_nodes(cluster) == {"proc:web": "node3"}
 
 

@@ -138,6 +138,7 @@ def break_lvm(host: HealthyHost) -> None:
 
 
 WARNING_CASES: dict[str, tuple[str, Change]] = {
+    "needrestart": ("unit_restarted", answering(machine_checks, "lacks_needrestart_exception", True)),
     "untested watchdog": ("watchdog_untested", lambda host: host.change_watchdog(tested=None)),
     "virtual machine": ("watchdog_pauses", HealthyHost.become_virtual),
     "array that udev assembles": ("boot_starter", add_array),
