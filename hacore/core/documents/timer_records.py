@@ -7,9 +7,14 @@ a run begins or ends, and *releases* it before it reports the timer's stop.
 
 A node that fails releases nothing, and may have begun a run that it could no longer record. That run is not repeated,
 because an operator can make up for a run, but cannot undo one. Its result is UNKNOWN, which causes a warning.
+
+While the job runs, the record also asks the master to delay automatic moves. The timer's node ends that request after
+MAX_MOVE_DELAY_S, because the master's decisions do not depend on the time of day.
 """
 
 from __future__ import annotations
+
+from math import inf
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,6 +27,12 @@ SKIPPED = "skipped"
 UNKNOWN = "unknown"
 MAX_CLOCK_LAG_S = 86400.0
 """A record from further in the future is discarded. Otherwise one wrong clock could stop a timer for years."""
+MAX_MOVE_DELAY_S = 7200.0
+"""For how long a job delays moves. Runs that follow each other without a pause count as one."""
+RUN_NOTICE_S = 30.0
+"""How long before its run a rare job delays moves already, because its node reports a new run only after a while."""
+RARE_JOB_S = 600.0
+"""The least time between the runs of such a job. A more frequent one would leave no time for the move."""
 
 
 class TimerRun(Struct, frozen=True):
@@ -46,6 +57,10 @@ class TimerRecord(Struct, frozen=True):
     """None if the timer will never begin another run."""
     running_since_s: int | None = None
     last_run: TimerRun | None = None
+    busy_since_s: int | None = None
+    """Since when the job has always been found running, or about to run."""
+    delayed_service: str = ""
+    """The service of the timer, while its automatic moves must wait for the job."""
 
 
 class TimerObservation(Struct, frozen=True):
@@ -70,6 +85,23 @@ def timer_key(part_id: str) -> str:
 def read_timer_record(snapshot: Snapshot, part_id: str) -> TimerRecord | None:
     """Return the record; None if it is missing or damaged."""
     return read_if_valid(snapshot, timer_key(part_id), TimerRecord)
+
+
+def list_delaying_jobs(snapshot: Snapshot) -> dict[str, str]:
+    """Return, by service, a job for which its automatic moves must wait."""
+    keys = sorted(key for key in snapshot.documents if key.startswith(timer_key("")))
+    records = (read_if_valid(snapshot, key, TimerRecord) for key in keys)
+    return {record.delayed_service: record.job for record in records if record and record.delayed_service}
+
+
+def note_delay(old: TimerRecord | None, new: TimerRecord, sid: str, now_s: float) -> TimerRecord:
+    """Return the new record of a running timer of the service ``sid``, with whether its job delays moves."""
+    next_run_at_s = new.next_run_at_s or inf
+    is_near = next_run_at_s - now_s <= RUN_NOTICE_S and next_run_at_s - new.stamp_s >= RARE_JOB_S
+    if new.running_since_s is None and not is_near:
+        return new
+    since_s = (old and old.busy_since_s) or new.running_since_s or int(now_s)
+    return replace(new, busy_since_s=since_s, delayed_service=sid if now_s - since_s < MAX_MOVE_DELAY_S else "")
 
 
 def take_record(record: TimerRecord | None, node: str, seen: TimerObservation, now_s: float) -> TimerRecord:

@@ -36,6 +36,7 @@ from hacore.core.documents.schema import (
     timing_or_default,
 )
 from hacore.core.documents.service_facts import Describer
+from hacore.core.documents.timer_records import timer_key
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.errors import RefusedError
 from hacore.core.manager.decision_cache import DecisionCache
@@ -123,7 +124,9 @@ def with_documents(snapshot: Snapshot, values: Mapping[str, JSON]) -> Snapshot:
 
 def settle(snapshot: Snapshot, describe: Describer) -> Snapshot:
     """Return the documents as they are when the work in progress is done, with rebalancing turned off."""
-    start = with_documents(snapshot, {SETTINGS: dump(replace(settings_of(snapshot), rebalance=False))})
+    kept = {key: document for key, document in snapshot.documents.items() if not key.startswith(timer_key(""))}
+    after_jobs = Snapshot(kept, snapshot.revision)  # a move that waits for a timer's job only comes later
+    start = with_documents(after_jobs, {SETTINGS: dump(replace(settings_of(snapshot), rebalance=False))})
     return _run_until_idle(start, (), describe)[0]
 
 

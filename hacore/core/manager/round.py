@@ -39,6 +39,7 @@ from hacore.core.manager.evacuation import judge_stuck_nodes
 from hacore.core.manager.placement.selection import rebalance
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.manager.round_state import OWN_COMMAND_ID, Event, NodeObservations, RoundState
+from hacore.core.manager.timer_waits import find_awaited_job
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFacts, Snapshot
 from hacore.core.protocol.table import CompiledTable, Table
@@ -217,6 +218,7 @@ def _rebalance(round_state: RoundState) -> None:
     held = {sid for sid, record in status.services.items() if record.node in held_nodes}
     held.update(filter(round_state.has_slow_start, status.services))
     held.update(round_state.placement.local_data)
+    held.update(sid for sid in status.services if find_awaited_job(round_state, sid))
     status.imbalanced_rounds, move = rebalance(
         round_state.placement,
         0 if round_state.observations.elected else status.imbalanced_rounds,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 
 from msgspec import Struct
 
@@ -13,6 +13,7 @@ from hacore.core.documents.schema import dump
 from hacore.core.documents.timer_records import (
     TimerObservation,
     TimerRecord,
+    note_delay,
     read_timer_record,
     take_record,
     timer_key,
@@ -66,17 +67,17 @@ class TimerKeeper:
         duties = self._duties
         assert duties is not None
         configs = {sid: duties.resource_or_default(sid).config for sid in duties.monitored_services}
-        timers = [timer for service in configs.items() for timer in _list_timers_of(*service)]
+        timers = {timer: sid for sid, config in configs.items() for timer in _list_timers_of(sid, config)}
         self._held.intersection_update(timers)  # a service that was killed here has released nothing
-        for timer in timers:
+        for timer, sid in timers.items():
             with suppress(ServiceError, StoreError):  # the service's monitor and the LRM's own calls report these
-                self._change_record(timer, _update_unless_stopped)
+                self._change_record(timer, partial(_update_unless_stopped, sid))
 
     def finish_job(self, job: Job) -> None:
         """Update the records of a service that was started or stopped, before the master can move it."""
         for timer in _list_timers_of(job.sid, job.config):
             with suppress(ServiceError, StoreError):  # the next node then takes the record as after a failover
-                self._change_record(timer, update_record)
+                self._change_record(timer, partial(_update, job.sid))
 
     def require_current(self, parts: Iterable[Part]) -> None:
         """Give the timers among the parts the stamps of their last runs. Raises :class:`ServiceError`."""
@@ -126,11 +127,19 @@ class TimerKeeper:
         raise StoreError("the store does not answer")
 
 
-def _update_unless_stopped(
-    record: TimerRecord | None, node: str, seen: TimerObservation, now_s: float
+def _update(
+    sid: str, record: TimerRecord | None, node: str, seen: TimerObservation, now_s: float
 ) -> TimerRecord | None:
-    """Like :func:`update_record`, but release nothing: a worker may be about to start the timer."""
-    return update_record(record, node, seen, now_s) if seen.is_active else record
+    """Like :func:`update_record`, and delay the moves of the service ``sid`` while the job runs."""
+    new = update_record(record, node, seen, now_s)
+    return note_delay(record, new, sid, now_s) if new and seen.is_active else new
+
+
+def _update_unless_stopped(
+    sid: str, record: TimerRecord | None, node: str, seen: TimerObservation, now_s: float
+) -> TimerRecord | None:
+    """Like :func:`_update`, but release nothing: a worker may be about to start the timer."""
+    return _update(sid, record, node, seen, now_s) if seen.is_active else record
 
 
 def _list_timers_of(sid: str, config: Config) -> list[_Timer]:

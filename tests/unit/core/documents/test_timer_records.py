@@ -5,9 +5,11 @@ from msgspec.structs import replace
 
 from hacore.core.documents.timer_records import (
     MAX_CLOCK_LAG_S,
+    MAX_MOVE_DELAY_S,
     TimerObservation,
     TimerRecord,
     TimerRun,
+    note_delay,
     read_timer_record,
     take_record,
     timer_key,
@@ -97,3 +99,24 @@ def test_stamp_from_the_future_is_kept_unless_it_is_absurd() -> None:
 
 def test_damaged_record_counts_as_missing() -> None:
     assert read_timer_record(Snapshot({timer_key("unit:it.timer"): Document([], 1)}, 1), "unit:it.timer") is None
+
+
+def test_running_job_delays_moves_up_to_a_limit() -> None:
+    assert RUNS_ON_A
+    assert note_delay(ON_A, RUNS_ON_A, "unit:it.timer", 201).delayed_service == "unit:it.timer"
+    assert not note_delay(ON_A, RUNS_ON_A, "unit:it.timer", 200 + MAX_MOVE_DELAY_S).delayed_service
+
+
+def test_runs_without_a_pause_share_the_limit() -> None:
+    assert RUNS_ON_A
+    first = note_delay(ON_A, RUNS_ON_A, "unit:it.timer", 201)
+    later = replace(RUNS_ON_A, running_since_s=int(MAX_MOVE_DELAY_S))
+    assert not note_delay(first, later, "unit:it.timer", 200 + MAX_MOVE_DELAY_S).delayed_service
+    assert note_delay(ON_A, later, "unit:it.timer", 200 + MAX_MOVE_DELAY_S).delayed_service
+
+
+def test_only_a_rare_job_delays_moves_just_before_its_run() -> None:
+    nightly = replace(ON_A, next_run_at_s=86500)
+    assert note_delay(nightly, nightly, "unit:it.timer", 86490).delayed_service
+    assert not note_delay(nightly, nightly, "unit:it.timer", 80000).delayed_service
+    assert not note_delay(ON_A, ON_A, "unit:it.timer", 190).delayed_service
