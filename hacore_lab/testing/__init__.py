@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.side_effects import list_unexplained
 from hacore.core.operations.driver import Config, Containment, Inspectable, ServiceError, Starters
 from hacore.core.operations.hold_watch import HoldWatch
+from hacore.core.operations.part_stop import PartStop
 from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import Job
@@ -116,6 +118,12 @@ class ServiceCalls:
         supervisor = self._supervise(service := self._open(sid, config))
         supervisor.parts[0].is_recorded |= not service.is_group  # so that its stop runs without a probe
         self._wait(supervisor.stop(timeout_s))
+
+    def stop_with_extension(self, sid: str, config: Config, timeout_s: float) -> list[str]:
+        """Stop a service that is no group as if ``timeout_s`` were its type's default. Return the causes of kills."""
+        service = self._open(sid, config)
+        service.stop_alone(service.parts[0], PartStop(timeout_s, inf, service.footprints.holds))
+        return [kill.cause for kill in service.kills]
 
     def kill(self, sid: str, config: Config) -> None:
         self._open(sid, config).kill()

@@ -15,6 +15,7 @@ from msgspec import Struct
 from hacore.admin.explain.cluster_view import ClusterView, describe_failure
 from hacore.admin.explain.codes import Condition, WarningCode, join_texts
 from hacore.admin.explain.conditions import find_obstacles
+from hacore.admin.explain.stop_conditions import check_stop_waits, check_stops
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY, UNKNOWN
 from hacore.core.documents.instructions import ArmCluster, list_instructions
@@ -120,7 +121,8 @@ def describe_wait(view: ClusterView, sid: str) -> str:
         return Blockage(explain_conditions(blocking))
     if "unknown" in service.found.values():
         return Blockage(_explain_obstacles(view, sid))
-    return Work(text) if is_working else text
+    is_awaiting_work = sid in view.manager.services and any(check_stop_waits(view, sid))
+    return Work(text) if is_working or is_awaiting_work else text
 
 
 def _explain_obstacles(view: ClusterView, sid: str) -> str:
@@ -576,4 +578,4 @@ def stop_all_services(view: ClusterView) -> Obstacles:
     if text := ", ".join(f"{sid} on {record.node}" for sid, record in left.items()):
         if all(map(is_beyond_reach, left.values())):
             raise OperationFailedError(f"cannot stop {text}; see `hacore status`")
-        yield f"waiting for {text}"
+        yield Work(f"waiting for {text}") if any(check_stops(view)) else f"waiting for {text}"

@@ -187,6 +187,7 @@ def conclude(
         draft.warnings,
         _outcome=partial(goals.describe_services, states),
         is_changed=draft.is_changed,
+        _before=before,
         _draft=draft,
     )
     starts = any(state == "started" and not before.is_running(sid) for sid, state in states.items())

@@ -78,6 +78,7 @@ SENTENCES = {
     "service_crash_looping": "{subject} keeps failing on {node}",
     "start_failed": "{subject} could not be started on {node}",
     "start_aborted": "an operator's stop or move ended the start of {subject} on {node}",
+    "stop_forced": "{part} was killed on {node}, because {reason}",
     "stop_failed": "{subject} could not be stopped on {node}",
     "operation_failed": "{subject} had a problem on {node}: {problem}",
     "operation_aborted": "the {lock} of {subject} was aborted for the shutdown of {node}",
@@ -240,6 +241,7 @@ def _describe_event(entry: Entry) -> str:
     if sentence:
         fields = {
             "subject": subject,
+            "part": join_texts(" of ", about.get("member"), subject),
             "node": entry.node,
             "host": entry.host,
             "why_killed": _explain_kill(entry),

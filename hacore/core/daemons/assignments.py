@@ -140,10 +140,34 @@ class NodeDuties(Struct, frozen=True, dict=True):
         record = self.status.services.get(sid)
         if record is None or record.state not in {"request_stop", "relocate", "migrate"}:
             return False
+        return self.status.shutdown or any(map(self._is_ended_by_operator, [sid, *self._list_stop_causes(sid)]))
+
+    def _list_stop_causes(self, sid: str) -> list[str]:
+        """Return the required services whose end makes the service stop, the nearest first."""
         causes = [sid]
         while (required := self.status.dependent_stops.get(causes[-1])) and required not in causes:
             causes.append(required)
-        return self.status.shutdown or any(map(self._is_ended_by_operator, causes))
+        return causes[1:]
+
+    def is_awaited_by_recovery(self, sid: str) -> bool:
+        """Whether a failed service stays down until this one has stopped.
+
+        That is this service, if it or one that it requires has failed; or the one for which this node is evacuated.
+        """
+        record = self.status.services.get(sid)
+        if record is None:
+            return False
+        has_failed_here = record.state == "relocate" and record.node in record.failed_nodes
+        is_evacuated = self.node in self.status.list_evacuated()
+        return has_failed_here or is_evacuated or any(map(self._is_being_recovered, self._list_stop_causes(sid)))
+
+    def _is_being_recovered(self, sid: str) -> bool:
+        """Whether the service has crashed or has lost its node, and does not run again yet."""
+        record = self.status.services.get(sid)
+        if record is None or record.running:
+            return False
+        has_crashed = record.state == "started" and sid in self.status.crash_loops
+        return has_crashed or record.recovered or record.has_failed_starts or record.state in {"fence", "recovery"}
 
     def _is_ended_by_operator(self, sid: str) -> bool:
         """Whether an operator has stopped or moved the service, or drains its node."""

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.checks import is_ready
 from hacore.core.documents.schema import CrashLoop, JobWait, LrmStatus, member_key
-from hacore.core.protocol.requests import NO_HOLDS, Busy, Health, HoldsReport, Job, Outcome, Problem, Purpose
+from hacore.core.protocol.requests import NO_HOLDS, Busy, Health, HoldsReport, Job, Outcome, Problem, Purpose, StopKill
 
 _NO_CRASHES = CrashLoop()
 
@@ -56,11 +56,12 @@ class ServiceReport(Struct):
     start_id: str | UnsetType = UNSET
     side_effects: list[str] | UnsetType = UNSET
     holds: HoldsReport | UnsetType = UNSET
+    kills: list[StopKill] = []
 
     @property
     def has_news(self) -> bool:
         """Whether a write is due. A version changes together with a result, and an obsolete problem can wait."""
-        if self.exits or (self.answers and any(answer.has_news for answer in self.answers.values())):
+        if self.exits or self.kills or (self.answers and any(answer.has_news for answer in self.answers.values())):
             return True
         is_unchanged = self.problem is self.busy is self.cleared is self.start_id is UNSET
         return not (is_unchanged and self.side_effects is self.holds is self.check_version is UNSET)
@@ -133,6 +134,7 @@ class ServiceReport(Struct):
         """Keep what a job has found, whether or not that answers a request."""
         self._record_problem(job, outcome, duties)
         self._record_start(job, outcome, duties, now_s)
+        self.kills += outcome.kills
         if outcome.busy != self.get_busy(duties):
             self.busy = outcome.busy
         if outcome.side_effects is not None and list(outcome.side_effects) != self.get_side_effects(duties):
@@ -217,6 +219,8 @@ class ServiceReport(Struct):
         sid = self.sid
         if record := duties.status.services.get(sid):
             self._add_answer(status, record.request_id, duties)
+            if kills := self.kills or duties.lrm_status.kills.get(sid):
+                status.kills[sid] = kills
             if record.node == duties.node:
                 self._add_local_entries(status, record.request_id, duties)
         problem = self.get_problem(duties)
@@ -262,7 +266,7 @@ def list_reported(duties: NodeDuties) -> set[str]:
     """Return the services whose published entries may still be needed."""
     published = duties.lrm_status
     answered = published.results.keys() | published.crash_loops.keys()
-    sids = {*published.problems, *published.start_ids, *published.cleared}
+    sids = {*published.problems, *published.start_ids, *published.cleared, *published.kills}
     for sid, record in duties.status.services.items():
         if record.node == duties.node or record.request_id in answered:
             sids.add(sid)

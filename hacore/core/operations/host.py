@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import TypeAlias
 
 from hacore.core.documents.disk_names import UnstableName
 from hacore.core.evidence.observations import Observations, PackageActivity
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError
 from hacore.core.operations.footprints import SideEffectHost
+from hacore.core.operations.part_stop import PartStop
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import EmitEvent
 
@@ -142,6 +143,10 @@ class ServiceHost(ABC):
     def make_public(self, reason: Reason) -> Reason:
         """Return the reason as others may see it: short, and without secrets. Does no input or output."""
         return reason.shorten()
+
+    def enter_stop(self, _stop: PartStop, /) -> AbstractContextManager[None]:
+        """Return a context in which the drivers of this thread may extend the stop, and record their kills in it."""
+        return nullcontext()
 
     def is_disk_in_use(self, _found: UnstableName, _name: str, /) -> bool:
         """Whether the name is known to mean the disk that a service which runs here uses by that unstable name."""

@@ -53,8 +53,9 @@ from hacore.core.operations.driver import (
 )
 from hacore.core.operations.footprints import Footprints
 from hacore.core.operations.host import ServiceHost
+from hacore.core.operations.part_stop import PartStop
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import EmitEvent, Job, Migrate, Start
+from hacore.core.protocol.requests import EmitEvent, Job, Migrate, Start, StopKill
 
 D = TypeVar("D", bound=ServiceDriver)
 
@@ -109,6 +110,8 @@ class Service:
         self.parts = host.list_parts(sid, config)
         self.is_group = len(self.parts) > 1 or self.parts[0].sid != sid
         self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
+        self.kills: list[StopKill] = []
+        """Each stop adds its own."""
 
     @property
     def works_while_alive(self) -> bool:
@@ -333,18 +336,29 @@ class Service:
         if names and (held := self.host.side_effects.find_held(names)):
             require_end(self.sid, [*held.values()])
 
-    def stop_alone(self, part: Part, timeout_s: float | None) -> None:
-        """Stop one part and verify its end, without regard to records or to the other parts."""
+    def stop_alone(self, part: Part, stop: PartStop | None) -> None:
+        """Stop one part and verify its end, without regard to records or to the other parts.
+
+        Without ``stop``, the part gets its stop timeout, and no extension.
+        """
         driver = self._drivers[part.sid]
-        if timeout_s is None:
-            timeout_s = find_stop_timeout_s(driver, part.config)
-        with as_service_error(part.sid):
-            remains = driver.stop(part.sid, part.config, timeout_s)
-            self._set_later_permissions(part, is_granted=False)
+        stop = stop or PartStop(find_stop_timeout_s(driver, part.config))
+        try:
+            with self.host.enter_stop(stop), as_service_error(part.sid):
+                remains = driver.stop(part.sid, part.config, stop.timeout_s)
+                self._set_later_permissions(part, is_granted=False)
+        finally:
+            self._report_kills(part, stop.kills)
         require_end(part.sid, remains)
         self.footprints.record_end(part)
 
-    def stop_part(self, part: Part, timeout_s: float | None = None, until_s: float | None = None) -> None:
+    def _report_kills(self, part: Part, causes: Sequence[str]) -> None:
+        member = {} if part.sid == self.sid else {"member": part.sid}
+        for cause in causes:
+            self.kills.append(StopKill(part.sid, cause, self.host.read_time_of_day_s()))
+            self.host.emit(EmitEvent("stop_forced", {"sid": self.sid, **member, "reason": cause}))
+
+    def stop_part(self, part: Part, stop: PartStop | None = None, until_s: float | None = None) -> None:
         """Stop one part, verify its end, and in a group remove its record.
 
         The disk of a group first waits for the end of what the group has declared: up to ``until_s``, by default for as
@@ -356,7 +370,7 @@ class Service:
                 until_s = self.host.read_clock_s() + sum(self.share_stop_timeout_s(None).values())
             self.await_release(until_s)
         self._emit("member_stopping", part)
-        self.stop_alone(part, timeout_s)
+        self.stop_alone(part, stop)
         self.require_absence(part)
         if self.is_group:
             self.host.started.remove_part(part)

@@ -53,6 +53,7 @@ from hacore.core.protocol.requests import (
     RestartMembers,
     Start,
     Stop,
+    StopKill,
     StopMembers,
 )
 from hacore.core.supervision.parts import PartMachine, PartsRequest, Supervision, Supervisor, Waiting, select_settings
@@ -78,6 +79,7 @@ class JobOperations:
         """The parts whose stop this worker has requested."""
         self._were_restorable: set[bool] = set()
         """For the parts whose start this worker has requested."""
+        self._kills: list[StopKill] = []
         self.failure: ServiceError | None = None
         """Why an operation has failed. Later probes find only the consequences."""
 
@@ -111,6 +113,7 @@ class JobOperations:
             detection_s=detection_s,
             unstarted_parts=tuple(sorted(unstarted)),
             has_only_restored=self._were_restorable == {True},
+            kills=tuple(self._kills),
         )
 
     def add_holder(self, outcome: Outcome) -> Outcome:
@@ -441,7 +444,9 @@ class JobOperations:
     # ----------------------------------------------------------------------------------------------------- helpers
 
     def _open(self, config: Config) -> Service:
-        return Service(self._host, self._sid, config, self._job.holds, self._job.unrelated)
+        service = Service(self._host, self._sid, config, self._job.holds, self._job.unrelated)
+        service.kills = self._kills
+        return service
 
     def _supervise(self, config: Config) -> Supervisor:
         return self._supervision.supervise(self._open(config), self._job)

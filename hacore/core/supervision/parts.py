@@ -7,6 +7,9 @@ that hangs may outlast it, and the next worker takes the answer.
 An operator's stop or move aborts a start or a repair. No further part starts, and the timeout of a slow start action
 expires early. The worker still waits for that task, so the tables see only a start that has failed.
 
+A stop of the whole service may outlast its timeout while it works: see :class:`PartStop`. That excludes the cleanup
+after a failure, and ends as soon as a recovery waits for the stop, or an operator sets a stop timeout.
+
 The states are only a cache of the parts' records. They may be dropped at any time, because the host never runs two
 tasks of one part at once.
 """
@@ -14,6 +17,7 @@ tasks of one part at once.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Mapping
+from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
 from itertools import pairwise
@@ -29,7 +33,16 @@ from hacore.core.documents import checks
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Observations, PendingStart, Unknown, Unmonitored
 from hacore.core.evidence.verdicts import NO, Context, Judgement, judge
-from hacore.core.operations.driver import Config, Part, ServiceError, ServiceLoss, StartRefusedError, split_config
+from hacore.core.operations.driver import (
+    Config,
+    Part,
+    ServiceError,
+    ServiceLoss,
+    StartRefusedError,
+    get_duration_s,
+    split_config,
+)
+from hacore.core.operations.part_stop import PartStop
 from hacore.core.operations.service import Service, require_end
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, WHOLE, Health, HoldState, Job, RunningAction, do_nothing
@@ -162,7 +175,14 @@ class PartMachine(StateMachine):
     @property
     def slow_action(self) -> RunningAction | None:
         """Its start or stop, if that has been running for SLOW_ACTION_S."""
-        return self._action if self.supervisor.now_s - self._action_began_s >= SLOW_ACTION_S else None
+        elapsed_s = self.supervisor.now_s - self._action_began_s
+        if self._action is None or elapsed_s < SLOW_ACTION_S:
+            return None
+        stop = self.supervisor.stops.get(self.part.sid)
+        if stop is None or elapsed_s < stop.timeout_s or (limit_s := stop.own_limit_s) is None:
+            return self._action
+        shown_s = None if limit_s == inf else float(round(limit_s))
+        return replace(self._action, limit_s=shown_s, exceeded_timeout_s=stop.timeout_s)
 
     @property
     def is_aborted(self) -> bool:
@@ -401,6 +421,8 @@ class Supervisor:
         """How the current request stops and starts a part, under the keys ``stop`` and ``start``."""
         self.stop_limits_s: Mapping[str, float] = {}
         """By part: the timeout of its stop in the current request."""
+        self.stops: Mapping[str, PartStop] = {}
+        """By part, during the stop of the whole service."""
         self.record_id = job.request_id
         """The request id in the service's record, under which reports are published. It may be newer than the job's."""
         self.is_start_unfinished = False
@@ -408,8 +430,8 @@ class Supervisor:
         self.has_start_timed_out = False
         """See the worker's fact START_TIMED_OUT."""
         self._published: Mapping[str, Health] = {}
-        self._action_published_for = ""
-        """The :attr:`record_id` at the last report, if that had a slow action."""
+        self._published_actions: list[tuple[str, RunningAction]] = []
+        """The slow actions of the last report, each with the :attr:`record_id` of that time."""
         self.now_s = 0.0
         self.hold_states: Collection[HoldState] = ()
         """Those of the declared holds at the last probe, if all parts were running."""
@@ -534,18 +556,45 @@ class Supervisor:
         """
         service = self.service
         shares_s = service.share_stop_timeout_s(timeout_s)
-        until_s = service.host.read_clock_s() + sum(shares_s.values())
-        yield from self.change(
-            PartsRequest.END, timeout_s, stop=lambda part: service.stop_part(part, shares_s[part.sid], until_s)
-        )
+        began_s = service.host.read_clock_s()
+        is_cleanup = self.job.wants_running and not self.job.restart
+        may_extend = timeout_s is None and not (is_cleanup or self.job.has_failing_check)
+        stops = {sid: PartStop(share_s, holds=self.job.holds) for sid, share_s in shares_s.items()}
+        if may_extend:
+            for member in service.parts:
+                stops[member.sid].max_duration_s = _find_max_stop_s(member)
+
+        def find_end_s() -> float:
+            return began_s + sum(stop.timeout_s + stop.extension_s for stop in stops.values())
+
+        self.stops = stops
+        try:
+            yield from self.change(
+                PartsRequest.END, timeout_s, stop=lambda part: service.stop_part(part, stops[part.sid], find_end_s())
+            )
+        finally:
+            self.stops = {}
         for part in reversed(self.parts):
             if not part.has_ended:
                 raise part.problem or ServiceError(part.last_seen.explain())
         for later in service.parts[1:]:  # an earlier part, which still ran, may have started it again
             service.require_absence(later)
-        if held := service.await_release(until_s):
+        if held := service.await_release(find_end_s()):
             require_end(service.sid, held)
         service.require_end_of_joint_holds()
+
+    def limit_stops(self, duties: NodeDuties, *, is_awaited: bool) -> None:
+        """Apply a stop timeout that was set during the stop, and end the extensions if a recovery waits."""
+        if not (stops := self.stops):
+            return
+        limits_s = dict.fromkeys(stops, 0.0)
+        if not is_awaited:
+            limits_s = {}
+            with suppress(ServiceError):  # an invalid change must not end a save
+                parts = self.service.host.list_parts(self.job.sid, duties.resource_or_default(self.job.sid).config)
+                limits_s = {part.sid: _find_max_stop_s(part) for part in parts}
+        for sid, stop in stops.items():
+            stop.max_duration_s = min(stop.max_duration_s, limits_s.get(sid, inf))
 
     def is_start_due(self) -> bool:
         """Whether a part has ended that waits for no earlier one, or whose later parts run without it."""
@@ -577,10 +626,10 @@ class Supervisor:
             yield min(RETRY_S, START_POLL_S + waited_s / 10) if is_starting else RETRY_S / 2
 
     def _publish_action(self) -> None:
-        """Publish that an action has become slow, that it has ended, or that a new request waits for it."""
-        record_id = self.record_id if any(part.slow_action for part in self.parts) else ""
-        if record_id != self._action_published_for:
-            self._action_published_for = record_id
+        """Publish that an action has become slow, was extended or has ended, or that a new request waits for it."""
+        actions = [(self.record_id, action) for part in self.parts if (action := part.slow_action)]
+        if actions != self._published_actions:
+            self._published_actions = actions
             self._published = self.report()
             self.supervision.notify(self.job.sid)
 
@@ -648,6 +697,11 @@ class Supervisor:
         return not self.service.is_passive(part.part)
 
 
+def _find_max_stop_s(part: Part) -> float:
+    """Return the stop timeout that an operator has set. Without one, only the part's own limit ends a working stop."""
+    return get_duration_s(part.config, "stop_timeout_s", inf)
+
+
 def select_settings(part: Part) -> tuple[str, Config]:
     """Return the id of the part, and those of its settings that take effect at a start."""
     return part.sid, split_config(part.config)[0]
@@ -674,6 +728,8 @@ class Supervision:
         """By service, unless all its parts had ended when its last worker did."""
         self.aborted_requests: Collection[str] = ()
         """The request ids of the running jobs whose starts must end. Only the LRM's thread replaces this."""
+        self._awaited_requests: Collection[str] = ()
+        """The request ids of the node's records for whose stop a recovery waits."""
 
     def supervise(self, service: Service, job: Job) -> Supervisor:
         """Return the supervisor of the job's service, with these parts."""
@@ -688,6 +744,13 @@ class Supervision:
 
     def follow(self, duties: NodeDuties, jobs: Collection[Job]) -> None:
         """Pass the current records on to these running jobs, and :meth:`retain` what is still needed."""
+        # A dependent stays down until its stop has ended, even if the failed service already runs again.
+        self._awaited_requests = {
+            record.request_id
+            for sid, record in duties.local_records
+            if duties.is_awaited_by_recovery(sid)
+            or (record.state == "request_stop" and record.request_id in self._awaited_requests)
+        }
         aborted = set()
         for job in jobs:
             # An abort is final, because the stop is carried out even if an operator requests a start again.
@@ -695,6 +758,7 @@ class Supervision:
                 aborted.add(job.request_id)
             if (supervisor := self.services.get(job.sid)) and (record := duties.status.services.get(job.sid)):
                 supervisor.record_id = record.request_id
+                supervisor.limit_stops(duties, is_awaited=record.request_id in self._awaited_requests)
         self.aborted_requests = aborted
         self.retain(duties, {job.sid for job in jobs})
 

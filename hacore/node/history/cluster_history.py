@@ -41,7 +41,7 @@ DOCUMENT_BY_EVENT = {
         "node_check disarmed disarm_withdrawn rearmed cluster_shutdown cluster_resumed",
         SERVICES: "service_state service_started service_exited service_crash_looping service_removed start_failed "
         "service_held_back already_running stop_failed operation_failed member_failed second_copy command_refused "
-        "service_unlocked operation_aborted start_aborted replica_state node_spared",
+        "service_unlocked operation_aborted start_aborted replica_state node_spared stop_forced",
     }.items()
     for event in events.split()
 }

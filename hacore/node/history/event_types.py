@@ -131,6 +131,11 @@ class EventType(Enum):
     start_aborted = "An operator's stop or move has ended the start or the repair.", "sid"
     service_stopping = "The service is being stopped.", "sid timeout"
     service_stopped = "The service was stopped.", "sid"
+    stop_forced = (
+        "The service or a member was killed during its stop, by hacore, by systemd or by its engine.",
+        "sid member reason",
+        WARNING,
+    )
     stop_failed = "The service could not be stopped.", "sid", ERROR
     member_starting = "A member of the group is being started.", "sid member"
     member_started = "A member of the group was started.", "sid member"

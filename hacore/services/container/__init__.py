@@ -18,10 +18,12 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import threading
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -47,7 +49,7 @@ from hacore.core.operations.driver import (
     as_service_error,
 )
 from hacore.core.protocol.requests import JSON, Busy
-from hacore.linux import procfs
+from hacore.linux import process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.tasks import BackgroundTask
@@ -65,10 +67,12 @@ from hacore.services.container.container_layout import Layout, list_data, requir
 from hacore.services.execution import await_turn, pause, wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.service_processes import read_record, write_service_file
+from hacore.services.stop_timer import StopTimer, get_stop, record_kill
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
 PODMAN_SOCKET = Path("/run/podman/podman.sock")
 MIN_UPTIME_S, KILL_WAIT_S, POLL_INTERVAL_S = 0.3, 10.0, 0.005
+STOP_POLL_INTERVAL_S = 0.05
 
 _ENGINE_FILES = (
     "/run/docker.pid",
@@ -235,13 +239,18 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
             raise ServiceError(found.explain_failure())
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
-        """Send each container its stop signal, the newest first. They share the time by their grace periods."""
-        service, until_s = _Service(sid, config), now_s() + timeout_s
+        """Send each container its stop signal, the newest first. They share the time by their grace periods.
+
+        A container that is still working after its share may use its whole grace period, at no cost to the others.
+        """
+        service = _Service(sid, config)
+        began_s = now_s()
         running = [container for container in (service.read() or _Record()).containers if container.is_alive()]
         running.sort(key=lambda container: container.main.start_ticks if container.main else 0)
         while running:
             share = running[-1].grace_s / sum(container.grace_s for container in running)
-            running.pop().stop(share * (until_s - now_s()))
+            spent_s = now_s() - began_s
+            _stop_container(running.pop(), share * (timeout_s + get_stop().extension_s - spent_s), spent_s)
         with suppress(ServiceError):  # otherwise the next start removes them
             service.engine.remove_all()
         service.end()
@@ -369,6 +378,21 @@ class _Service:
         with suppress(FileNotFoundError):
             shutil.rmtree(self.directory)
         return containers
+
+
+def _stop_container(container: Container, timeout_s: float, spent_s: float) -> None:
+    """Send the stop signal, and SIGKILL when the time is over. Raises OSError."""
+    assert container.main
+    main = container.main.to_process()
+    timer = StopTimer(timeout_s, lambda: [process.pid for process in process_search.with_descendants([main])], spent_s)
+    procfs.send_signal(main, container.stop_signal)
+    while container.is_alive():
+        timer.update(container.grace_s if container.has_stop_limit else inf)
+        if timer.is_over:
+            record_kill(timer.explain_kill(f"the container {container.name}"))
+            procfs.send_signal(main, signal.SIGKILL)
+            return
+        pause(STOP_POLL_INTERVAL_S)
 
 
 def _require_engine(engine: Engine) -> None:

@@ -55,6 +55,7 @@ from hacore.services.libvirt.guest import (
 )
 from hacore.services.libvirt.migration_watch import MigrationWatch, refuse_if_cancelled
 from hacore.services.service_processes import service_file, write_service_file
+from hacore.services.stop_timer import record_kill
 
 END_WAIT_S = 60.0
 """How long a killed guest may take to free its memory, and an aborted migration to notice that its target is lost."""
@@ -199,6 +200,8 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
 
         if timeout_s > 0:
             wait_until(shut_down, timeout_s, 0)
+        if guest.find_processes():
+            record_kill("the guest had not shut down")
         return self.kill(sid, config)
 
     def kill(self, sid: str, config: Config) -> Observations:

@@ -37,7 +37,6 @@ from hacore.core.evidence.units import (
     explain_failed_stop,
     follow,
     has_ended_stop_command,
-    is_abandoned,
     is_down,
     is_service,
     is_starting,
@@ -50,7 +49,6 @@ from hacore.core.evidence.units import (
     record_lost_disk,
     record_lost_hold,
     record_stop_failure,
-    record_stop_progress,
     record_stop_request,
     update_memory,
 )
@@ -89,13 +87,12 @@ from hacore.services.unit.unit_reader import (
     list_pids,
     read_start_links,
 )
+from hacore.services.unit.unit_stop import UnitStop
 
 START_WAIT_S = 10.0
 """How long a start waits for the unit to be up; after that the start continues in the background."""
 MIN_UPTIME_S = 0.3
 """A unit that ends sooner than this after its start counts as failed to start."""
-KILL_WAIT_S = 10.0
-"""How long to wait for the unit to be down after SIGKILL: processes may be in an uninterruptible sleep."""
 POLL_INTERVAL_S = 0.1
 
 _STEM_PATTERN = r"\A[A-Za-z0-9:_.\\@-]{1,247}"
@@ -302,22 +299,13 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
                 start_condition.grant(name)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
-        """Stop the units with systemd, and kill their remaining processes after the timeout."""
+        """Stop the units with systemd, and kill their remaining processes after the timeout, unless they work."""
         reader = self._open(sid, config)
         units = reader.remember(reader.read_with_shared(), record_stop_request)
         _request_stop(reader, units)
         _revoke_permissions(reader, units)
         unit_hold.release(sid, [unit.name for unit in units])
-        kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
-        while not all(map(is_down, units := reader.read_with_shared())) and now_s() < kill_s + KILL_WAIT_S:
-            reader.remember(units, record_stop_progress)
-            systemd.queue_stops(sid, [unit.name for unit in units if lacks_stop_request(unit)])
-            if now_s() >= force_s:  # a job may wait for hacore's own stop
-                unit_hold.stop_at_once(sid, [unit.name for unit in units if unit.state == "active"])
-            for unit in units:
-                if now_s() >= kill_s or is_abandoned(unit):
-                    _kill_cgroup(reader.properties[unit.name], unit)
-            pause(POLL_INTERVAL_S)
+        units = UnitStop(reader, units, timeout_s, unit_containers.list_holds(self.home, reader)).await_end()
         units = reader.remember(units, record_stop_failure)
         return [Units(units), *unit_containers.stop(unit_containers.list_holds(self.home, reader))]
 
@@ -491,12 +479,3 @@ def _request_stop(reader: UnitReader, units: Sequence[Unit]) -> None:
 
 def _read_processes(units: Iterable[Unit]) -> dict[str, list[procfs.Process]]:
     return {unit.name: procfs.read_processes(unit.pids) for unit in units}
-
-
-def _kill_cgroup(properties: UnitProperties, unit: Unit) -> None:
-    """Kill the unit's control group; without cgroups v2, its processes one by one."""
-    if root := find_root():
-        for cgroup in list_cgroups(properties, root):
-            cgroup.kill()
-    else:
-        procfs.signal_all(procfs.read_processes(unit.pids), signal.SIGKILL)

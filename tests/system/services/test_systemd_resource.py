@@ -8,7 +8,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from hacore.services.unit import KILL_WAIT_S
+from hacore.services.unit.unit_stop import KILL_WAIT_S
 from tests.support.service_handle import fails
 from tests.support.systemd_machine import ROOT, UNITS
 from tests.system.services.unit_machine import INIT_SCRIPT, ONESHOT, SLEEP, UnitMachine

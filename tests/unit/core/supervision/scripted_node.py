@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Iterable
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any
 
@@ -270,6 +271,8 @@ class ScriptedNode:
 
     def set_mount_permission(self, *_: object, **__: bool) -> None:
         """Do nothing, because this node has no mount units."""
+    def enter_stop(self, _: object) -> AbstractContextManager[None]:
+        return nullcontext()
 
     def emit(self, _: object) -> None:
         """Discard the event."""

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.evidence.observations import Observations, PendingWrites, Processes, Report, Unknown
 from hacore.core.operations.driver import Config, Containment, Killable, NotInstalledError, Part, ServiceError
+from hacore.core.operations.part_stop import PartStop
 from hacore.core.operations.service import Service, is_kill_complete
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
@@ -21,6 +22,7 @@ from hacore.node.runtime import service_killer
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.services.execution import OperationThread
 from hacore.services.footprint import LocalSideEffects
+from hacore.services.stop_timer import enter_stop
 
 NEW, OLD = {"name": "new"}, {"name": "old"}
 JOB = Job("kill", "proc:a", "request_stop", NEW, is_safe_to_kill=True)
@@ -44,6 +46,7 @@ class FakeNode:
     stop_timeout_s = 1.0
     runs_commands = False
     read_clock_s = staticmethod(now_s)
+    enter_stop = staticmethod(enter_stop)
 
     def __init__(self, home: Path) -> None:
         self.home, self.node = home, "n1"
@@ -389,7 +392,7 @@ def test_stop_has_the_requested_timeout_or_that_of_its_type(
 ) -> None:
     node.stop = Mock(return_value=STOPPED)
     service = Service(node, JOB.sid, NEW)
-    service.stop_part(service.parts[0], service.share_stop_timeout_s(requested_s)[JOB.sid])
+    service.stop_part(service.parts[0], PartStop(service.share_stop_timeout_s(requested_s)[JOB.sid]))
     node.stop.assert_called_once_with(JOB.sid, NEW, timeout_s)
 
 

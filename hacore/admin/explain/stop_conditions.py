@@ -1,0 +1,56 @@
+"""The stops that outlast their timeout because they are still working, and the moves that wait for a timer's job."""
+
+from __future__ import annotations
+
+import shlex
+from math import ceil
+
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import Condition, Conditions, WarningCode, advise_command, join_texts
+from hacore.core.documents.time_units import format_duration
+from hacore.core.documents.timer_records import MAX_MOVE_DELAY_S
+from hacore.core.manager.placement.selection import choose_node
+from hacore.core.manager.timer_waits import find_awaited_job
+from hacore.core.protocol.requests import WHOLE, RunningAction
+
+
+def check_stops(view: ClusterView) -> Conditions:
+    for sid in view.manager.services:
+        yield from check_stop_waits(view, sid)
+
+
+def check_stop_waits(view: ClusterView, sid: str) -> Conditions:
+    """Yield the work for which the service's stop or move waits. Such a wait ends by itself."""
+    record = view.manager.services[sid]
+    for part, health in view.lrms[record.node].health.get(record.request_id, {}).items():
+        action = health.action
+        if action and action.exceeded_timeout_s is not None and view.has_current_report(record.node):
+            yield _describe_extension(sid, record.node, part, action, action.exceeded_timeout_s)
+    if sid in view.resources and (job := find_awaited_job(view.state, sid)):
+        target = choose_node("stay", sid, record, view.state.placement, failback=view.resources[sid].failback)
+        if target not in {"", record.node}:
+            yield WarningCode.WAITS_FOR_OPERATION(
+                sid,
+                f"{sid} stays on {record.node} until {job} has ended",
+                advise_command("to end that job, and move now, run", f"move {sid} {target}"),
+                outlook=f"it moves after the job, or when that has run for {format_duration(MAX_MOVE_DELAY_S)}",
+            )
+
+
+def _describe_extension(sid: str, node: str, part: str, action: RunningAction, timeout_s: float) -> Condition:
+    timeout = format_duration(ceil(timeout_s))
+    subject = sid
+    option = f"--stop-timeout {timeout}"
+    if part not in {WHOLE, sid}:
+        subject = f"{part} of {sid}"
+        option = "--set " + shlex.quote(f"{part.partition(':')[2]}.stop_timeout={timeout}")
+    limit = "" if action.limit_s is None else format_duration(action.limit_s)
+    return WarningCode.WAITS_FOR_OPERATION(
+        sid,
+        f"the stop of {subject} on {node} takes longer than {timeout}",
+        advise_command(
+            "to kill it, which may lose data, run", f"set {sid} {option}", "; later stops keep that timeout, too"
+        ),
+        cause="it is still using CPU or I/O, so it may be saving its data",
+        outlook=join_texts(", up to ", "hacore waits for as long as it works", limit or "its own limit, if it has one"),
+    )

@@ -1,0 +1,47 @@
+"""The CPU time and the I/O of processes, as /proc shows them (man 5 proc_pid_stat, man 5 proc_pid_io)."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from hacore.core.evidence.activity import ProcessUsage
+from hacore.linux import procfs
+
+_TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+_CPU_FIELDS = slice(11, 15)
+"""After the command's name: utime, stime, cutime and cstime."""
+_IO_COUNTERS = ("wchar", "read_bytes", "write_bytes")
+"""Without rchar, which grows whenever a loop polls a file, or starts `sleep`."""
+_FUSE_WAIT = "request_wait_answer"
+"""Where a thread waits for a file system such as GlusterFS. Any other wait for storage has the state D."""
+
+
+def read_usages(pids: Iterable[int]) -> dict[int, ProcessUsage]:
+    """Return the usage of those processes that still exist. Raises OSError."""
+    usages = {}
+    for pid in pids:
+        if fields := _read_stat(Path(f"/proc/{pid}")):
+            cpu_s = sum(map(int, fields[_CPU_FIELDS])) / _TICKS_PER_S
+            usages[pid] = ProcessUsage(cpu_s, _read_io_bytes(pid), _awaits_storage(pid))
+    return usages
+
+
+def _read_stat(directory: Path) -> list[str]:
+    """Return the fields after the command's name, beginning with the state; none if the process or thread is gone."""
+    return procfs.read_text(directory / "stat").rpartition(")")[2].split()
+
+
+def _read_io_bytes(pid: int) -> int:
+    counters = (line.partition(": ") for line in procfs.read_text(f"/proc/{pid}/io").splitlines())
+    return sum(int(value) for name, _, value in counters if name in _IO_COUNTERS)
+
+
+def _awaits_storage(pid: int) -> bool:
+    with suppress(*procfs.GONE_ERRORS):
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            if _read_stat(thread)[:1] == ["D"] or procfs.read_text(thread / "wchan") == _FUSE_WAIT:
+                return True
+    return False
