@@ -36,7 +36,7 @@ from hacore.linux.control_group import create_cgroup, find_linked_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
 from hacore.services.execution import pause
-from hacore.services.stop_timer import describe_overdue, record_kill
+from hacore.services.stop_timer import record_kill
 
 T = TypeVar("T")
 
@@ -233,7 +233,7 @@ class ServiceProcesses:
             procfs.send_signal(process, signal.SIGTERM)
             procfs.send_signal(process, signal.SIGCONT)
         if self._await_end(remaining, timeout_s) is not None:
-            record_kill(describe_overdue(timeout_s))
+            record_kill(f"it had not ended {timeout_s:g} s after SIGTERM")
             self._kill_containers()
             return self.kill()
         self.forget()

@@ -43,11 +43,6 @@ def record_kill(cause: str) -> None:
         kills.append(cause)
 
 
-def describe_overdue(elapsed_s: float, subject: str = "it") -> str:
-    """Return the usual cause of a kill."""
-    return f"{subject} had not ended after {elapsed_s:.0f} s"
-
-
 class StopTimer:
     """Times the stop of the processes that ``list_pids`` returns, from now on.
 
@@ -99,5 +94,5 @@ class StopTimer:
 
     def explain_kill(self, subject: str = "it") -> str:
         """Return the cause for :func:`record_kill`."""
-        cause = describe_overdue(self.elapsed_s, subject)
+        cause = f"{subject} had not ended after {self.elapsed_s:.0f} s"
         return f"{cause}, and was idle" if self._is_idle else cause

@@ -384,7 +384,11 @@ def _stop_container(container: Container, timeout_s: float, spent_s: float) -> N
     """Send the stop signal, and SIGKILL when the time is over. Raises OSError."""
     assert container.main
     main = container.main.to_process()
-    timer = StopTimer(timeout_s, lambda: [process.pid for process in process_search.with_descendants([main])], spent_s)
+
+    def list_pids() -> list[int]:
+        return [process.pid for process in process_search.with_descendants(procfs.read_processes([main.pid]))]
+
+    timer = StopTimer(timeout_s, list_pids, spent_s)
     procfs.send_signal(main, container.stop_signal)
     while container.is_alive():
         timer.update(container.grace_s if container.has_stop_limit else inf)

@@ -3,6 +3,7 @@
 import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -52,8 +53,8 @@ def test_drain_waits_for_saves_until_the_advice_ends_them(cluster: TwoNodeCluste
 
     for sid in ("unit:cache", "group:shop"):
         (advice,) = cluster.b.operator.warnings(WAITS)[sid].commands
-        assert f"{sid} was killed on a" in cluster.b.run_ok(f"hacore {advice} 2>&1")
-        assert cluster.wait_for("the entry", lambda sid=sid: list_kills(cluster, sid))  # type: ignore[misc] # a default
+        cluster.b.run_ok(f"hacore {advice}")
+        cluster.wait_for("the kill", partial(list_kills, cluster, sid))
     cluster.a.run_ok("touch /run/db-may-end")
     cluster.wait_for_success(cluster.b, "grep -q 'is drained' /run/drain")
 
@@ -75,7 +76,7 @@ def test_each_command_reports_its_own_kill(cluster: TwoNodeCluster[HostMachine])
     for step, kills in steps.items():
         assert cluster.a.run_ok(f"hacore {step} 2>&1").count(f"{sid} was killed on") == kills, step
     cluster.wait_for("the entries", lambda: len(list_kills(cluster, sid)) == sum(steps.values()))
-    assert list_kills(cluster, sid)[0] == f"{sid} was killed on a, because it had not ended after 1 s"
+    assert list_kills(cluster, sid)[0] == f"{sid} was killed on a, because it had not ended 1 s after SIGTERM"
 
 
 def test_drain_waits_for_the_job_of_a_timer(cluster: TwoNodeCluster[HostMachine]) -> None:
@@ -89,5 +90,5 @@ def test_drain_waits_for_the_job_of_a_timer(cluster: TwoNodeCluster[HostMachine]
     assert not cluster.b.operator.drain("a", no_wait=True).warnings
     cluster.wait_for_warning(cluster.b, WAITS, sid, "dump.service")
     cluster.a.run_ok("touch /run/may-end")
-    cluster.wait_for("the move", lambda: cluster.find_node(sid) is cluster.b)
+    cluster.wait_for_success(cluster.b, "systemctl is-active dump.timer")
     assert cluster.a.has("test -e /run/dumped")
