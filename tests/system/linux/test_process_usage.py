@@ -1,0 +1,44 @@
+"""The usage of real processes, also while one of their threads waits in the kernel."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from hacore.linux.process_usage import read_usages
+from tests.support.waiting import wait_for
+
+UNINTERRUPTIBLE = """
+import os, sys, threading
+opening = [(os.POSIX_SPAWN_OPEN, 0, sys.argv[1], os.O_RDONLY, 0)]
+threading.Thread(target=lambda: os.posix_spawn("/bin/true", ["true"], {}, file_actions=opening)).start()
+"""
+"""A second thread has the state D, as in fsync, until a writer opens the pipe."""
+
+
+@contextmanager
+def run(*command: str) -> Iterator[int]:
+    with subprocess.Popen(command) as process:
+        try:
+            yield process.pid
+        finally:
+            process.kill()
+
+
+def test_writes_of_ended_children_count(tmp_path: Path) -> None:
+    with run("sh", "-c", f"head -c 1000000 /dev/zero > {tmp_path}/data; exec sleep 1000") as pid:
+        wait_for("the writes", lambda: read_usages([pid])[pid].io_bytes >= 10**6)
+        wait_for("the sleep", lambda: not read_usages([pid])[pid].awaits_storage)
+    assert not read_usages([pid])
+
+
+def test_uninterruptible_wait_of_any_thread_counts(tmp_path: Path) -> None:
+    os.mkfifo(pipe := tmp_path / "pipe")
+    with run(sys.executable, "-c", UNINTERRUPTIBLE, str(pipe)) as pid:
+        wait_for("the second thread", lambda: len([*Path(f"/proc/{pid}/task").iterdir()]) > 1)
+        try:
+            wait_for("the wait", lambda: read_usages([pid])[pid].awaits_storage)
+        finally:
+            pipe.write_text("")
