@@ -69,6 +69,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
     rules: CompiledRules = field(default_factory=CompiledRules)
     asked_uuids: frozenset[str] = frozenset()
     """The UUIDs on the disks of the other nodes' late mounts."""
+    extended_stops: frozenset[str] = frozenset()
+    """The dependents, on any node, whose stop has outlasted its timeout because it is still working."""
 
     @classmethod
     def of_started(cls, node: str, sids: Collection[str]) -> NodeDuties:
@@ -92,6 +94,9 @@ class NodeDuties(Struct, frozen=True, dict=True):
         if not is_planned_stop or job.sid in self.lrm_status.busy:  # the job must find the end of the lock
             return {}
         awaited = find_awaited_stops(self.status, job.sid, self.required_by)
+        for working in self.extended_stops:  # its save may need the services that it requires
+            for sid in awaited.keys() & {working, *self._list_stop_causes(working)}:
+                awaited[sid] = inf
         if self.lrm_status.is_leaving:  # moves for a shutdown keep the order of its stops
             for sid in sorted(self.dependents.get(job.sid, ())):
                 if self._awaits_relocation(sid):

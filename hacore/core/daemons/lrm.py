@@ -370,11 +370,19 @@ class Lrm(Daemon):
             self._find_unseen_holds(snapshot, status),
             self._compile_rules(snapshot),
             list_asked_uuids(snapshot, status.nodes.keys() - {self.node}),
+            frozenset(sid for sid in status.dependent_stops if self._is_stop_extended(snapshot, status, sid)),
         )
 
     def _compile_rules(self, snapshot: Snapshot) -> CompiledRules:
         basis = snapshot[RULES].revision, snapshot[MEMBERS].revision
         return self._cache.recall("compiled", basis, lambda: compile_rules(rules_of(snapshot), node_names_of(snapshot)))
+
+    def _is_stop_extended(self, snapshot: Snapshot, status: Status, sid: str) -> bool:
+        record = status.services.get(sid)
+        if record is None:
+            return False
+        parts = self._cache.lrm(snapshot, record.node).health.get(record.request_id, {})
+        return any(part.action and part.action.exceeded_timeout_s is not None for part in parts.values())
 
     def _find_unseen_holds(self, snapshot: Snapshot, status: Status) -> dict[str, tuple[str, ...]]:
         unseen = {}

@@ -47,7 +47,7 @@ class SavingCluster(SimulatedCluster):
         return [command for wait in waits for command in wait.commands]
 
     def require(self, dependent: str, required: str) -> None:
-        self.set_rules(order=StartOrder([dependent], [required], 2 * SAVE_S, restart=True))
+        self.set_rules(order=StartOrder([dependent], [required], SAVE_S / 4, restart=True))
         self.run(8)
 
     def wait_for_kill(self) -> None:
@@ -106,6 +106,12 @@ def test_stop_timeout_ends_the_wait(cluster: SavingCluster, cause: str) -> None:
     cluster.wait_until(60, cluster.list_advice)
     cluster.change(DB, config={**cluster.resources[DB].config, "stop_timeout_s": 0})
     cluster.wait_for_kill()
+
+
+def test_required_service_runs_until_the_save_has_ended(cluster: SavingCluster) -> None:
+    stop_required(cluster)
+    cluster.assert_runs_on(SAVE_S - 30, OTHER, "n2")
+    cluster.wait_for_state(OTHER, "stopped", 120)
 
 
 def test_shutdown_command_keeps_waiting(cluster: SavingCluster) -> None:
