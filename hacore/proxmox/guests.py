@@ -67,6 +67,7 @@ from hacore.services.execution.helper_process import (
     run,
 )
 from hacore.services.settings import Flag, Seconds, TypeSettings
+from hacore.services.stop_timer import record_kill
 
 BACKUP_LOG_DIR = "/var/log/vzdump"
 TASK_POLL_INTERVAL_S = 0.1
@@ -273,6 +274,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
             return observations
         if operation := self._find_operation(sid, self.node):
             raise ServiceError(f"it is not powered off during its {operation}", sid)
+        record_kill("the guest had not shut down")
         self._run_tool(sid, KILL_WAIT_S, "stop", "--skiplock", "1")
         wait_until(lambda: self._has_ended(sid, config), KILL_WAIT_S, POLL_INTERVAL_S)
         return [Report("stopped", f"{self.tool} has stopped it"), *self.observe(sid, config)]

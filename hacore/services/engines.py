@@ -33,6 +33,8 @@ ENABLED_LINKS = Path("/etc/systemd/system")
 PODMAN_RESTART_UNIT = "podman-restart.service"
 CALL_TIMEOUT_S = 20.0
 STOP_TIMEOUT_S = 120.0
+KILLED_EXIT_CODE = 137
+"""That of a container, and of a shell, after SIGKILL."""
 
 _TEMPLATE = (
     "{{.Id}} {{.Name}} {{.HostConfig.RestartPolicy.Name}} {{.State.Running}} "
@@ -42,6 +44,7 @@ _TEMPLATE = (
     '{{with .Config.Labels}}{{index . "com.docker.compose.project"}}{{end}} '
     '{{with .Config.Labels}}{{index . "PODMAN_SYSTEMD_UNIT"}}{{end}}'
 )
+_EXIT_CODE = re.compile(r"(?m)^died? (\S+)$")
 _LINE = re.compile(
     r"(?m)^(?P<id>\w+) /?(?P<name>\S+) (?P<policy>\S*) (?P<running>\w+) "
     r'(?P<status>\w+) (?P<code>-?\d+) "(?P<started>\S+)" (?P<ports>\w*) (?P<one_off>\S*) '
@@ -154,18 +157,27 @@ def _parse_container(engine: str, line: re.Match[str]) -> ListedContainer:
 
 def find_end(container: ListedContainer) -> ContainerEnd:
     """Return how a container has ended since its start. That also works after its removal, as with ``--rm``."""
-    command = [container.engine, "events", f"--filter=container={container.id}", f"--since={container.started_at_s:f}"]
-    if container.engine == "docker":
-        command += [f"--until={time_of_day_s():f}", '--format={{.Action}} {{index .Actor.Attributes "exitCode"}}']
-    elif _is_stopped_by_user(container):
+    if container.engine != "docker" and _is_stopped_by_user(container):
         return ContainerEnd.STOPPED
-    else:
-        command += ["--stream=false", "--format={{.Status}} {{.ContainerExitCode}}"]
-    events = _read_output(command)
+    events = _read_events(container, container.started_at_s)
     if re.search(r"(?m)^(kill|stop) ", events):
         return ContainerEnd.STOPPED
-    exit_codes = re.findall(r"(?m)^died? (\S+)$", events)
-    return ContainerEnd.SUCCEEDED if exit_codes[-1:] == ["0"] else ContainerEnd.OTHER
+    return ContainerEnd.SUCCEEDED if _EXIT_CODE.findall(events)[-1:] == ["0"] else ContainerEnd.OTHER
+
+
+def was_killed(container: ListedContainer, since_at_s: float) -> bool:
+    """Whether SIGKILL has ended the container since this time of day, as after its grace period."""
+    return str(KILLED_EXIT_CODE) in _EXIT_CODE.findall(_read_events(container, since_at_s))
+
+
+def _read_events(container: ListedContainer, since_at_s: float) -> str:
+    """Return a line for each event, with its name and any exit code."""
+    command = [container.engine, "events", f"--filter=container={container.id}", f"--since={since_at_s:f}"]
+    if container.engine == "docker":
+        command += [f"--until={time_of_day_s():f}", '--format={{.Action}} {{index .Actor.Attributes "exitCode"}}']
+    else:
+        command += ["--stream=false", "--format={{.Status}} {{.ContainerExitCode}}"]
+    return _read_output(command)
 
 
 def _is_stopped_by_user(container: ListedContainer) -> bool:

@@ -31,6 +31,7 @@ from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
 from hacore.services.service_processes import read_record, service_file, write_service_file
 from hacore.services.stable_names import is_among, list_names_in_use
+from hacore.services.stop_timer import enter_stop
 from hacore.services.unit import mount_conditions
 
 
@@ -208,6 +209,7 @@ class LocalHost(ServiceHost):
     read_time_of_day_s = staticmethod(time_of_day_s)
     pause = staticmethod(pause)
     set_mount_permission = staticmethod(mount_conditions.set_permission)
+    enter_stop = staticmethod(enter_stop)
     make_public = staticmethod(known_secrets.make_public)
 
     def list_parts(self, sid: str, config: Config) -> list[Part]:

@@ -105,6 +105,10 @@ class UnitProperties(Struct, frozen=True, kw_only=True, rename="pascal"):
     bus_name: str = ""
     slice: str = ""
     main_pid: int = field(default=0, name="MainPID")
+    main_code: int = field(default=0, name="ExecMainCode")
+    main_status: int = field(default=0, name="ExecMainStatus")
+    """With ``main_code``: how the main process has ended, as for a :class:`UnitCommand`."""
+    stop_limit_us: int = field(default=0, name="TimeoutStopUSec")
     restart_count: int = field(default=0, name="NRestarts")
     user: str = ""
     dynamic_user: bool = False

@@ -16,6 +16,7 @@ from hacore.admin.api import goals
 from hacore.admin.api.arguments import get_managed, require_node
 from hacore.admin.api.data_checks import list_drained, refuse_late_mounts, refuse_leaving_data
 from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
+from hacore.admin.api.stop_kills import describe_kills
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, format_age
@@ -85,6 +86,8 @@ class Operation(Struct, frozen=True):
     _starts_services: bool = False
     is_changed: bool = False
     """Whether the request changes anything, or would without a dry run. False if it only repeats an earlier one."""
+    _before: ClusterView | None = None
+    """The cluster before a request that may stop services. A wait reports the kills since then."""
 
     __repr__ = object.__repr__  # the fields include the configuration, with its secrets
 
@@ -98,12 +101,17 @@ class Operation(Struct, frozen=True):
         Raises OperationFailedError if the request was refused, a node has failed to carry it out, or it cannot proceed
         without an operator. Raises WaitTimeoutError after ``timeout_s``; by default, after five minutes in which no
         node has worked on it. Neither cancels the request, so the caller may wait again.
+
+        A stop that has ended with a kill is a success. ``on_progress`` gets a warning about it.
         """
         watch = _Watch(self._cluster, self._goal, timeout_s)
-        view = watch.await_goal()
-        if self._starts_services:
-            time.sleep(SETTLE_S)
+        try:
             view = watch.await_goal()
+            if self._starts_services:
+                time.sleep(SETTLE_S)
+                view = watch.await_goal()
+        finally:
+            watch.report_kills(self._before)
         return self._outcome(view) if callable(self._outcome) else self._outcome
 
 
@@ -127,6 +135,11 @@ class _Watch:
             if not now_s() < self._find_deadline_s():
                 waited_s = now_s() - self._began_s if self._timeout_s is None else self._timeout_s
                 raise WaitTimeoutError(f"not done after {format_age(waited_s)}: {progress.text}. {STILL_REQUESTED}")
+
+    def report_kills(self, before: ClusterView | None) -> None:
+        if before and self._view:
+            for warning in describe_kills(before, self._view):
+                self._cluster.on_progress(warning)
 
     def _find_deadline_s(self) -> float:
         return self._worked_s + IDLE_TIMEOUT_S if self._timeout_s is None else self._began_s + self._timeout_s
@@ -178,7 +191,7 @@ class Controller(StoreConnection):
         expected = plan_command(before.snapshot, move)  # it only adds warnings, so the move need not wait for it
         returns = tuple(warn_of_return(expected, sid, node))
         warnings = (*returns, *warn_of_doubtful_starts(expected))
-        return replace(operation, warnings=warnings, _starts_services=before.is_running(sid))
+        return replace(operation, warnings=warnings, _starts_services=before.is_running(sid), _before=before)
 
     def choose_target(self, sid: str) -> str:
         """Return the best other node for ``move``, by the rules, the standbys' readiness and the load.
@@ -368,7 +381,8 @@ class Controller(StoreConnection):
         operation = self._queue(
             instruction, goal, partial(goals.run_after_moves, before), outcome=outcome, is_needed=is_needed
         )
-        return replace(operation, _starts_services=any(record.running for record in before.manager.services.values()))
+        is_any_running = any(record.running for record in before.manager.services.values())
+        return replace(operation, _starts_services=is_any_running, _before=before)
 
     def _request_shutdown(self, is_wanted: bool, timeout_s: float, *awaited: Goal) -> Operation:
         """Queue the begin or the end of a shutdown. Retries for up to ``timeout_s`` if the store fails."""
@@ -380,7 +394,8 @@ class Controller(StoreConnection):
                 seen = read(self.store)  # if this fails, nothing was written
                 is_changed |= commands.is_shutdown_requested(seen) != is_wanted  # a retry may find its own command
                 may_be_queued = True
-                return replace(self._queue(instruction, *awaited), is_changed=is_changed)
+                before = ClusterView(seen, time_of_day_s())
+                return replace(self._queue(instruction, *awaited), is_changed=is_changed, _before=before)
             except StoreUnavailableError as problem:
                 if now_s() >= deadline_s:
                     if not may_be_queued:

@@ -415,7 +415,8 @@ def stop(sid: Service, wait_s: Wait, dry_run: DryRun) -> None:
     Example:
       hacore stop proc:web
 
-    It is killed after its stop timeout, which `hacore set SERVICE --stop-timeout` changes.
+    It is killed after its stop timeout, which `hacore set SERVICE --stop-timeout` changes. Without that setting, a unit
+    or a container that is still working gets its own limit.
 
     If a stop has failed, the service is FAILED, and may still run. Fix the cause, and run this command again.
     """

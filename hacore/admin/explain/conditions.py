@@ -42,6 +42,7 @@ from hacore.admin.explain.service_conditions import (
     check_side_effects,
 )
 from hacore.admin.explain.standby_conditions import check_standbys
+from hacore.admin.explain.stop_conditions import check_stops
 from hacore.admin.explain.timer_status import check_timers
 from hacore.admin.explain.watchdog_conditions import check_watchdog_tests
 from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
@@ -79,6 +80,7 @@ def _check_all(view: ClusterView) -> Conditions:
         )
     for sid, service in view.services.items():
         yield from check_service(view, sid, service)
+    yield from check_stops(view)
     yield from check_timers(view)
     yield from check_side_effects(view)
     yield from check_local_data(view)

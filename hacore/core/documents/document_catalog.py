@@ -154,6 +154,7 @@ _LRM_PARTS = (
     "cleared",
     "start_ids",
     "waits",
+    "kills",
     "crash_loops",
     "side_effects/*",
     "holds/*",

@@ -18,7 +18,7 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, Busy, Document, Health, HoldsReport, Problem, Snapshot
+from hacore.core.protocol.requests import JSON, Busy, Document, Health, HoldsReport, Problem, Snapshot, StopKill
 
 # --------------------------------------------------------------------------------------- names of services and nodes
 
@@ -623,6 +623,8 @@ class LrmStatus(Struct):
     """By request id, for operators. An LRM of release 0.3.0 reports none."""
     holds: dict[str, HoldsReport] = {}
     """By service: the states of its holds. An LRM below HOLD_REPORT_LEVEL reports none."""
+    kills: dict[str, list[StopKill]] = {}
+    """By service, wherever it runs now: those of the last job on this node that has had any. For commands."""
 
     def is_paused(self, sid: str) -> bool:
         """Whether the service is locked by an operation outside hacore, and does not run."""

@@ -44,6 +44,7 @@ from hacore.core.documents.schema import (
     working_copy,
 )
 from hacore.core.documents.service_facts import digest_uses
+from hacore.core.documents.timer_records import list_delaying_jobs
 from hacore.core.documents.unowned import Unowned
 from hacore.core.manager import remedies
 from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
@@ -452,6 +453,11 @@ class RoundState(Struct, dict=True):
             return "disabled"
         state = self.resources[sid].state
         return "stopped" if state == "started" and sid in self.status.dependent_stops else state
+
+    @cached_property
+    def timer_jobs(self) -> Mapping[str, str]:
+        """By service: see :mod:`hacore.core.manager.timer_waits`."""
+        return list_delaying_jobs(self.snapshot)
 
     def has_slow_start(self, sid: str) -> bool:
         """Whether the service's node reports a start under way, such as that of a database in its recovery."""

@@ -15,6 +15,7 @@ from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Plac
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.remedies import FAILED_STOP, FAILED_STOP_ANSWERS, may_fence_for_stop
 from hacore.core.manager.round_state import OWN_COMMAND_ID, RoundState
+from hacore.core.manager.timer_waits import find_awaited_job
 from hacore.core.protocol.requests import Problem
 from hacore.core.protocol.table import Action, Fact, Row
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
@@ -182,7 +183,10 @@ class ServiceStep:
         self.round_state.add_event(kind, sid=self.sid, node=self.old.node, **fields)
 
     def should_move(self, choose: NodeChooser = choose_node) -> bool:
-        return self.find_node(choose) not in {"", self.old.node}
+        return self.find_node(choose) not in {"", self.old.node} and not self.awaits_job()
+
+    def awaits_job(self) -> bool:
+        return find_awaited_job(self.round_state, self.sid) != ""
 
 
 FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
@@ -416,7 +420,8 @@ def _fire(round_state: RoundState, sid: str) -> Row:
     match = compiled.find(old.state, case)
     row = match.row
     if row.target == old.state and not row.do:
-        if not (case.instruction or case.depends_on_other_nodes or case.may_fence or case.is_move_paused()):
+        is_waiting = case.is_move_paused() or case.awaits_job()
+        if not (case.instruction or case.depends_on_other_nodes or case.may_fence or is_waiting):
             round_state.add_skipped_step(sid, case.version_of)
         return row
     round_state.add_decision(match, sid)

@@ -400,7 +400,7 @@ WHOLE = ""
 """Stands for a service itself, in place of a member."""
 
 
-class RunningAction(Immutable):
+class RunningAction(Immutable, omit_defaults=True):
     """A start or stop of a part that has not ended yet."""
 
     kind: str
@@ -408,7 +408,19 @@ class RunningAction(Immutable):
     began_at_s: float
     """By the node's time of day."""
     limit_s: float | None
-    """Its timeout; None if the type of the part has none."""
+    """Its timeout; None if it has none."""
+    exceeded_timeout_s: float | None = None
+    """For a stop that continues because it is still working: its stop timeout. ``limit_s`` is the part's own then."""
+
+
+class StopKill(Immutable):
+    """The use of force in the stop of a part, by hacore, by systemd or by an engine."""
+
+    part: str
+    cause: str
+    """A clause that follows "because"."""
+    at_s: float
+    """By the node's time of day."""
 
 
 class Health(Immutable, omit_defaults=True):
@@ -523,6 +535,8 @@ class Outcome(Immutable, omit_defaults=True):
     """Added by the host: whether the job has put an address back, and has started no other part."""
     holds: HoldsReport = NO_HOLDS
     """The :attr:`Observation.holds` of the last probe."""
+    kills: tuple[StopKill, ...] = ()
+    """Added by the host: those of the job's stops."""
 
 
 class ExitNotice(Immutable, tag_field="notice", tag="may_have_ended"):

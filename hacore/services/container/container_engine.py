@@ -21,13 +21,12 @@ from hacore.core.protocol.reasons import Cause, Reason
 from hacore.linux import procfs
 from hacore.linux.user_files import UTF8_ADVICE
 from hacore.services.engines import is_available
-from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, describe_timeout, run
 from hacore.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
 
 CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
 """The second is for questions that a probe can do without."""
-DEFAULT_GRACE_S, POLL_INTERVAL_S = 10, 0.05
+DEFAULT_GRACE_S = 10
 
 _LABEL, _JOB_LABEL = "hacore.service", "hacore.may-complete"
 _OVERRIDES = [f"{name}.override.{suffix}" for name in ("compose", "docker-compose") for suffix in ("yml", "yaml")]
@@ -98,6 +97,8 @@ class Container(Struct, frozen=True):
     controls_node: bool
     unhealthy_after_s: float
     """How long the engine may need, from the start, to find it unhealthy; 0 without a health check."""
+    has_stop_limit: bool = True
+    """False if the engine would wait for its stop without a limit, and not for ``grace_s``."""
 
     @classmethod
     def parse(cls, found: Mapping[str, Any]) -> Container:
@@ -122,17 +123,11 @@ class Container(Struct, frozen=True):
             volumes=[mount["Source"] for mount in mounts if mount["Type"] == "volume"],
             controls_node=bool(is_privileged) or any(_CONTROLS_NODE.fullmatch(mount["Source"]) for mount in mounts),
             unhealthy_after_s=unhealthy_after_ns / 1e9 if has_check else 0,
+            has_stop_limit=config.get("StopTimeout") != -1,
         )
 
     def is_alive(self) -> bool:
         return self.main is not None and procfs.is_alive(self.main.to_process())
-
-    def stop(self, within_s: float) -> None:
-        """Send the stop signal, and SIGKILL after the time. Raises OSError."""
-        if self.main:
-            procfs.send_signal(self.main.to_process(), self.stop_signal)
-            wait_until(lambda: not self.is_alive(), within_s, POLL_INTERVAL_S)
-            procfs.send_signal(self.main.to_process(), signal.SIGKILL)
 
 
 class Stranger(Struct, frozen=True, array_like=True, order=True):

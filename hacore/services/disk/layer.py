@@ -22,6 +22,7 @@ from hacore.services.execution import pause
 from hacore.services.execution.helper_process import run
 from hacore.services.holds.kind import Hold
 from hacore.services.service_processes import service_file
+from hacore.services.stop_timer import record_kill
 
 MIN_COMMAND_S = 20.0
 """The least time for one command of a stop. An unmount first writes the cache back, which no signal shortens."""
@@ -123,6 +124,8 @@ class Layer(ABC):
                 names = abbreviate([process_search.describe(user.pid) for user in users])
                 self._log(f"sending {signal.name} to the users of {self.hold.name}: {names}")
                 procfs.signal_all(users, signal)
+                if signal is SIGKILL:
+                    record_kill(f"processes were still using {self.hold.name}")
             pause(RETRY_INTERVAL_S)
 
     def _log(self, text: str) -> None:

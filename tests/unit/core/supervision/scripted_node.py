@@ -271,6 +271,7 @@ class ScriptedNode:
 
     def set_mount_permission(self, *_: object, **__: bool) -> None:
         """Do nothing, because this node has no mount units."""
+
     def enter_stop(self, _: object) -> AbstractContextManager[None]:
         return nullcontext()
 
