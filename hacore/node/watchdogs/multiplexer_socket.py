@@ -238,10 +238,12 @@ def _error_text(problem: Exception) -> str:
 
 class _Content(Struct):
     timing: dict[str, int | float]
-    deadlines: dict[int, dict[str, float]]
-    """By client, as in its messages."""
+    deadlines: dict[int, float]
+    """By client, on CLOCK_BOOTTIME, because the next multiplexer may be of another version."""
     connected: tuple[int, ...]
     """The clients whose connections are the record's last files. The first ones are the watchdog's."""
+    slew_s: float | None = None
+    """By how much that clock was ahead of the node's."""
 
 
 class MultiplexerRecord:
@@ -261,7 +263,8 @@ class MultiplexerRecord:
         first = len(files) - len(left.connected)
         self.timing = Timing.from_settings(left.timing) if data else None
         self.watchdog = resume(files[:first]) if data else None
-        self.deadlines = {client: _decode_deadline(saved) for client, saved in left.deadlines.items()}
+        slew_s = read_slew_s() if left.slew_s is None else left.slew_s
+        self.deadlines = {client: deadline_s - slew_s for client, deadline_s in left.deadlines.items()}
         self.connections = dict.fromkeys(left.deadlines) | dict(zip(left.connected, files[first:], strict=True))
         """The descriptor of each client's connection; None for a client that was gone."""
 
@@ -270,8 +273,9 @@ class MultiplexerRecord:
     ) -> None:
         """Save these values and open files. Raises OSError if that fails; the record is empty then."""
         connected = tuple(number for number in deadlines if number in connections)
-        encoded = {client: _encode_deadline(deadline_s) for client, deadline_s in deadlines.items()}
-        content = _Content(timing.settings(), encoded, connected)
+        slew_s = read_slew_s()
+        slewed = {client: deadline_s + slew_s for client, deadline_s in deadlines.items()}
+        content = _Content(timing.settings(), slewed, connected, slew_s)
         files = (*watchdog.files, *(connections[number] for number in connected))
         self._record.write(msgspec.json.encode(content), files)
 
