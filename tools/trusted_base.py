@@ -37,6 +37,7 @@ NOT_NEEDED_FOR_SAFETY = {
         "services.data_paths",
         "services.libvirt.migration_watch",
         "services.data_search",
+        "services.stop_activity",
         "services.unit.unit_data",
     ),
     "they affect only when a daemon runs or restarts, and the tables are safe for each delay": (

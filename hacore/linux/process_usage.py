@@ -7,7 +7,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.core.evidence.activity import ProcessUsage
+from msgspec import Struct
+
 from hacore.linux import procfs
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
@@ -17,6 +18,14 @@ _IO_COUNTERS = ("wchar", "read_bytes", "write_bytes")
 """Without rchar, which grows whenever a loop polls a file, or starts `sleep`."""
 _FUSE_WAIT = "request_wait_answer"
 """Where a thread waits for a file system such as GlusterFS. Any other wait for storage has the state D."""
+
+
+class ProcessUsage(Struct, frozen=True):
+    """What a process has used since its start, with the children that it has reaped."""
+
+    cpu_s: float
+    io_bytes: int
+    awaits_storage: bool = False
 
 
 def read_usages(pids: Iterable[int]) -> dict[int, ProcessUsage]:

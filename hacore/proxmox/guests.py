@@ -60,14 +60,13 @@ from hacore.linux import process_search
 from hacore.linux.control_group import find_root
 from hacore.linux.process_search import command_line, is_from_trusted_user, list_open_files
 from hacore.linux.procfs import Process, is_alive, send_signal
-from hacore.services.execution import is_move_cancelled, wait_until
+from hacore.services.execution import is_move_cancelled, record_kill, wait_until
 from hacore.services.execution.helper_process import (
     MUST_FINISH_VARIABLE,
     HelperTimeoutError,
     run,
 )
 from hacore.services.settings import Flag, Seconds, TypeSettings
-from hacore.services.stop_timer import record_kill
 
 BACKUP_LOG_DIR = "/var/log/vzdump"
 TASK_POLL_INTERVAL_S = 0.1

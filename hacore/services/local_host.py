@@ -26,12 +26,11 @@ from hacore.linux.netlink import list_server_ports
 from hacore.linux.tasks import share_calls
 from hacore.services import known_secrets, registry, systemd
 from hacore.services.disk_identity import DiskGuard, DiskUser
-from hacore.services.execution import pause
+from hacore.services.execution import enter_stop, pause
 from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
 from hacore.services.service_processes import read_record, service_file, write_service_file
 from hacore.services.stable_names import is_among, list_names_in_use
-from hacore.services.stop_timer import enter_stop
 from hacore.services.unit import mount_conditions
 
 

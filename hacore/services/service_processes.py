@@ -35,8 +35,7 @@ from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import create_cgroup, find_linked_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
-from hacore.services.execution import pause
-from hacore.services.stop_timer import record_kill
+from hacore.services.execution import pause, record_kill
 
 T = TypeVar("T")
 

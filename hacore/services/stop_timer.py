@@ -1,4 +1,4 @@
-"""When a driver must kill what it stops, and the record of that kill.
+"""When a driver must kill what it stops.
 
 Drivers need no argument for that: the host makes the :class:`PartStop` of the calling thread known here. Without one,
 as in the kill of a node's services, no stop is extended, and nothing is recorded.
@@ -6,41 +6,22 @@ as in the kill of a node's services, no stop is extended, and nothing is recorde
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
-from contextvars import ContextVar
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 
-from hacore.core.evidence.activity import StopActivity
 from hacore.core.operations.part_stop import PartStop
 from hacore.linux.clock import now_s
 from hacore.linux.process_usage import read_usages
+from hacore.services.execution import current_stop
+from hacore.services.stop_activity import StopActivity
 
 READ_INTERVAL_S = 1.0
 """A quicker stop needs no reading at all."""
 
-_current = ContextVar[PartStop | None]("stop", default=None)
-
-
-@contextmanager
-def enter_stop(stop: PartStop) -> Iterator[None]:
-    """See :meth:`ServiceHost.enter_stop`."""
-    token = _current.set(stop)
-    try:
-        yield
-    finally:
-        _current.reset(token)
-
 
 def get_stop() -> PartStop:
     """Return the stop that the calling thread runs; without one, a stop that has no extension and no reader."""
-    return _current.get() or PartStop(0.0)
-
-
-def record_kill(cause: str) -> None:
-    """Report that the current stop has used force. ``cause`` is a clause about the part that follows "because"."""
-    kills = get_stop().kills
-    if cause not in kills:
-        kills.append(cause)
+    return current_stop.get() or PartStop(0.0)
 
 
 class StopTimer:

@@ -17,12 +17,12 @@ from hacore.core.operations.driver import ServiceDriver
 
 SCOPE = {
     "commands": 60,
-    "options": 325,
-    "settings of a service": 13,
+    "options": 333,
+    "settings of a service": 14,
     "settings of the cluster, with its timing": 20,
-    "codes": 123,
+    "codes": 125,
     "methods that a driver must have": 6,
-    "methods of all drivers": 25,
+    "methods of all drivers": 26,
 }
 
 

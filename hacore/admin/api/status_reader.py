@@ -40,6 +40,7 @@ from hacore.admin.explain.summary import Summary, summarize
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, NodeState, ServiceState, find_node_state, find_service_state
 from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, read_health, serve_client
+from hacore.core.documents.generation import GENERATION_FILE, OUTDATED_FILE
 from hacore.core.documents.schema import SETTINGS, Command, Disarm, Refusal, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
@@ -50,7 +51,6 @@ from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import ConfigError, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.runtime.generation_watch import explain_outdated
 from hacore.node.runtime.lease_messages import MONITOR_DIRECTORY, PeerDirectory
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd_admin import count_etcd_votes
@@ -165,7 +165,7 @@ class StatusReader:
         extenders = {node: peer.extended_by for node, peer in peers.items()}
         addresses = PeerDirectory.of(unchecked).index_addresses()
         # The note is also missing while hacore-takeover is stopped. That matters only to daemons that start.
-        outdated = explain_outdated(self._directory, unchecked, needs_note=not has_master)
+        outdated = _explain_outdated(self._directory, unchecked, needs_note=view.is_pair and not has_master)
         view = replace(
             view, extenders=extenders, etcd=self.read_health(), outdated_machine=outdated, addresses=addresses
         )
@@ -231,6 +231,15 @@ class StatusReader:
 
 RELAY_VARIABLE = "HACORE_RELAY"
 A = TypeVar("A")
+
+
+def _explain_outdated(directory: Path, snapshot: Snapshot, *, needs_note: bool) -> tuple[str, str] | None:
+    """Return what ``explain_outdated`` does, but skip its imports on a machine that no recovery has touched."""
+    if not (needs_note or any(map(os.path.exists, (OUTDATED_FILE, GENERATION_FILE)))):
+        return None
+    from hacore.node.runtime.generation_watch import explain_outdated
+
+    return explain_outdated(directory, snapshot, needs_note=needs_note)
 
 
 def run_relay(directory: Path, listener: socket.socket) -> NoReturn:

@@ -26,7 +26,6 @@ from hacore.admin.explain.codes import (
     WarningCode,
     advise_command,
 )
-from hacore.admin.explain.data_conditions import check_late_mounts, check_local_data
 from hacore.admin.explain.etcd_conditions import (
     IF_OWN_ETCD,
     check_expiry,
@@ -34,7 +33,7 @@ from hacore.admin.explain.etcd_conditions import (
     check_votes,
     find_etcd_conditions,
 )
-from hacore.admin.explain.node_conditions import check_leases, check_networks, check_node
+from hacore.admin.explain.node_conditions import check_leases, check_networks, check_node, check_watchdog_tests
 from hacore.admin.explain.service_conditions import (
     check_replica,
     check_second_copy,
@@ -43,8 +42,8 @@ from hacore.admin.explain.service_conditions import (
 )
 from hacore.admin.explain.standby_conditions import check_standbys
 from hacore.admin.explain.stop_conditions import check_stops
+from hacore.admin.explain.storage_conditions import check_late_mounts, check_local_data
 from hacore.admin.explain.timer_status import check_timers
-from hacore.admin.explain.watchdog_conditions import check_watchdog_tests
 from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
 from hacore.core.documents.schema import dismissed_of, node_names_of
 from hacore.core.documents.shape import etcd_urls_of

@@ -24,6 +24,7 @@ from hacore.core.documents.node_reports import (
     NETWORKS_REPORT,
     SOFTDOG_REPORT,
     TASK_REPORTS,
+    UNTESTED_WATCHDOG_REPORT,
     Autostart,
     describe_defects,
     describe_hang,
@@ -33,16 +34,18 @@ from hacore.core.documents.power_cuts import power_cut_key, power_cut_of
 from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.schema import (
     PAIR_KEY,
+    dismissed_of,
     dump,
     format_memory,
     is_from_this_boot,
     join_names,
+    node_names_of,
     settings_of,
     update_of,
 )
 from hacore.core.documents.unowned import list_unowned_autostarts
 from hacore.core.evidence.reset import explain_uncovered_crash
-from hacore.core.manager.node_lifecycle import advise_refused_machine
+from hacore.core.manager.node_lifecycle import advise_refused_machine, machine_of
 from hacore.core.protocol.locks import has_departed, is_switched_off
 from hacore.core.protocol.requests import Snapshot
 from hacore.core.protocol.tables.service_table import SERVICE
@@ -337,3 +340,33 @@ def check_leases(view: ClusterView) -> Conditions:
                 "run `journalctl -u hacore` there",
                 cause=f"{node} has neither the store's consent to run them, nor that of the other nodes",
             )
+
+
+def check_watchdog_tests(view: ClusterView) -> Conditions:
+    """Yield a warning per node, with one remedy for all of them. A node of an earlier version reports nothing."""
+    # Nodes that are off count, too, because a dismissal is forgotten once its warning has ended.
+    untested = [node for node in node_names_of(view.snapshot) if UNTESTED_WATCHDOG_REPORT.read(view.snapshot, node)]
+    dismissed = dismissed_of(view.snapshot)
+    shown = [node for node in untested if _warn_of_watchdog(view, node, Remedy()).occurrence not in dismissed]
+    remedy = join_remedies(
+        "one node at a time, drain it, stop hacore there, and run `hacore node watchdog --reset`, which resets it",
+        advise_command("to accept the risk instead, run", f"node dismiss {' '.join(shown)}"),
+    )
+    for node in untested:
+        yield _warn_of_watchdog(view, node, remedy)
+
+
+def _warn_of_watchdog(view: ClusterView, node: str, remedy: Remedy) -> Condition:
+    identity = UNTESTED_WATCHDOG_REPORT.read(view.snapshot, node)
+    machine = machine_of(view.snapshot, node)
+    hardware = ""
+    if machine:
+        hardware = machine.firmware_id or " ".join(machine.mac_addresses)
+    return WarningCode.WATCHDOG_UNTESTED(
+        node,
+        f"the watchdog of {node} is untested",
+        remedy,
+        cause="it was never seen to reset its machine; if it cannot, services may run twice",
+        about="untested watchdogs",
+        event=f"{identity} {hardware}",  # a dismissal covers neither another watchdog nor another machine
+    )

@@ -27,7 +27,7 @@ from hacore.admin.explain.codes import (
     join_remedies,
     join_texts,
 )
-from hacore.admin.explain.pool_conditions import check_pools
+from hacore.admin.explain.storage_conditions import check_pools
 from hacore.admin.explain.vocabulary import (
     REQUEST_WORDS,
     STORED_SERVICE_WORDS,

@@ -14,6 +14,10 @@ from hacore.core.protocol.locks import heartbeat_key, is_switched_off
 from hacore.core.protocol.requests import JSON, Snapshot
 
 GENERATION_KEY = "generation"
+GENERATION_FILE = "/etc/hacore/generation"
+"""The generation of the store that this machine has joined, or a higher one that it has met since. Absent for 0."""
+OUTDATED_FILE = "/etc/etcd/outdated"
+"""Exists while the data of this machine's etcd member has a lower generation than a store that it has met."""
 MICROSECONDS = 1_000_000
 
 

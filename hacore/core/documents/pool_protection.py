@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
+from shlex import quote
 
 from hacore.core.documents.node_reports import POOLS_REPORT, PoolReport
 from hacore.core.documents.schema import join_names, node_names_of
@@ -38,5 +39,5 @@ def explain_unprotected(pool: str, node: str, reports: Mapping[str, PoolReport])
 
 
 def explain_missing_multihost(pool: str) -> Reason:
-    advice = f"run `zpool set multihost=on {pool}` while the pool is imported"
+    advice = f"run `zpool set multihost=on {quote(pool)}` while the pool is imported"
     return Reason(Cause.OTHER, "", f"the pool {pool} has multihost=off", advice=advice)

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec import DecodeError, json
 from msgspec.structs import replace
 
-from hacore.core.documents.generation import GENERATION_KEY, generation_of
+from hacore.core.documents.generation import GENERATION_FILE, GENERATION_KEY, OUTDATED_FILE, generation_of
 from hacore.core.documents.shape import find_host
 from hacore.core.errors import StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
@@ -102,11 +102,7 @@ MAY_BE_OLD = "# Its data may be old.\n"
 NEW_GENERATION = "# Its new generation: "
 DECISION_FILE = f"{ETCD_DIRECTORY}/takeover"
 HOLD_FILE = "/run/hacore-etcd-held"
-OUTDATED_FILE = f"{ETCD_DIRECTORY}/outdated"
-"""Exists while the member's data has a lower generation than a store that this machine has met."""
 CLUSTER_DIRECTORY = "/etc/hacore"
-GENERATION_FILE = f"{CLUSTER_DIRECTORY}/generation"
-"""The generation of the store that this machine has joined, or a higher one that it has met since. Absent for 0."""
 CURRENT_FILE = "/run/hacore-takeover/current.json"
 """Exists while the member of a pair is current."""
 PROBE_FILE = f"{DATA_PARENT}/hacore.probe"

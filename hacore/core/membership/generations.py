@@ -16,12 +16,12 @@ from itertools import chain
 
 import msgspec
 
-from hacore.core.documents.generation import generation_of
+from hacore.core.documents.generation import GENERATION_FILE, OUTDATED_FILE, generation_of
 from hacore.core.documents.schema import PAIR_KEY, FenceDevice, dump, settings_of
 from hacore.core.documents.shape import permits_takeover
 from hacore.core.evidence.reset import PowerHistory, is_explicit, shows_power_loss
 from hacore.core.membership import etcd_member
-from hacore.core.membership.etcd_member import GENERATION_FILE, OUTDATED_FILE, read_generation, write_durably
+from hacore.core.membership.etcd_member import read_generation, write_durably
 from hacore.core.membership.machine_requests import (
     HasPath,
     LoadConfig,

@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from hacore.core.daemons.takeover import Takeover, distrust_replicas
 from hacore.core.documents.disk_records import IDENTITIES
-from hacore.core.documents.generation import choose_generation
+from hacore.core.documents.generation import OUTDATED_FILE, choose_generation
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
 from hacore.core.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS
 from hacore.core.documents.shape import find_host
@@ -69,7 +69,7 @@ def recover_etcd_member(takeover: Takeover) -> RequestGenerator[None]:
         return (yield from is_recovered()) and (yield from etcd_member.has_quorum(address))
 
     if not (yield from HasPath(etcd_member.DECISION_FILE)):
-        if not (yield from HasPath(etcd_member.OUTDATED_FILE)):  # such a member does not start
+        if not (yield from HasPath(OUTDATED_FILE)):  # such a member does not start
             members = yield from _ask_own_member(address)
             if (yield from _is_serving_alone(address, members)) and (yield from is_recovered()):
                 return

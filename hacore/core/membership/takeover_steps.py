@@ -19,7 +19,7 @@ from hacore.core.daemons.takeover import (
     confirm_others_off,
     distrust_replicas,
 )
-from hacore.core.documents.generation import GENERATION_KEY, raise_generation
+from hacore.core.documents.generation import GENERATION_KEY, OUTDATED_FILE, raise_generation
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, dump, node_names_of, settings_of
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, find_host, permits_takeover, record_withdrawal
@@ -186,7 +186,7 @@ class TakeoverSteps:
         noted = yield from read_note()
         if has_decision or is_held or self._takeover.is_recovery_requested or self._takeover.is_leaving:
             return PairObservation(has_decision=has_decision, is_held=is_held, noted=noted)
-        if (yield from HasPath(etcd_member.OUTDATED_FILE)):
+        if (yield from HasPath(OUTDATED_FILE)):
             return (yield from _compare_with_peer(PairObservation(is_outdated=True, noted=noted)))
         read = Read((MEMBERS, PAIR_KEY, SETTINGS, STATUS, heartbeat_key("")))
         answer = yield from CallStore(read, self._address, timeout_s=CALL_TIMEOUT_S)
@@ -330,7 +330,7 @@ class TakeoverSteps:
         has_data = yield from HasPath(etcd_member.DATA_DIRECTORY)
         if has_data and not etcd_member.find_member((yield from ListEtcdMembers(endpoints)), self._address):
             # A store of an older generation may have writes that the peer lacks.
-            yield from etcd_member.begin_rejoin(is_disposable=not (yield from HasPath(etcd_member.OUTDATED_FILE)))
+            yield from etcd_member.begin_rejoin(is_disposable=not (yield from HasPath(OUTDATED_FILE)))
         yield from etcd_member.add_learner(endpoints, self._node, self._address)
         yield from self._require_place()  # from now on, the learner keeps the others from becoming a pair
         yield from PromoteLearner(endpoints, etcd_member.format_url(self._address, PEER_PORT))

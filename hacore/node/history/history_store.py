@@ -20,8 +20,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import fields, replace
 
+from hacore.core.documents.disk_records import IDENTITIES
 from hacore.core.documents.document_catalog import find_entry
 from hacore.core.documents.instructions import MoveInstruction, NodeInstruction, ServiceInstruction, find_instruction
+from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
 from hacore.core.documents.node_reports import Lifetime
 from hacore.core.documents.redaction import MASK, hide_document, mask_secrets
 from hacore.core.documents.schema import (
@@ -147,6 +149,8 @@ def record_change(store: Store, seen: Snapshot, writes: Mapping[str, JSON], revi
     base = _make_entry("changed", revision)
     if MEMBERS in writes:  # the entry about the node stands for its deleted reports, too
         writes = {key: value for key, value in writes.items() if not _is_report(key)}
+    if RESOURCES in writes:  # likewise, the entry about a service stands for what is recorded of its storage
+        writes = {key: value for key, value in writes.items() if key not in {IDENTITIES, NEEDED_MOUNTS}}
     _record(store, [entry for key, value in writes.items() for entry in _describe(base, key, seen[key].value, value)])
 
 

@@ -64,10 +64,10 @@ from hacore.services.container.container_engine import (
 )
 from hacore.services.container.container_health import describe_health_check
 from hacore.services.container.container_layout import Layout, list_data, require_images, require_mounts
-from hacore.services.execution import await_turn, pause, wait_until
+from hacore.services.execution import await_turn, pause, record_kill, wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.service_processes import read_record, write_service_file
-from hacore.services.stop_timer import StopTimer, get_stop, record_kill
+from hacore.services.stop_timer import StopTimer, get_stop
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
 PODMAN_SOCKET = Path("/run/podman/podman.sock")

@@ -18,11 +18,10 @@ from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_private
 from hacore.linux.procfs import Mount, Process
 from hacore.services.block_devices import list_all_mounts
-from hacore.services.execution import pause
+from hacore.services.execution import pause, record_kill
 from hacore.services.execution.helper_process import run
 from hacore.services.holds.kind import Hold
 from hacore.services.service_processes import service_file
-from hacore.services.stop_timer import record_kill
 
 MIN_COMMAND_S = 20.0
 """The least time for one command of a stop. An unmount first writes the cache back, which no signal shortens."""

@@ -10,11 +10,19 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from contextvars import ContextVar
 from math import inf
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import ErrorHandler, Task
+
+if TYPE_CHECKING:
+    from hacore.core.operations.part_stop import PartStop
+
+current_stop: ContextVar[PartStop | None] = ContextVar("stop", default=None)
+"""The stop that the calling thread runs."""
 
 
 class CancelledError(BaseException):
@@ -95,3 +103,20 @@ def wait_until(condition: Callable[[], bool], timeout_s: float, interval_s: floa
             return False
         pause(interval_s)
     return True
+
+
+@contextmanager
+def enter_stop(stop: PartStop) -> Iterator[None]:
+    """See :meth:`ServiceHost.enter_stop`."""
+    token = current_stop.set(stop)
+    try:
+        yield
+    finally:
+        current_stop.reset(token)
+
+
+def record_kill(cause: str) -> None:
+    """Report that the current stop has used force. ``cause`` is a clause about the part that follows "because"."""
+    stop = current_stop.get()
+    if stop and cause not in stop.kills:
+        stop.kills.append(cause)

@@ -44,7 +44,7 @@ from hacore.linux import procfs
 from hacore.linux.clock import boot_id
 from hacore.linux.control_group import find_cgroup
 from hacore.services.engines import LIBVIRT_DIR
-from hacore.services.execution import wait_until
+from hacore.services.execution import record_kill, wait_until
 from hacore.services.libvirt import guest_advice
 from hacore.services.libvirt.guest import (
     CALL_TIMEOUT_S,
@@ -55,7 +55,6 @@ from hacore.services.libvirt.guest import (
 )
 from hacore.services.libvirt.migration_watch import MigrationWatch, refuse_if_cancelled
 from hacore.services.service_processes import service_file, write_service_file
-from hacore.services.stop_timer import record_kill
 
 END_WAIT_S = 60.0
 """How long a killed guest may take to free its memory, and an aborted migration to notice that its target is lost."""

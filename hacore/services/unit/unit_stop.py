@@ -13,9 +13,9 @@ from hacore.linux import procfs
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
 from hacore.services import engines, systemd
-from hacore.services.execution import pause
+from hacore.services.execution import pause, record_kill
 from hacore.services.held_processes import HeldProcesses
-from hacore.services.stop_timer import READ_INTERVAL_S, StopTimer, get_stop, record_kill
+from hacore.services.stop_timer import READ_INTERVAL_S, StopTimer, get_stop
 from hacore.services.unit import unit_hold
 from hacore.services.unit.unit_reader import UnitReader, list_cgroups
 

@@ -2,8 +2,9 @@
 
 from typing import Any
 
+from hacore.core.documents.generation import OUTDATED_FILE
 from hacore.core.documents.schema import PAIR_KEY
-from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY, OUTDATED_FILE
+from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY
 from hacore.core.membership.generation_guards import RECORD_TIMEOUT_S
 from hacore.core.protocol.requests import Facility
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING

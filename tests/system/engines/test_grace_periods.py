@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from hacore.core.evidence.activity import FIRST_WORK_S
+from hacore.services.stop_activity import FIRST_WORK_S
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineMachine
 
 pytestmark = LAB_MARKS

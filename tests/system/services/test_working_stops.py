@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hacore.core.evidence.activity import FIRST_WORK_S
+from hacore.services.stop_activity import FIRST_WORK_S
 from tests.support.systemd_machine import needs_systemd
 from tests.system.services.unit_machine import INIT_SCRIPT, ONESHOT, SLEEP, UnitMachine
 

@@ -390,6 +390,10 @@ def test_row_fires_with_the_expected_result(case: ServiceCase) -> None:
     assert made.pop("has_moved", False) == has_left
     assert made.pop("released_by", []) == (["n1"] if is_recovered else [])
     assert made.pop("recovered", False) == is_recovered
+    is_moving = made["state"] in {"migrate", "relocate", "request_start_balance"}
+    begins_move = is_moving and not case.row.startswith(f"service.{made['state']}.")
+    can_wait = begins_move and "start_elsewhere" not in case.row
+    assert made.pop("tolerated_mounts", None) == ([] if can_wait else None)
     assert made == {"node": "n1", **case.new}
     assert (request_id == REQUEST_ID) == (case.keeps_request_id or not case.after)
     assert (resource.node, resource.state) == (made["node"], case.expected_requested_state or case.requested_state)

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import PairSettings, QueryPeerPower
-from hacore.core.documents.generation import GENERATION_KEY, Generation
+from hacore.core.documents.generation import GENERATION_FILE, GENERATION_KEY, Generation
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, FenceDevice, dump
 from hacore.core.documents.shape import ETCD_KEY, find_host
 from hacore.core.errors import HacoreError
@@ -230,11 +230,11 @@ class ScriptedMachine:
     @property
     def generation(self) -> int:
         """The one on the disk."""
-        return int(self.files.get(etcd_member.GENERATION_FILE, "0"))
+        return int(self.files.get(GENERATION_FILE, "0"))
 
     @generation.setter
     def generation(self, number: int) -> None:
-        self.files[etcd_member.GENERATION_FILE] = f"{number}\n"
+        self.files[GENERATION_FILE] = f"{number}\n"
 
     @property
     def snapshot(self) -> Snapshot:

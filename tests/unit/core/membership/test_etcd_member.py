@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.documents.generation import GENERATION_KEY, Generation
+from hacore.core.documents.generation import GENERATION_FILE, GENERATION_KEY, OUTDATED_FILE, Generation
 from hacore.core.documents.shape import find_host
 from hacore.core.errors import StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
@@ -11,10 +11,8 @@ from hacore.core.membership import etcd_member
 from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
     DECISION_FILE,
-    GENERATION_FILE,
     HOLD_FILE,
     OUTDATED_DIRECTORY,
-    OUTDATED_FILE,
     REJOIN_FILE,
     SETTINGS_FILE,
     UNIT_FILE,

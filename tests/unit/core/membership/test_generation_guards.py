@@ -4,10 +4,9 @@ from typing import Any
 
 import pytest
 
-from hacore.core.documents.generation import GENERATION_KEY, Generation
+from hacore.core.documents.generation import GENERATION_KEY, OUTDATED_FILE, Generation
 from hacore.core.documents.node_reports import LOST_MACHINES_REPORT
 from hacore.core.errors import StoreUnavailableError
-from hacore.core.membership.etcd_member import OUTDATED_FILE
 from hacore.core.membership.generation_guards import (
     NoticeReceiver,
     ReadAnyStore,

@@ -3,12 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.documents.generation import GENERATION_KEY, Generation
+from hacore.core.documents.generation import GENERATION_KEY, OUTDATED_FILE, Generation
 from hacore.core.documents.schema import PAIR_KEY, SETTINGS, FenceDevice, Settings
 from hacore.core.documents.shape import WITHDRAWN
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.membership import generations
-from hacore.core.membership.etcd_member import OUTDATED_FILE
 from hacore.core.membership.generations import CREDIBLE_FILE, DEVICES_FILE
 from hacore.core.membership.machine_requests import QueryDevices, WriteFile
 from tests.unit.core.membership.scripted_machine import DEVICE, LOG_FILE, OWN, PEER, ScriptedMachine, as_learner

@@ -8,20 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import Takeover
-from hacore.core.documents.generation import GENERATION_KEY, MICROSECONDS, Generation
+from hacore.core.documents.generation import GENERATION_KEY, MICROSECONDS, OUTDATED_FILE, Generation
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, SETTINGS, STATUS, dump
 from hacore.core.documents.shape import WITHDRAWN
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member, recovery
-from hacore.core.membership.etcd_member import (
-    CURRENT_FILE,
-    DECISION_FILE,
-    OUTDATED_DIRECTORY,
-    OUTDATED_FILE,
-    SETTINGS_FILE,
-)
+from hacore.core.membership.etcd_member import CURRENT_FILE, DECISION_FILE, OUTDATED_DIRECTORY, SETTINGS_FILE
 from hacore.core.membership.generations import DEVICES_FILE
 from hacore.core.membership.machine_requests import (
     AskRevision,

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import PairObservation, PairSettings, Takeover
-from hacore.core.documents.generation import GENERATION_KEY
+from hacore.core.documents.generation import GENERATION_KEY, OUTDATED_FILE
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.power_cuts import PowerCut, power_cut_of
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, Disarm, Settings, Status
@@ -14,7 +14,7 @@ from hacore.core.documents.shape import ETCD_KEY, WITHDRAWN
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.membership import etcd_member
-from hacore.core.membership.etcd_member import CURRENT_FILE, DECISION_FILE, HOLD_FILE, OUTDATED_FILE, REJOIN_FILE
+from hacore.core.membership.etcd_member import CURRENT_FILE, DECISION_FILE, HOLD_FILE, REJOIN_FILE
 from hacore.core.membership.generations import save_credible_devices
 from hacore.core.membership.machine_requests import (
     CallStore,

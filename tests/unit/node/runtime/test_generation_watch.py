@@ -7,13 +7,16 @@ from unittest.mock import Mock
 
 import pytest
 
-from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, raise_generation
+from hacore.core.documents.generation import (
+    GENERATION_FILE,
+    GENERATION_KEY,
+    Generation,
+    choose_generation,
+    raise_generation,
+)
 from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
 from hacore.core.membership import generation_guards, generations
-from hacore.core.membership.etcd_member import (
-    DATA_DIRECTORY,
-    GENERATION_FILE,
-)
+from hacore.core.membership.etcd_member import DATA_DIRECTORY
 from hacore.core.membership.machine_requests import (
     HasPath,
     ReadFile,

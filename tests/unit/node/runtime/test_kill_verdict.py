@@ -20,9 +20,8 @@ from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, Kil
 from hacore.linux.clock import now_s
 from hacore.node.runtime import service_killer
 from hacore.node.runtime.service_killer import ServiceKiller
-from hacore.services.execution import OperationThread
+from hacore.services.execution import OperationThread, enter_stop
 from hacore.services.footprint import LocalSideEffects
-from hacore.services.stop_timer import enter_stop
 
 NEW, OLD = {"name": "new"}, {"name": "old"}
 JOB = Job("kill", "proc:a", "request_stop", NEW, is_safe_to_kill=True)

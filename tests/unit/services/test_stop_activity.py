@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 
 import pytest
 
-from hacore.core.evidence.activity import FIRST_WORK_S, MAX_PAUSE_S, MAX_STORAGE_WAIT_S, ProcessUsage, StopActivity
+from hacore.services.stop_activity import FIRST_WORK_S, MAX_PAUSE_S, MAX_STORAGE_WAIT_S, ProcessUsage, StopActivity
 
 LAST_S = 1000
 Usages = Callable[[int], Mapping[int, ProcessUsage]]

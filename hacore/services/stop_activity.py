@@ -11,6 +11,8 @@ from math import inf
 
 from msgspec import Struct
 
+from hacore.linux.process_usage import ProcessUsage
+
 MAX_PAUSE_S = 30.0
 """The work of this period is added up, so a save may pause for almost as long."""
 MIN_CPU_S = 1.0
@@ -19,14 +21,6 @@ FIRST_WORK_S = 10.0
 """For how long a stop counts as working before it has shown any work."""
 MAX_STORAGE_WAIT_S = 300.0
 """For how long a wait for storage, as in fsync, counts as work while nothing progresses. Then the storage hangs."""
-
-
-class ProcessUsage(Struct, frozen=True):
-    """What a process has used since its start, with the children that it has reaped."""
-
-    cpu_s: float
-    io_bytes: int
-    awaits_storage: bool = False
 
 
 class _Total(Struct, frozen=True):

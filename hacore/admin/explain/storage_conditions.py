@@ -1,9 +1,11 @@
-"""The conditions of data that would stay behind in a move, and of disks that a move could mount twice."""
+"""The conditions of data that would stay behind in a move, and of disks that two nodes could use at once."""
 
 from __future__ import annotations
 
+from shlex import quote
+
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Conditions, WarningCode
+from hacore.admin.explain.codes import Conditions, Remedy, WarningCode
 from hacore.core.documents.late_mounts import advise_on_late_mount, describe_late_mount
 from hacore.core.documents.local_data import advise_on_local_data, describe_local_data
 from hacore.core.documents.schema import join_names
@@ -28,6 +30,25 @@ def check_late_mounts(view: ClusterView) -> Conditions:
                 yield WarningCode.LATE_MOUNT(
                     sid,
                     f"{sid} is not moved to {join_names(closed)}, where the same disk could be mounted again",
-                    advise_on_late_mount(mount.name, sid),
+                    Remedy(advise_on_late_mount(mount.name, sid), (f"node dismiss {quote(mount.name)}",)),
                     cause=describe_late_mount(mount.name, sid, mount.node),
                 )
+
+
+def check_pools(view: ClusterView, sid: str, node: str) -> Conditions:
+    """Yield the first pool of the service that ZFS does not protect. ``node`` is that of the service."""
+    resource = view.resources.get(sid)
+    if resource is None:
+        return
+    managed = view.describe(sid, resource.config).holds if view.describe else ()
+    pools = [name.removeprefix("pool:") for name in (*managed, *resource.holds) if name.startswith("pool:")]
+    if not pools:
+        return
+    from hacore.core.documents import pool_protection  # noqa: PLC0415 - most clusters have no pools
+
+    reports = pool_protection.read_pool_reports(view.snapshot)
+    for pool in pools:
+        if reason := pool_protection.explain_unprotected(pool, node, reports):
+            problem = f"ZFS would let two nodes import the pool of {sid}"
+            yield WarningCode.POOL_UNPROTECTED(sid, problem, reason.advice, cause=reason.text)
+            return
