@@ -28,6 +28,7 @@ from hacore.admin.api.status_reader import ClusterStatus, StatusReader
 from hacore.admin.api.store_access import Report, describe_service, open_as_operator, read, report_nothing
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
+from hacore.admin.machine.relay import read_health
 from hacore.core.documents.instructions import DrainNode, MigrateService, RelocateService
 from hacore.core.documents.schema import resources_of
 from hacore.core.errors import NotFoundError, StoreError
@@ -52,10 +53,13 @@ class Planner:
         """With ``store``, which must stay open, the plans for a node also check the store's quorum."""
         self._snapshot, self._store = snapshot, store
 
+    def _read_view(self) -> ClusterView:
+        return view_with_etcd_members(read_health(self._store) if self._store else None, self._snapshot)
+
     def node_down(self, node: str) -> Plan:
         """Preview what happens if the node fails now and is fenced."""
         require_node(self._snapshot, node)
-        view = view_with_etcd_members(self._store, self._snapshot)
+        view = self._read_view()
         warnings, reason = _list_warnings(view, node), explain_no_power_off(view, node)
         is_recovered = not (reason or any(warn_of_quorum(view, node)))
         expected = plan(self._snapshot, lambda seen: seen, [node] if is_recovered else [], describe=describe_service)
@@ -71,7 +75,7 @@ class Planner:
     def drain(self, node: str, *, leave_data: bool = False) -> Plan:
         """Preview what happens if the node is drained."""
         require_node(self._snapshot, node)
-        warnings = _list_warnings(view_with_etcd_members(self._store, self._snapshot), node)
+        warnings = _list_warnings(self._read_view(), node)
         expected = plan_command(self._snapshot, DrainNode(node))
         stranded = {**find_stuck_drain(self._snapshot, node), **expected.stranded}
         if not leave_data:

@@ -16,12 +16,12 @@ from hacore.admin.api import goals
 from hacore.admin.api.arguments import get_managed, require_node
 from hacore.admin.api.data_checks import list_drained, refuse_late_mounts, refuse_leaving_data
 from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
-from hacore.admin.api.stop_kills import describe_kills
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, format_age
 from hacore.admin.explain.node_conditions import check_mounts
 from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
+from hacore.admin.explain.stop_conditions import describe_kills
 from hacore.core.documents.instructions import (
     ArmCluster,
     BeginShutdown,

@@ -41,7 +41,15 @@ from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, NodeState, ServiceState, find_node_state, find_service_state
 from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, read_health, serve_client
 from hacore.core.documents.generation import GENERATION_FILE, OUTDATED_FILE
-from hacore.core.documents.schema import SETTINGS, Command, Disarm, Refusal, timing_or_default
+from hacore.core.documents.schema import (
+    SETTINGS,
+    Command,
+    Disarm,
+    Refusal,
+    index_addresses,
+    listeners_of,
+    timing_or_default,
+)
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
@@ -163,7 +171,7 @@ class StatusReader:
         needs_pings = view.local_cluster is not None and view.silent_lock_holders
         peers = ask_peers(self._directory, view.unchecked) if needs_pings else {}
         extenders = {node: peer.extended_by for node, peer in peers.items()}
-        addresses = PeerDirectory.of(unchecked).index_addresses()
+        addresses = index_addresses(listeners_of(unchecked))
         # The note is also missing while hacore-takeover is stopped. That matters only to daemons that start.
         outdated = _explain_outdated(self._directory, unchecked, needs_note=view.is_pair and not has_master)
         view = replace(

@@ -21,6 +21,7 @@ from hacore.admin.explain.node_conditions import describe_failing_device
 from hacore.admin.explain.outage import explain_outage
 from hacore.admin.explain.problems import ClusterProblem
 from hacore.admin.machine.etcd_health import probe_endpoints
+from hacore.core.documents.schema import index_addresses
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import Config, load_config, state_path
@@ -69,7 +70,7 @@ def _name_machine(config: Config, peers: PeerDirectory, url: str) -> str:
         return config.node or THIS_MACHINE
     if host.partition(".")[0] in peers.listeners:
         return host.partition(".")[0]
-    return peers.index_addresses().get(host, place.netloc)
+    return index_addresses(peers.listeners).get(host, place.netloc)
 
 
 def find_failing_devices(directory: Path) -> list[Condition]:

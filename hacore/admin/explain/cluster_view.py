@@ -15,7 +15,6 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.admin.explain.codes import Condition, Remedy, WarningCode, advise_command, join_remedies, join_texts
-from hacore.admin.explain.document_repair import advise_repair
 from hacore.core.documents.checks import (
     FAILED,
     STOPPING,
@@ -66,7 +65,7 @@ from hacore.core.documents.schema import (
     timing_or_default,
 )
 from hacore.core.documents.service_facts import Describer
-from hacore.core.documents.validation import DocumentFilter
+from hacore.core.documents.validation import DocumentFilter, InvalidPart
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines
@@ -401,7 +400,7 @@ class ClusterView(Struct, frozen=True, dict=True):
         """The parts of documents that cannot be used, including :attr:`invalid_timing`."""
         self.document_filter.apply(self.unchecked)
         parts = [
-            InvalidDocument(part.key, part.path, part.reason, part.blocks, advise_repair(self.unchecked, part))
+            InvalidDocument(part.key, part.path, part.reason, part.blocks, _advise_repair(self.unchecked, part))
             for part in self.document_filter.invalid_parts
         ]
         return [*parts, self.invalid_timing] if self.invalid_timing else parts
@@ -991,3 +990,9 @@ def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, reco
         outlook = "another attempt follows"
     failure = describe_failure(sid, view.describe_attempts(sid, nodes), reason, outlook)
     return failure if {*nodes} == {node} else replace(failure, cause=f"on {node}, {failure.cause}")
+
+
+def _advise_repair(snapshot: Snapshot, part: InvalidPart) -> str:
+    from hacore.admin.explain.document_repair import advise_repair  # noqa: PLC0415 - documents are rarely invalid
+
+    return advise_repair(snapshot, part)

@@ -1,8 +1,9 @@
-"""The stops that outlast their timeout because they are still working, and the moves that wait for a timer's job."""
+"""The stops that outlast their timeout or end with a kill, and the moves that wait for a timer's job."""
 
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterator
 from math import ceil
 
 from hacore.admin.explain.cluster_view import ClusterView
@@ -54,3 +55,17 @@ def _describe_extension(sid: str, node: str, part: str, action: RunningAction, t
         cause="it is still using CPU or I/O, so it may be saving its data",
         outlook=join_texts(", up to ", "hacore waits for as long as it works", limit or "its own limit, if it has one"),
     )
+
+
+def describe_kills(before: ClusterView, view: ClusterView) -> Iterator[str]:
+    """Yield a warning for each kill that a node has reported since ``before``.
+
+    That includes other services than the command's own, because it may stop their dependents and companions, too.
+    """
+    for node, lrm in sorted(view.lrms.items()):
+        for sid, kills in sorted(lrm.kills.items()):
+            known = before.lrms[node].kills.get(sid, []) if node in before.lrms else []
+            for kill in kills:
+                if kill not in known:
+                    subject = sid if kill.part == sid else f"{kill.part} of {sid}"
+                    yield f"warning: {subject} was killed on {node}, because {kill.cause}; unsaved data may be lost"

@@ -25,7 +25,8 @@ from hacore.core.evidence.etcd_verdicts import has_leader
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import map_in_parallel
-from hacore.node.stores import StoreError
+from hacore.node.stores import Store, StoreError
+from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import read_etcd_members
 from hacore.node.stores.etcd_connection import (
     EtcdConnection,
@@ -145,6 +146,11 @@ _ALERTS = {
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": EtcdContact.CERTIFICATE_REJECTED,
 }
 """By OpenSSL's name of the TLS alert that an etcd member has sent."""
+
+
+def read_store_health(store: Store) -> EtcdHealth | None:
+    """Return None for other stores than etcd. A member that is down costs the store's timeout."""
+    return read_etcd_member_health(store.gateway) if isinstance(store, EtcdStore) else None
 
 
 def read_etcd_member_health(gateway: Gateway) -> EtcdHealth:

@@ -15,7 +15,7 @@ from typing import Literal, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from hacore.admin.machine.etcd_health import SpaceReport, read_etcd_member_health, read_space
+from hacore.admin.machine.etcd_health import SpaceReport, read_space, read_store_health
 from hacore.core.documents.redaction import hide_document, mask_document
 from hacore.core.documents.schema import RULES, SECRET_KEY
 from hacore.core.documents.shape import ETCD_KEY
@@ -78,10 +78,8 @@ def _hide_secrets(key: str, document: Document) -> Document:
 
 
 def read_health(store: Store) -> EtcdHealth | None:
-    """Return None for other stores than etcd. A member that is down costs the store's timeout."""
-    if isinstance(store, RelayedStore):
-        return store.ask("health").health
-    return read_etcd_member_health(store.gateway) if isinstance(store, EtcdStore) else None
+    """Like :func:`read_store_health`, but also through a relay."""
+    return store.ask("health").health if isinstance(store, RelayedStore) else read_store_health(store)
 
 
 def read_etcd_space(store: Store) -> SpaceReport | None:

@@ -16,7 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hacore.core.daemons.crm import Crm
-from hacore.core.documents.schema import SETTINGS, dump, settings_of
+from hacore.core.documents.schema import SETTINGS, dump, index_addresses, listeners_of, settings_of
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.evidence.reset import DeviceSettings, PowerHistory
@@ -44,7 +44,7 @@ from hacore.node.reports.device_problems import name_device, record_answer
 from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.generation_watch import GenerationWatch
-from hacore.node.runtime.lease_messages import LeaseServer, PeerDirectory
+from hacore.node.runtime.lease_messages import LeaseServer
 from hacore.node.runtime.notify_process import NotifyProcess
 from hacore.node.runtime.shape_keeper import ShapeKeeper
 from hacore.node.runtime.timing_watch import TimingWatch
@@ -87,7 +87,7 @@ class CrmHost(DaemonHost[Crm]):
         self.shape = ShapeKeeper(directory)
         self.notify_process = NotifyProcess(directory, crm.node)
         self.votes = VoteCounter(
-            lambda: self.config.store.count_votes(directory, PeerDirectory.of(crm.snapshot).index_addresses())
+            lambda: self.config.store.count_votes(directory, index_addresses(listeners_of(crm.snapshot)))
         )
         self.handlers |= self.peers.handlers
         self.handlers |= {

@@ -20,7 +20,7 @@ from typing import TypeVar
 import msgspec
 
 from hacore.core.documents.generation import GENERATION_KEY, generation_of, is_missing
-from hacore.core.documents.schema import SETTINGS
+from hacore.core.documents.schema import SETTINGS, Listener
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError, StoreError
 from hacore.core.membership import generation_guards as guards
@@ -30,7 +30,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask, map_in_parallel
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import SYSTEM_DIRECTORY, load_config, state_path
-from hacore.node.runtime.lease_messages import Listener, PeerDirectory, listen, ping_peers
+from hacore.node.runtime.lease_messages import PeerDirectory, listen, ping_peers
 from hacore.node.runtime.member_host import lock_etcd_member, run_steps
 from hacore.node.stores import Store
 

@@ -27,7 +27,15 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import LISTENERS, MEMBERS, SECRET_KEY, dump
+from hacore.core.documents.schema import (
+    LOOPBACK,
+    MAX_ADDRESSES,
+    SECRET_KEY,
+    Listener,
+    dump,
+    listener_key,
+    listeners_of,
+)
 from hacore.core.protocol.requests import (
     JSON,
     WORKED_FILE,
@@ -53,20 +61,6 @@ if TYPE_CHECKING:
 COPY_NAME = "peers.json"
 MONITOR_DIRECTORY = "monitor"
 NO_KEYS = PeerKeys("", "")
-LOOPBACK = "127.0.0.1"
-MAX_ADDRESSES = 16
-"""How many addresses of a node are used. Each request is sent to all of them."""
-
-
-def listener_key(node: str) -> str:
-    return LISTENERS + node
-
-
-class Listener(Struct, frozen=True):
-    """Where a CRM listens."""
-
-    addresses: Annotated[list[str], msgspec.Meta(max_length=MAX_ADDRESSES)]
-    port: Annotated[int, msgspec.Meta(gt=0, lt=65536)]
 
 
 class _Secret(Struct):
@@ -85,19 +79,11 @@ class PeerDirectory(Struct, frozen=True):
     @classmethod
     def of(cls, snapshot: Snapshot) -> PeerDirectory:
         """Return the directory in a snapshot, without invalid documents and former nodes."""
-        secret, listeners, node_names = _Secret(""), {}, snapshot[MEMBERS].value
+        secret = _Secret("")
         with suppress(msgspec.ValidationError):
             secret = msgspec.convert(snapshot[SECRET_KEY].value, _Secret)
-        for key, document in snapshot.documents.items():
-            node = key.removeprefix(listener_key(""))
-            if node != key and (not isinstance(node_names, list) or node in node_names):
-                with suppress(msgspec.ValidationError):
-                    listeners[node] = msgspec.convert(document.value, Listener)
-        return cls(PeerKeys.derive(secret.secret), listeners, [PeerKeys.derive(it.secret) for it in secret.former])
-
-    def index_addresses(self) -> dict[str, str]:
-        """Return the nodes by their addresses."""
-        return {it: node for node, listener in self.listeners.items() for it in listener.addresses if it != LOOPBACK}
+        former_keys = [PeerKeys.derive(former.secret) for former in secret.former]
+        return cls(PeerKeys.derive(secret.secret), listeners_of(snapshot), former_keys)
 
     @classmethod
     def load(cls, home: Path) -> PeerDirectory:

@@ -37,6 +37,7 @@ NOT_CALLED = {
 STEPS_NOT_CALLED = {
     "reset.*cover*_crash": "they only lead to a warning",
     "etcd_member.drop_outdated_member": "a simulated machine always rejoins with a vote; a unit test covers it",
+    "etcd_member.refresh_unit_settings": "simulated machines have no file of another release; a unit test covers it",
     "etcd_member.is_etcd_configured": "only the checks of `create` and `join` use it",
 }
 MEMBER_FAULTS = {"lone_boot": 2, "slow_reboot": 2, "new_addresses": 3, "shape_change": 3}
@@ -75,6 +76,7 @@ def run_each_operation() -> None:
     services.crash("n1", "group:1", GROUP_PARTS[-1])
     sim.nodes["n1"].copies.add("guest:3")
     sim.nodes["n3"].copies.add("ct:4")
+    sim.nodes["n2"].side_effects.present["container:app"] = "ct:5"
     cluster.give_command("migrate vm:2 n3")
     settle()
     sim.nodes["n1"].side_effects.present.clear()

@@ -11,10 +11,10 @@ from hacore.admin.api.doctor import check_store
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.credentials import LIFETIME
+from hacore.core.documents.schema import listener_key
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.protocol.requests import Votes
 from hacore.node.config.machine import load_config, open_store
-from hacore.node.runtime.lease_messages import listener_key
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.cluster_operator import CommandError, expect_error, quote, select_subjects
 from tests.support.etcd.cluster import EtcdCluster

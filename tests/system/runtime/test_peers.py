@@ -21,7 +21,7 @@ from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.generation import GENERATION_KEY, Generation
-from hacore.core.documents.schema import SECRET_KEY, dump
+from hacore.core.documents.schema import LOOPBACK, SECRET_KEY, dump, listener_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.linux.clock import now_s
@@ -31,13 +31,11 @@ from hacore.node.runtime.generation_watch import send_notices
 from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.lease_messages import (
     COPY_NAME,
-    LOOPBACK,
     MONITOR_DIRECTORY,
     LeaseClient,
     LeaseServer,
     PeerDirectory,
     PeerReport,
-    listener_key,
     ping_peers,
 )
 from hacore_lab.local.sqlite import SqliteStore, store_path

@@ -4,7 +4,8 @@ from collections.abc import Callable, Mapping
 
 import pytest
 
-from hacore.services.stop_activity import FIRST_WORK_S, MAX_PAUSE_S, MAX_STORAGE_WAIT_S, ProcessUsage, StopActivity
+from hacore.linux.process_usage import ProcessUsage
+from hacore.services.stop_activity import FIRST_WORK_S, MAX_PAUSE_S, MAX_STORAGE_WAIT_S, StopActivity
 
 LAST_S = 1000
 Usages = Callable[[int], Mapping[int, ProcessUsage]]

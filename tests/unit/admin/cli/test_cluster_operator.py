@@ -12,7 +12,7 @@ from hacore.admin.cli import configuration_commands, service_commands
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
-from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
+from hacore.core.documents.node_reports import REPLICAS_REPORT, UNTESTED_WATCHDOG_REPORT, record_key
 from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, UPDATE
 from hacore.core.protocol.requests import Unavailable
 from hacore.services.service_processes import service_file
@@ -222,6 +222,13 @@ def test_dismissal(cluster: FakeCluster, operator: Operator) -> None:
     cluster.write(**make_report("node1", "1", side_effects={WEB: ["mount:/mnt"]}))
     operator.dismiss("mount:/mnt")
     assert cluster.resources[WEB]["dismissed"] == ["mount:/mnt"]
+
+
+def test_dismissal_of_untested_watchdogs(cluster: FakeCluster, operator: Operator) -> None:
+    cluster.put(UNTESTED_WATCHDOG_REPORT.key("node1"), "softdog")
+    assert select_subjects(operator.list_warnings(), WarningCode.WATCHDOG_UNTESTED) == ["node1"]
+    operator.dismiss_untested_watchdogs(operator.status())
+    assert not select_subjects(operator.list_warnings(), WarningCode.WATCHDOG_UNTESTED)
 
 
 def test_replicas(cluster: FakeCluster, operator: Operator) -> None:

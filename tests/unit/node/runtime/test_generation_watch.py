@@ -14,7 +14,7 @@ from hacore.core.documents.generation import (
     choose_generation,
     raise_generation,
 )
-from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
+from hacore.core.documents.schema import MEMBERS, SECRET_KEY, Listener, dump, listener_key
 from hacore.core.membership import generation_guards, generations
 from hacore.core.membership.etcd_member import DATA_DIRECTORY
 from hacore.core.membership.machine_requests import (
@@ -30,7 +30,7 @@ from hacore.linux.peer_socket import PeerKeys
 from hacore.node.config.machine import SYSTEM_DIRECTORY
 from hacore.node.runtime import generation_watch
 from hacore.node.runtime.generation_watch import GenerationWatch, list_lost_machines
-from hacore.node.runtime.lease_messages import Listener, PeerDirectory, listener_key
+from hacore.node.runtime.lease_messages import PeerDirectory
 from tests.support.waiting import wait_for_threads
 
 SECRET, DOCKER = "1" * 64, "172.17.0.1"
