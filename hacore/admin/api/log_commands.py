@@ -183,7 +183,7 @@ def _find_log_files(outputs: list[Path | str | None], *, follow: bool) -> list[P
     """
     paths = [output for output in outputs if isinstance(output, Path)]
     written = sorted(filter(Path.exists, paths), key=lambda path: path.stat().st_mtime)
-    if follow:  # without the older parts, which each cut writes anew
+    if follow:  # without the older parts, which each cut writes again
         return [*(path for path in paths if path not in written), *written]
     return [part for path in written for part in (locate_older_part(path), path) if part.exists()]
 

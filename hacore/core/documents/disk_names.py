@@ -47,7 +47,7 @@ _DIRECTORY_MISTAKES = {
     r"[:,]": "has a colon or a comma in it; give only the directory, without mount options",
     r"(^|/)\s|\s(/|$)": "has a name that begins or ends with a space; remove that",
 }
-"""With each of these, the disk would be mounted beside the directory that the service writes to."""
+"""With each of these, the disk would be mounted at another directory than the one that the service writes to."""
 
 
 def is_unstable(name: str) -> bool:

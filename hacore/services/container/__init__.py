@@ -201,7 +201,11 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         engine = Engine(sid, config)
         if not is_abort:
             super().unlock(sid, config, is_abort)
-        elif names := [it.name for it in engine.list_strangers() if it.is_running and it.is_one_off and it.is_own]:
+        elif names := [
+            stranger.name
+            for stranger in engine.list_strangers()
+            if stranger.is_running and stranger.is_one_off and stranger.is_own
+        ]:
             engine.call("stop", *names)
 
     def glance(self, sid: str, config: Config) -> Observations:

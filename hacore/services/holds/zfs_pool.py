@@ -52,7 +52,7 @@ def list_imported_pools() -> list[str]:
 
 
 def read_host_id() -> int:
-    """Return the id by which ZFS tells this machine from others; 0 if it has none. `hostid` would make one up."""
+    """Return the id by which ZFS identifies this machine; 0 if it has none. `hostid` would make one up."""
     if overriding := int(read_attribute(HOST_ID_PARAMETER) or "0"):
         return overriding
     with suppress(FileNotFoundError):
