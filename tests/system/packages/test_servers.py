@@ -71,6 +71,7 @@ SLOW_BACKUP = "[Service]\nExecStartPost=env --ignore-signal=TERM /usr/local/bin/
 def add_as_advised(cluster: Cluster, sid: str, **options: Unpack[ServiceOptions]) -> str:
     """Add a service on b, after doing once what its refusal says; return the id with which it was added."""
     options["no_wait"] = True
+    options.setdefault("local_data", True)  # these machines share no disk
     with pytest.raises(CommandError) as error:
         cluster.b.operator.add(sid, node="b", **options)
     refusal = error.value.message
@@ -124,6 +125,15 @@ def test_crash_is_noticed_and_no_server_runs_twice(cluster: Cluster, servers: Pr
 
         a.boot()  # still isolated, so hacore cannot hide a starter that the advice has missed
         assert not a.list_running(programs)
+
+
+def test_redis_is_refused_for_its_data_and_nginx_is_not(cluster: Cluster) -> None:
+    with expect_error(ErrorKind.REFUSED, "keeps data in /var/lib/redis"):
+        add_as_advised(cluster, "unit:redis", local_data=False)
+    add_as_advised(cluster, "unit:nginx", local_data=False)
+    wait_until_running(cluster, {"unit:nginx": ("nginx",)}, cluster.b)
+    cluster.b.operator.move("unit:nginx", "a")
+    assert not select_subjects(cluster.a.operator.list_warnings(), WarningCode.LOCAL_DATA)
 
 
 def test_units_around_a_service(cluster: Cluster) -> None:
