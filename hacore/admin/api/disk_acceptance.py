@@ -13,7 +13,7 @@ from hacore.admin.api.service_edits import ServiceEditor
 from hacore.admin.api.store_access import read, update
 from hacore.admin.api.write_path import Applied
 from hacore.core.documents.disk_records import IDENTITIES, DiskRecords, identities_of, replace_identity
-from hacore.core.documents.schema import RESOURCES, join_names, resources_of
+from hacore.core.documents.schema import RESOURCES, join_names, resources_of, status_of
 from hacore.core.errors import ArgumentError, RefusedError
 from hacore.core.protocol.requests import Snapshot
 
@@ -24,7 +24,7 @@ class DiskAcceptor(ServiceEditor):
     def accept_disk(self, sid: str, old: str, new: str, *, dry_run: bool = False) -> Applied:
         """Do the same as :meth:`start`, with the disk whose UUID or GUID is ``new`` in place of that with ``old``.
 
-        A refused start names both. Raises RefusedError if the service has a disk with neither of them.
+        A refused start names both. Raises RefusedError if the service has a disk with neither of them, or runs.
         """
         if not all(re.fullmatch(r"[\w:.+-]+", identity) for identity in (old, new)):
             raise ArgumentError(f"give the old and the new UUID or GUID as OLD=NEW; `hacore status {sid}` shows both")
@@ -41,6 +41,12 @@ class DiskAcceptor(ServiceEditor):
 
         seen = read(self.store)
         is_changed = change(seen) != identities_of(seen)
+        record = status_of(seen).services.get(sid)
+        if is_changed and record and record.running:
+            raise RefusedError(
+                f"{sid} still runs on {record.node} with its old disk, so another node probably sees a wrong one; "
+                f"connect the right disk there, or to replace the disk, first run `hacore stop {sid}`"
+            )
         self.start(sid, dry_run=True)  # a refusal must precede the write
         if not dry_run:
             update(self.store, IDENTITIES, change, (RESOURCES,))

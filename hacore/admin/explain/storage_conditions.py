@@ -30,8 +30,8 @@ def check_late_mounts(view: ClusterView) -> Conditions:
                 yield WarningCode.LATE_MOUNT(
                     sid,
                     f"{sid} is not moved to {join_names(closed)}, where the same disk could be mounted again",
-                    Remedy(advise_on_late_mount(mount.name, sid), (f"node dismiss {quote(mount.name)}",)),
-                    cause=describe_late_mount(mount.name, sid, mount.node),
+                    Remedy(advise_on_late_mount(mount.name, mount.sids), (f"node dismiss {quote(mount.name)}",)),
+                    cause=describe_late_mount(mount.name, mount.sids, mount.node),
                 )
 
 

@@ -71,6 +71,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
     """The UUIDs on the disks of the other nodes' late mounts."""
     extended_stops: frozenset[str] = frozenset()
     """The dependents, on any node, whose stop has outlasted its timeout because it is still working."""
+    has_shared_late_mount: bool = False
+    """Whether a service may have mounted a disk here that another node sees, too."""
 
     @classmethod
     def of_started(cls, node: str, sids: Collection[str]) -> NodeDuties:
@@ -233,9 +235,14 @@ class NodeDuties(Struct, frozen=True, dict=True):
         """Whether the service is new and no LRM has answered its request: then the master leaves it alone."""
         return record.state == "new" and record.request_id not in self.lrm_status.results
 
+    @property
+    def shutdown_policy(self) -> str:
+        """The setting, unless another node could mount a disk again that stays mounted here after hacore's end."""
+        return "freeze" if self.has_shared_late_mount else self.settings.shutdown_policy
+
     def policy_freezes(self, signals: Collection[str]) -> bool:
         """Whether the shutdown policy freezes services for this kind of shutdown (``reboot`` or ``shutdown``)."""
-        policy = self.settings.shutdown_policy
+        policy = self.shutdown_policy
         return policy == "freeze" or (policy == "conditional" and "reboot" in signals)
 
     def make_job(

@@ -19,7 +19,7 @@ from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.core.daemons.shutdown import LrmShutdown
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.disk_records import IDENTITIES
-from hacore.core.documents.late_mounts import list_asked_uuids
+from hacore.core.documents.late_mounts import has_shared_late_mount, list_asked_uuids
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
@@ -29,6 +29,7 @@ from hacore.core.documents.node_reports import (
     HANGS_REPORT,
     LATE_MOUNTS_REPORT,
     PRESENCE_REPORT,
+    SEEN_DISKS_REPORT,
 )
 from hacore.core.documents.progress import mark_key
 from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
@@ -237,7 +238,7 @@ class Lrm(Daemon):
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, NEEDED_MOUNTS, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
         keys += [DEFECTS_REPORT.key(self.node), HANGS_REPORT.key(self.node), machine_key(self.node)]
-        keys += [DEVICES_REPORT.prefix, LATE_MOUNTS_REPORT.prefix, IDENTITIES]
+        keys += [DEVICES_REPORT.prefix, LATE_MOUNTS_REPORT.prefix, SEEN_DISKS_REPORT.prefix, IDENTITIES]
         if self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys += [CHECKS_REPORT.prefix, UPDATE]
         return tuple(keys)
@@ -353,13 +354,14 @@ class Lrm(Daemon):
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:
         read = self._cache.read
         status = read(snapshot, STATUS, status_of)
+        resources = read(snapshot, RESOURCES, resources_of)
         start_orders = read(snapshot, RULES, start_orders_of)
         targets = {record.target for record in status.services.values() if record.state == "migrate"}
         stopped = {record.node for record in status.services.values() if record.state == "stopped"}
         return NodeDuties(
             self.node,
             status,
-            read(snapshot, RESOURCES, resources_of),
+            resources,
             self._cache.lrm(snapshot, self.node),
             read(snapshot, SETTINGS, settings_of),
             frozenset(node for node in targets if self._is_guarding(snapshot, node)),
@@ -371,6 +373,7 @@ class Lrm(Daemon):
             self._compile_rules(snapshot),
             list_asked_uuids(snapshot, status.nodes.keys() - {self.node}),
             frozenset(sid for sid in status.dependent_stops if self._is_stop_extended(snapshot, status, sid)),
+            has_shared_late_mount(snapshot, self.node, status, resources),
         )
 
     def _compile_rules(self, snapshot: Snapshot) -> CompiledRules:
@@ -471,7 +474,7 @@ class Lrm(Daemon):
         self.round.first_work_s = min(self.round.first_work_s, self.now_s)
 
     def _can_move_services(self) -> bool:
-        must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
+        must_move = self.duties.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
         return (must_move or self.shutdown.awaits_operator) and not self.shutdown.has_drain_failed
 
     def _has_news_of_shutdown(self) -> bool:

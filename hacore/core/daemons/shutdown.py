@@ -70,7 +70,7 @@ class LrmShutdown:
         """Note that the shutdown is requested, in each round from then on."""
         self._requested_s = min(self._requested_s, now_s)
         self._expected_s = min(self._expected_s, now_s)
-        if duties.settings.shutdown_policy == "migrate":
+        if duties.shutdown_policy == "migrate":
             self.is_leaving = True
 
     def awaits_peers(self, snapshot: Snapshot, duties: NodeDuties, now_s: float) -> bool:

@@ -2,7 +2,8 @@
 
 A script may mount its disk long after its start, and its stop may leave that mount. The next node would then mount the
 same file system, and destroy it. But the mount may as well be an operator's, so it only prevents the moves that can
-wait: those of commands, drains, failback and rebalancing. And it only closes the nodes that see its disk, too.
+wait: those of commands, drains, failback and rebalancing. And it only closes the nodes that see its disk, too. At a
+shutdown, the services wait for their node, because the mount outlasts hacore.
 
 The service's node reports such mounts, each with the UUIDs on its disk. The other nodes answer whether they see these.
 A node without an answer counts as one that does. Because a report takes time, the worker checks again before its stop.
@@ -10,13 +11,13 @@ A node without an answer counts as one that does. Because a report takes time, t
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from shlex import quote
 
 from msgspec import Struct
 
 from hacore.core.documents.node_reports import LATE_MOUNTS_REPORT, SEEN_DISKS_REPORT
-from hacore.core.documents.schema import Resource, ServiceRecord
+from hacore.core.documents.schema import Resource, ServiceRecord, Status, join_names
 from hacore.core.documents.unowned import list_declared
 from hacore.core.protocol.requests import Snapshot
 
@@ -26,6 +27,8 @@ class LateMount(Struct, frozen=True):
 
     name: str
     node: str
+    sids: Sequence[str]
+    """The services to which it may belong."""
     answers: Mapping[str, bool]
     """By other node that has answered: whether it sees the disk."""
 
@@ -34,15 +37,17 @@ class LateMount(Struct, frozen=True):
         return node != self.node and self.answers.get(node, True)
 
 
-def describe_late_mount(name: str, sid: str, node: str) -> str:
+def describe_late_mount(name: str, sids: Sequence[str], node: str) -> str:
     """Return as a clause why the mount may be in the way."""
-    return f"{name} has appeared on {node} since the start of {sid}, and may belong to it"
+    owner = "it" if len(sids) == 1 else "one of them"
+    return f"{name} has appeared on {node} since the start of {join_names(sids)}, and may belong to {owner}"
 
 
-def advise_on_late_mount(name: str, sid: str) -> str:
-    """Return how to release the service."""
+def advise_on_late_mount(name: str, sids: Sequence[str]) -> str:
+    """Return how to release the services."""
+    owner, sid = (sids[0], sids[0]) if len(sids) == 1 else ("one of them", "SERVICE")
     return (
-        f"if it belongs to {sid}, declare it with `hacore set {sid} --holds {quote(name)}`; "
+        f"if it belongs to {owner}, let its stop unmount it, and run `hacore set {sid} --holds {quote(name)}`; "
         f"otherwise unmount it, or run `hacore node dismiss {quote(name)}`"
     )
 
@@ -56,10 +61,11 @@ def read_late_mounts(
         for name, report in LATE_MOUNTS_REPORT.read(snapshot, node).items():
             if name in list_declared(resources, node):
                 continue
-            mount = LateMount(name, node, _read_answers(snapshot, {*nodes} - {node}, report.uuids))
-            for sid in sorted(records.keys() & resources.keys() & {*report.sids}):
-                if records[sid].node == node and name not in resources[sid].dismissed:
-                    found.setdefault(sid, []).append(mount)
+            known = sorted(records.keys() & resources.keys() & {*report.sids})
+            sids = [sid for sid in known if records[sid].node == node and name not in resources[sid].dismissed]
+            mount = LateMount(name, node, sids, _read_answers(snapshot, {*nodes} - {node}, report.uuids))
+            for sid in sids:
+                found.setdefault(sid, []).append(mount)
     return found
 
 
@@ -70,6 +76,15 @@ def _read_answers(snapshot: Snapshot, nodes: Iterable[str], uuids: Collection[st
         if seen.keys() >= {*uuids}:
             answers[node] = not uuids or any(seen[uuid] for uuid in uuids)
     return answers
+
+
+def has_shared_late_mount(snapshot: Snapshot, node: str, status: Status, resources: Mapping[str, Resource]) -> bool:
+    """Whether the node has a late mount whose disk another online node may see. Raises DocumentError."""
+    if not LATE_MOUNTS_REPORT.read(snapshot, node):
+        return False
+    found = read_late_mounts(snapshot, status.nodes, status.services, resources)
+    own = (mount for mounts in found.values() for mount in mounts if mount.node == node)
+    return any(mount.closes(other) for mount in own for other in status.online_nodes())
 
 
 def list_asked_uuids(snapshot: Snapshot, nodes: Iterable[str]) -> frozenset[str]:

@@ -45,6 +45,6 @@ def describe_local_data(sid: str, places_by_node: Mapping[str, Sequence[str]]) -
 def advise_on_local_data(sid: str) -> str:
     """Return the two ways to end the problem of a managed service."""
     return (
-        "put the data on a shared disk, and name that with --disk; "
+        "stop it, copy the data to a shared disk, and name that with --disk; "
         f"if the data may stay behind, run `hacore set {quote(sid)} --local-data`"
     )

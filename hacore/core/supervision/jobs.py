@@ -170,8 +170,8 @@ class JobOperations:
             service = self._open(self._select_config(job.config))
             late = service.footprints.list_late_mounts(service.parts)
             for name in list_unexplained(late, job.holds, (*job.unrelated, *job.tolerated_mounts)):
-                text = describe_late_mount(name, self._sid, "its node")
-                advice = advise_on_late_mount(name, self._sid)
+                text = describe_late_mount(name, [self._sid], "its node")
+                advice = advise_on_late_mount(name, [self._sid])
                 self._host.report_problem(self._sid, MoveFailedError(text, self._sid, advice=advice))
                 return True
         return False

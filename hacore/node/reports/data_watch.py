@@ -6,14 +6,16 @@ from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import LOCAL_DATA_REPORT
+from hacore.core.documents.schema import Resource
 from hacore.core.operations.driver import ServiceError
 from hacore.linux.clock import now_s
 from hacore.node.reports.collectors import Collector
 from hacore.services.data_search import DataSearch, list_moving_holds
-from hacore.services.local_host import open_service
+from hacore.services.local_host import LocalHost, open_service
 
 FIRST_INTERVAL_S = 1.0
 LONGEST_INTERVAL_S = 20.0
@@ -27,9 +29,8 @@ MAX_PLACES = 10
 class _Watched(Struct):
     """What is known of the data of one service."""
 
-    version: int
-    """Of its configuration. A change or a requested restart may give it other files."""
-    is_running: bool = False
+    run: object = None
+    """What determines the sources of its data: its configuration, and whether it runs."""
     search: DataSearch | None = None
     asked_s: float = 0.0
     places: list[str] = []
@@ -56,9 +57,7 @@ class LocalDataCollector(Collector[dict[str, list[str]]]):
         runs = _find_runs(duties)
         watched = {}
         for sid, resource in duties.resources.items():
-            known = self._watched.get(sid)
-            if known is None or known.version != resource.version:
-                known = _Watched(resource.version)
+            known = self._watched.get(sid) or _Watched()
             if not resource.local_data and (sid in runs or known.places):
                 with suppress(ServiceError):  # a search that fails does not show that the data is gone
                     self._examine(duties, sid, known, is_running=runs.get(sid, False))
@@ -67,17 +66,22 @@ class LocalDataCollector(Collector[dict[str, list[str]]]):
         return {sid: known.places for sid, known in watched.items() if known.places}
 
     def _examine(self, duties: NodeDuties, sid: str, known: _Watched, *, is_running: bool) -> None:
-        is_changed = is_running != known.is_running
+        resources = {other: self._read_started(duties, other) for other in duties.rules.companions(sid)}
+        resource = resources[sid]
+        is_changed = (resource, is_running) != known.run
         if is_changed:
             self.interval_s = FIRST_INTERVAL_S
         if known.search is None or is_changed or now_s() - known.asked_s >= SOURCES_INTERVAL_S:
-            resource = duties.resources[sid]
             service = open_service(sid, resource.config, self._home, duties.node, resource.holds)
             known.search = DataSearch(service, self._home)
             known.asked_s = now_s()
-            known.is_running = is_running
-        holds = list_moving_holds(duties.resources, duties.rules.companions(sid))
-        known.places = known.search.find_local(holds, known.places)[:MAX_PLACES]
+            known.run = resource, is_running
+        known.places = known.search.find_local(list_moving_holds(resources, resources), known.places)[:MAX_PLACES]
+
+    def _read_started(self, duties: NodeDuties, sid: str) -> Resource:
+        """Return the service as it was started, because a disk that was added since then covers nothing yet."""
+        resource = duties.resource_or_default(sid)
+        return replace(resource, config=LocalHost(self._home, duties.node).started.read(sid) or resource.config)
 
 
 def _find_runs(duties: NodeDuties) -> dict[str, bool]:

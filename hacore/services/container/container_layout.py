@@ -159,7 +159,8 @@ def _locate_data(engine: Engine, volumes: Iterable[Volume]) -> list[str]:
         if not volume.source:
             places.append(f"the anonymous volume {volume.target}")
         elif volume.source.startswith("/"):
-            places += select_data([volume.source])
+            is_configuration = not select_data([volume.target])
+            places += [] if is_configuration else select_data([volume.source])
         else:
             places += _locate_volume(engine, volume.source)
     return places

@@ -55,7 +55,6 @@ NECESSARY: dict[str, Request] = {
     "power loss": lambda cluster: cluster.power_off("n1"),
     "failed start": fail_to_start,
     "strict rule": lambda cluster: cluster.set_rules(rule=pin(APP, "n2")),
-    "shutdown": shut_down,
 }
 
 
@@ -87,6 +86,25 @@ def test_service_that_must_leave_does(move: str) -> None:
     cluster = start_and_mount()
     report(cluster, n2=True, n3=True)
     NECESSARY[move](cluster)
+    cluster.wait_for_recovery(APP, "n1", PATIENCE_S)
+
+
+def test_service_waits_for_its_node_at_a_shutdown() -> None:
+    """The mount outlasts hacore, as at `systemctl restart hacore`."""
+    cluster = start_and_mount()
+    report(cluster, n2=True, n3=True)
+    shut_down(cluster)
+    cluster.run(PATIENCE_S)
+    assert not cluster.find_nodes(APP)
+    cluster.wait_for_recovery(APP, "n1", cluster.sim.timing.reboot_s + PATIENCE_S)
+
+
+@pytest.mark.parametrize("is_dismissed", [False, True])
+def test_shutdown_moves_the_service_if_the_mount_is_harmless(is_dismissed: bool) -> None:
+    cluster = start_and_mount()
+    report(cluster, n2=is_dismissed, n3=is_dismissed)
+    cluster.change(APP, dismissed=[MOUNT] if is_dismissed else [])
+    shut_down(cluster)
     cluster.wait_for_recovery(APP, "n1", PATIENCE_S)
 
 

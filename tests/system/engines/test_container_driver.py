@@ -243,6 +243,8 @@ def test_pause_is_no_failure_and_prevents_no_kill(machine: EngineMachine, start:
         ("--tmpfs /data -v own:/var/cache/app -v /srv/app:/var/log/app", ""),
         ("--volume=nfs:/data -v /etc/hosts:/etc/hosts:ro -v /run/app:/run", ""),
         ("--tmpfs /data", ""),
+        ("--tmpfs /data -v /srv/app.conf:/etc/app.conf", ""),
+        ("--tmpfs /data -v own:/etc/app", "the volume own"),
         ("-v bound:/data", "/srv"),
     ],
 )

@@ -1,6 +1,7 @@
 """Data on a node's own disks, and disks that a script mounts late, on machines with a real systemd."""
 
 import os
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -9,6 +10,7 @@ import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import WarningCode
+from hacore.node.reports.data_watch import FIRST_INTERVAL_S
 from tests.support.cluster_operator import CommandError, expect_error
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
@@ -114,6 +116,26 @@ def test_file_that_is_opened_later_is_a_problem_and_moves_need_an_override(clust
     assert sid in cluster.b.operator.warnings(WarningCode.LOCAL_DATA)
     cluster.a.run_ok("rm /srv/later.db")
     cluster.wait_for("the end of the problem", lambda: sid not in cluster.b.operator.warnings(WarningCode.LOCAL_DATA))
+
+
+def test_data_counts_across_a_restart_and_until_its_disk_is_mounted(cluster: Cluster, disk: str) -> None:
+    sid, operator = "proc:kept", cluster.a.operator
+    (name,) = {connect(machine, disk) for machine in cluster.both}
+    cluster.run_on_both("mkdir -p /srv/kept")
+    cluster.add(sid, command="until rm /run/open-now; do sleep 0.1; done; exec sleep 1000 3>/srv/kept/db")
+    wait_for_node(cluster, sid, cluster.a)
+    cluster.a.run_ok("touch /run/open-now")
+    cluster.wait_for_warning(cluster.a, WarningCode.LOCAL_DATA, sid, "/srv/kept/db")
+    operator.set(sid, prefer="b")
+    operator.restart(sid)
+    cluster.a.run_ok(f"hacore set {sid} --disk {name}:/srv/kept")
+    time.sleep(3 * FIRST_INTERVAL_S)
+    assert sid in operator.warnings(WarningCode.LOCAL_DATA)
+    assert cluster.find_node(sid) is cluster.a
+
+    operator.restart(sid)
+    wait_for_node(cluster, sid, cluster.b)
+    operator.remove(sid, stop=True)
 
 
 def test_late_mount_closes_a_node_only_if_it_sees_the_disk(cluster: Cluster, disk: str) -> None:

@@ -218,8 +218,8 @@ class _LateMountFilter(NodeFilter):
             for mount in placement.late_mounts.get(companion, ()):
                 if mount.closes(node) and (self._is_commanded or placement.can_move_wait(companion)):
                     risk = "sees its disk, too" if node in mount.answers else "has not checked whether it sees its disk"
-                    advice = advise_on_late_mount(mount.name, companion)
-                    return f"{describe_late_mount(mount.name, companion, mount.node)}; {node} {risk}; {advice}"
+                    advice = advise_on_late_mount(mount.name, mount.sids)
+                    return f"{describe_late_mount(mount.name, mount.sids, mount.node)}; {node} {risk}; {advice}"
         return ""
 
     def applies_to(self, placement: Placement, sid: str) -> object:
