@@ -27,6 +27,7 @@ _SOCK_DESTROY, _ANY = 21, 0xFFFFFFFF
 _RTM_GETADDR, _IFA_ADDRESS, _IFA_LOCAL, _IFA_CACHEINFO, _IFA_F_PERMANENT, _RT_SCOPE_LINK = 22, 1, 2, 6, 0x80, 253
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _ESTABLISHED = 4, 20, 1 << 1
 _SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0, 2, 7
+_SHOW_TCP_INFO, _INET_DIAG_INFO = 0x02, 2
 _IFA_F_SECONDARY, _IFA_F_DADFAILED, _IFA_F_TENTATIVE = 0x01, 0x08, 0x40
 _RTM_GETLINK, _IFLA_ADDRESS, _IFLA_IFNAME, _IFF_LOWER_UP = 18, 1, 3, 0x10000
 _ADDRESS_BYTES = {socket.AF_INET: 4, socket.AF_INET6: 16}
@@ -164,6 +165,18 @@ def list_tcp_sockets(states: Collection[int]) -> Iterator[TcpSocket]:
             interface, unsent_bytes, inode = struct.unpack_from("=40xI16xI4xI", message)
             connection = TcpConnection(source[:size], source_port, target[:size], target_port, interface)
             yield TcpSocket(connection, state, unsent_bytes, inode)
+
+
+def read_sent_bytes() -> dict[int, int]:
+    """Return by inode how many bytes of each established TCP connection its peer has acknowledged. Needs tcp_diag."""
+    sent = {}
+    for family in _ADDRESS_BYTES:
+        request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, _SHOW_TCP_INFO, _ESTABLISHED)
+        for message in ask_kernel(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
+            (inode,) = struct.unpack_from("=68xI", message)
+            if tcp_info := parse_attributes(message[72:]).get(_INET_DIAG_INFO):
+                (sent[inode],) = struct.unpack_from("=120xQ", tcp_info)  # tcpi_bytes_acked in linux/tcp.h
+    return sent
 
 
 def abort_connection(connection: TcpConnection) -> None:

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from hacore.linux import procfs
+from hacore.linux import netlink, procfs
+from hacore.linux.process_search import list_sockets
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _CPU_FIELDS = slice(11, 15)
@@ -26,15 +27,21 @@ class ProcessUsage(Struct, frozen=True):
     cpu_s: float
     io_bytes: int
     awaits_storage: bool = False
+    sent_bytes: int = 0
+    """Over its present TCP connections in this network namespace. No counter in /proc includes send()."""
 
 
 def read_usages(pids: Iterable[int]) -> dict[int, ProcessUsage]:
     """Return the usage of those processes that still exist. Raises OSError."""
+    sent = {}
+    with suppress(OSError):  # a kernel without tcp_diag still shows the other kinds of work
+        sent = netlink.read_sent_bytes()
     usages = {}
     for pid in pids:
         if fields := _read_stat(Path(f"/proc/{pid}")):
             cpu_s = sum(map(int, fields[_CPU_FIELDS])) / _TICKS_PER_S
-            usages[pid] = ProcessUsage(cpu_s, _read_io_bytes(pid), _awaits_storage(pid))
+            sent_bytes = sum(sent.get(inode, 0) for inode in list_sockets([pid]))
+            usages[pid] = ProcessUsage(cpu_s, _read_io_bytes(pid), _awaits_storage(pid), sent_bytes)
     return usages
 
 

@@ -17,6 +17,8 @@ MAX_PAUSE_S = 30.0
 """The work of this period is added up, so a save may pause for almost as long."""
 MIN_CPU_S = 1.0
 MIN_IO_BYTES = 4096
+MIN_SENT_BYTES = 2**20
+"""More than the heartbeats that a hanging program still sends."""
 FIRST_WORK_S = 10.0
 """For how long a stop counts as working before it has shown any work."""
 MAX_STORAGE_WAIT_S = 300.0
@@ -25,8 +27,9 @@ MAX_STORAGE_WAIT_S = 300.0
 
 class _Total(Struct, frozen=True):
     at_s: float
-    cpu_s: float
-    io_bytes: int
+    cpu_s: float = 0.0
+    io_bytes: int = 0
+    sent_bytes: int = 0
 
 
 _UNUSED = ProcessUsage(0.0, 0)
@@ -46,13 +49,17 @@ class StopActivity:
 
     def record(self, usages: Mapping[int, ProcessUsage], now_s: float) -> None:
         """Add a reading of the processes, by pid. The first one is only the baseline."""
-        total = self._add_up(usages, now_s) if self._totals else _Total(now_s, 0.0, 0)
+        total = self._add_up(usages, now_s) if self._totals else _Total(now_s)
         self._last = usages
         self._totals.append(total)
         while self._totals[1:] and self._totals[1].at_s <= now_s - MAX_PAUSE_S:
             del self._totals[0]
         oldest = self._totals[0]
-        self._has_progress = total.cpu_s - oldest.cpu_s >= MIN_CPU_S or total.io_bytes - oldest.io_bytes >= MIN_IO_BYTES
+        self._has_progress = (
+            total.cpu_s - oldest.cpu_s >= MIN_CPU_S
+            or total.io_bytes - oldest.io_bytes >= MIN_IO_BYTES
+            or total.sent_bytes - oldest.sent_bytes >= MIN_SENT_BYTES
+        )
         if self._has_progress:
             self._progress_s = now_s
         is_waiting = any(usage.awaits_storage for usage in usages.values())
@@ -62,11 +69,13 @@ class StopActivity:
     def _add_up(self, usages: Mapping[int, ProcessUsage], now_s: float) -> _Total:
         cpu_s = self._totals[-1].cpu_s
         io_bytes = self._totals[-1].io_bytes
+        sent_bytes = self._totals[-1].sent_bytes
         for pid, usage in usages.items():
             before = self._last.get(pid, _UNUSED)
             cpu_s += max(0.0, usage.cpu_s - before.cpu_s)
             io_bytes += max(0, usage.io_bytes - before.io_bytes)
-        return _Total(now_s, cpu_s, io_bytes)
+            sent_bytes += max(0, usage.sent_bytes - before.sent_bytes)
+        return _Total(now_s, cpu_s, io_bytes, sent_bytes)
 
     def is_working(self, now_s: float) -> bool:
         """Whether the stop works, as of the last reading."""

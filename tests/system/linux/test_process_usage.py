@@ -1,6 +1,7 @@
 """The usage of real processes, also while one of their threads waits in the kernel."""
 
 import os
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -32,6 +33,14 @@ def test_writes_of_ended_children_count(tmp_path: Path) -> None:
         wait_for("the writes", lambda: read_usages([pid])[pid].io_bytes >= 10**6)
         wait_for("the sleep", lambda: not read_usages([pid])[pid].awaits_storage)
     assert not read_usages([pid])
+
+
+def test_upload_counts() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        upload = f"import socket; peer = socket.create_connection({server.getsockname()}); peer.sendall(bytes(10**6))"
+        with run(sys.executable, "-c", f"{upload}; peer.recv(1)") as pid, server.accept()[0] as connection:
+            assert len(connection.recv(10**6, socket.MSG_WAITALL)) == 10**6
+            wait_for("the upload", lambda: read_usages([pid])[pid].sent_bytes // 1000 == 1000)
 
 
 def test_uninterruptible_wait_of_any_thread_counts(tmp_path: Path) -> None:

@@ -26,10 +26,11 @@ def find_first_idle_s(read: Usages) -> int | None:
         lambda now_s: {1: ProcessUsage(now_s / 5, 0)},
         lambda now_s: {1: ProcessUsage(0.0, now_s * 4096)},
         lambda now_s: {1: ProcessUsage(0.0, (now_s + 20) // 25 * 10**6)},
+        lambda now_s: {1: ProcessUsage(0.0, 0, sent_bytes=now_s * 2**20)},
         lambda now_s: {now_s: ProcessUsage(0.5, 0)},
         lambda now_s: {1: ProcessUsage(0.0, (now_s + 199) // 200 * 10**6 if now_s > 1 else 0, awaits_storage=True)},
     ],
-    ids=["computes", "writes", "pauses", "new processes", "waits in fsync"],
+    ids=["computes", "writes", "pauses", "uploads", "new processes", "waits in fsync"],
 )
 def test_work_keeps_the_stop_alive(read: Usages) -> None:
     assert find_first_idle_s(read) is None
@@ -39,7 +40,7 @@ def test_work_keeps_the_stop_alive(read: Usages) -> None:
     "read",
     [
         lambda _: {1: ProcessUsage(9000.0, 10**12)},
-        lambda now_s: {1: ProcessUsage(now_s / 100, now_s * 60)},
+        lambda now_s: {1: ProcessUsage(now_s / 100, now_s * 60, sent_bytes=now_s * 1000)},
         lambda _: {},
     ],
     ids=["has worked before its stop", "polls and logs", "has no processes"],
