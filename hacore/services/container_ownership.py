@@ -10,14 +10,15 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from os.path import normpath, realpath
 from pathlib import Path
 
 from msgspec import Struct
 
-from hacore.core.operations.driver import Part, ServiceError
+from hacore.core.operations.driver import Config, Part, ServiceError
 from hacore.core.protocol.requests import JSON
 from hacore.linux.file_access import read_head
 from hacore.services import engines, systemd
@@ -26,7 +27,9 @@ from hacore.services.execution.helper_process import run
 
 _FILES_LABEL = "com.docker.compose.project.config_files"
 _DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
-_WORD = re.compile(r"""[^\s;&|=:"'()]+""")
+_QUOTE_OR_COMMENT = re.compile(r"""('[^']*'|"(?:\\.|[^"\\])*"|\\.)|(?<![^\s;&|(])#[^\n]*""", re.DOTALL)
+_VARIABLE = re.compile(r"\$(\w+)|\$\{(\w+)(?::?-([^}]*))?\}")
+_ASSIGNMENT = re.compile(r"""^\s*(\w+)\s*=[ \t]*(["']?)(.*?)\2\s*$""", re.MULTILINE)
 _COMPOSE_CALL = re.compile(r"\b(docker|podman)[ -]compose\b")
 
 
@@ -35,14 +38,26 @@ class Definition(Struct, frozen=True):
 
     texts: Sequence[str] = ()
     """Its settings, command lines, directories and variables."""
+    paths: frozenset[Path] = frozenset()
+    """Its working directories, and the paths that its settings and commands use."""
 
     @classmethod
     def read(cls, parts: Collection[Part], units: Collection[str]) -> Definition:
         """Return the definition of these parts, which manage these units. What cannot be read is no evidence."""
         texts = [text for part in parts for text in _list_texts(dict(part.config))]
+        paths = [path for part in parts for path in _list_config_paths(part.config)]
         with suppress(ServiceError):
-            texts += _list_unit_texts(units)
-        return cls(texts)
+            for unit in _read_related_units(units):
+                files = [read_head(Path(file)) for file, _may_be_missing in unit.environment_files]
+                assignments = [*unit.environment, *files]
+                commands = (*unit.start_commands, *unit.exec_stop)
+                texts += [*assignments, *(command.line for command in commands)]
+                variables = {name: value for text in assignments for name, _quote, value in _ASSIGNMENT.findall(text)}
+                directory = Path(unit.working_directory.lstrip("!-") or "/")
+                paths.append(directory)
+                for command in commands:
+                    paths += _list_command_paths([command.program, *command.arguments[1:]], directory, variables)
+        return cls(texts, frozenset(Path(normpath(path)) for path in paths if path.is_absolute()))
 
     def owns(self, container: ListedContainer, hold: str) -> bool:
         """Whether a container that has the name of this hold is shown to be the service's."""
@@ -67,23 +82,14 @@ class Definition(Struct, frozen=True):
     def _names_project(self, directory: str, files: Sequence[str]) -> bool:
         """Whether it names a file of the project, its directory, or a file in that, such as a script."""
         places = {Path(directory), *(Path(directory, file) for file in files)} - {Path("/")}
-        paths = self._list_paths()
-        if not paths.isdisjoint(places):  # this needs no disk, which may hang
+        if not self.paths.isdisjoint(places):  # this needs no disk, which may hang
             return True
         named = set()
-        for path in paths:
+        for path in self.paths:
             with suppress(OSError, ValueError):  # any word of a command line may look like a path
                 resolved = Path(realpath(path, strict=True))
                 named.add(resolved.parent if resolved.is_file() else resolved)
         return not named.isdisjoint(Path(realpath(place)) for place in places)
-
-    def _list_paths(self) -> set[Path]:
-        """Return the absolute paths, and the relative ones below each of these."""
-        words = {word for text in self.texts for word in (text, *_WORD.findall(text))}
-        absolute = {word for word in words if word.startswith("/")}
-        relative = {word for word in words - absolute if "/" in word}
-        joined = {f"{directory}/{word}" for directory in ("", *absolute) for word in relative}
-        return {Path(normpath(path)) for path in absolute | joined}
 
 
 def list_running(hold: str) -> list[ListedContainer]:
@@ -134,14 +140,75 @@ def _list_texts(value: JSON) -> Iterator[str]:
         yield str(value)
 
 
-def _list_unit_texts(names: Collection[str]) -> Iterator[str]:
-    """Yield the texts of these units, and of those that they pull in. Raises :class:`ServiceError`."""
+def _read_related_units(names: Collection[str]) -> Iterator[systemd.UnitProperties]:
+    """Yield these units, and those that they pull in. Raises :class:`ServiceError`."""
     if not names:
         return
     subject = min(names)
     related = [name for unit in systemd.read_units(subject, names) for name in (*unit.dependencies, *unit.consists_of)]
-    for unit in systemd.read_units(subject, systemd.merge_names(names, related)):
-        yield unit.working_directory.lstrip("!-")
-        yield from unit.environment
-        yield from (read_head(Path(file)) for file, _may_be_missing in unit.environment_files)
-        yield from (command.line for command in (*unit.start_commands, *unit.exec_stop))
+    yield from systemd.read_units(subject, systemd.merge_names(names, related))
+
+
+def _list_config_paths(config: Config) -> Iterator[Path]:
+    """Yield the paths that a part's settings use. Any setting may be a command."""
+    settings = dict(config)
+    directory = Path(str(settings.pop("directory", "/")))
+    variables = _select_texts(settings.pop("environment", None))
+    yield directory
+    for value in _select_texts(settings.pop("parameters", None)).values():
+        words = [value] if value.startswith("/") else _split_script(value)
+        yield from _list_command_paths(words, directory, variables)
+    for setting in settings.values():
+        if isinstance(setting, list):
+            yield from _list_command_paths(map(str, setting), directory, variables)
+        elif isinstance(setting, str):
+            yield from _list_command_paths(_split_script(setting), directory, variables)
+
+
+def _select_texts(table: JSON) -> dict[str, str]:
+    """Return the entries of a table that are texts; a secret in a file is none."""
+    entries = table if isinstance(table, dict) else {}
+    return {name: value for name, value in entries.items() if isinstance(value, str)}
+
+
+def _list_command_paths(words: Iterable[str], directory: Path, environment: Mapping[str, str]) -> Iterator[Path]:
+    """Yield the paths that a command uses if it starts in this directory.
+
+    A variable counts only if the command expands it, or if Compose reads it.
+    """
+    variables = dict(environment)
+    outside_subshells = []
+    previous = ""
+    for word in words:
+        expanded = _VARIABLE.sub(lambda found: variables.get(found[1] or found[2]) or found[3] or found[0], word)
+        if re.fullmatch("-[a-z]*c", previous):  # as for sh and su
+            yield from _list_command_paths(_split_script(word), directory, variables)
+        elif re.fullmatch("[();<>|&]+", word):
+            for character in word:
+                if character == "(":
+                    outside_subshells.append(directory)
+                elif character == ")" and outside_subshells:
+                    directory = outside_subshells.pop()
+        elif assignment := re.fullmatch(r"(\w+)=(.*)", expanded, re.DOTALL):
+            variables[assignment[1]] = assignment[2]
+        elif previous == "cd":
+            directory /= expanded
+            yield directory
+        elif _VARIABLE.fullmatch(word) and re.search(r"(^|\s)-\S+\s", expanded):  # a variable with options
+            yield from _list_command_paths(_split_script(expanded), directory, {})
+        elif "/" in expanded or previous == "--project-directory":
+            yield directory / re.sub(r"^(--[\w-]+=|-\w=?)", "", expanded)
+        previous = word
+    for name, value in variables.items():
+        if name.startswith("COMPOSE_"):
+            yield from (directory / path for path in value.split(":") if "/" in path)
+
+
+def _split_script(text: str) -> Iterator[str]:
+    """Yield the words and operators of a shell's text, without comments, and up to a quote that is not closed."""
+    code = _QUOTE_OR_COMMENT.sub(r"\1", text).replace("\\\n", "")
+    lexer = shlex.shlex(code, posix=True, punctuation_chars=True)
+    lexer.whitespace_split = True
+    lexer.commenters = ""  # shlex would also begin a comment within a word
+    with suppress(ValueError):
+        yield from lexer

@@ -284,6 +284,8 @@ class Engine:
         if self.compose_file:  # Compose names a project after its directory, so the name is no evidence
             file = re.escape(normpath(self.compose_file))
             is_own = bool(re.search(rf'\.project\.config_files(=|":")([^,"=]*,)*{file}[,"]', labels))
+        elif "com.docker.compose.project.config_files" in labels:  # other labels of Compose may be from the image
+            is_own = False
         else:
             is_own = _name_repository(image) == _name_repository(str(self.config.get("image")))
         return Stranger(name, not _ENDED.match(state), bool(_ONE_OFF.search(labels)), is_own)
@@ -293,7 +295,7 @@ class Engine:
         if own := [stranger.name for stranger in strangers if stranger.is_own]:
             advice = f"run `{self.program} rm --force {shlex.join(own)}`"
             return Reason(Cause.OTHER, "", f"{own[0]} was created outside hacore", advice=advice)
-        kind, source = ("project", "Compose file") if self.compose_file else ("container", "image")
+        kind, source = ("project", "Compose file") if self.compose_file else ("container", "image or a Compose file")
         text = f"{strangers[0].name} has the service's name, but another {source}, so hacore does not end it"
         advice = f"if it is a copy of the service, remove it; otherwise create that {kind} under another name"
         return Reason(Cause.OTHER, "", text, advice=advice)
