@@ -57,6 +57,7 @@ from hacore.core.evidence.reset import (
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import SecretFileError, read_secret
 from hacore.linux.tasks import map_in_parallel
+from hacore.services import known_secrets
 from hacore.spelling import find_closest, suggest_closest
 
 MISSING_ACTIONS = {
@@ -139,10 +140,12 @@ def parse_metadata(text: str) -> AgentMetadata:
     root = ElementTree.fromstring(text)  # noqa: S314 - printed by a program that root runs
     described = {element.get("name", ""): element for element in root.iterfind("parameters/parameter")}
     current_names = {element.get("obsoletes", ""): name for name, element in described.items()}
+    on_actions = root.iterfind("actions/action[@name='on']")
+    unfencing = [action.get(name) or "0" for action in on_actions for name in UNFENCING_ATTRIBUTES]
     return AgentMetadata(
         frozenset(element.get("name", "") for element in root.iterfind("actions/action")),
         {name: _parse_parameter(current_names.get(name, name), element) for name, element in described.items()},
-        any(root.find(f"actions/action[@name='on'][@{name}='1']") is not None for name in UNFENCING_ATTRIBUTES),
+        any(value.lower() not in FALSE_VALUES for value in unfencing),
     )
 
 
@@ -238,6 +241,10 @@ class RefusedAgentError(PowerError):
         self.reason = reason
 
 
+class PartlyOnError(PowerError):
+    """One outlet of a device reports on, and another one fails. So the node has power, but cannot be switched off."""
+
+
 class Outlet(Struct, frozen=True):
     """One power outlet, or one machine, that an agent switches."""
 
@@ -305,8 +312,21 @@ def power_on(devices: Sequence[DeviceSettings], until_s: float) -> None:
 
 
 def query_status(device: DeviceSettings, until_s: float) -> str:
-    """Return the power state that the device reports, ``on`` or ``off``. Raises :class:`PowerError`."""
-    return _read_state(_find_outlets(device, until_s), until_s)
+    """Return the power state that the device reports, ``on`` or ``off``.
+
+    Raises :class:`PowerError` if any outlet fails; that is a :class:`PartlyOnError` if another one reports on.
+    """
+    states, problems = [], []
+    for outlet in _find_outlets(device, until_s):
+        try:
+            states.append(_read_outlet_state(outlet, until_s))
+        except PowerError as problem:
+            problems.append(problem)
+    if problems and "on" in states:
+        raise PartlyOnError(str(problems[0]))
+    if problems:
+        raise problems[0]
+    return "off" if set(states) == {"off"} else "on"
 
 
 def read_metadata(agent: str, until_s: float) -> AgentMetadata:
@@ -430,8 +450,12 @@ def _failure_message(outlet: Outlet, action: str, result: subprocess.CompletedPr
     if not lines:
         return text
     reason = errors[0] if errors else lines[-1]
-    for secret in filter(None, map(str.strip, outlet.secrets)):
-        reason = reason.replace(os.fsencode(secret).decode(errors="replace"), MASK)
+    secrets = [os.fsencode(secret.strip()).decode(errors="replace") for secret in outlet.secrets]
+    for secret in secrets:
+        known_secrets.remember_variable("password", secret)
+    reason = known_secrets.mask(reason)
+    for secret in filter(None, secrets):  # known_secrets ignores short ones
+        reason = reason.replace(secret, MASK)
     return f"{text}: {_LOG_PREFIX.sub('', reason, count=1)}"
 
 

@@ -12,9 +12,12 @@ from typing import Any
 import pytest
 
 from hacore.admin.machine.fence_devices import find_agents
+from hacore.core.documents.schema import FenceDevice
+from hacore.core.membership.machine_requests import QueryDevices
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, is_alive, read_process
 from hacore.node.fence_agents import REFUSED_AGENTS, PowerError, power_off, power_on, query_status, read_metadata
+from hacore.node.runtime.takeover_host import _query_devices
 from tests.support.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
@@ -152,9 +155,10 @@ def test_agent_that_changes_security_groups_is_refused(log: Path) -> None:
 
 
 @pytest.mark.parametrize("attribute", ["automatic", "on_target"])
-def test_agent_whose_node_unfences_itself_is_refused(log: Path, attribute: str) -> None:
+@pytest.mark.parametrize("value", ["1", "true", "Yes"])
+def test_agent_whose_node_unfences_itself_is_refused(log: Path, attribute: str, value: str) -> None:
     agent = log.parent / "fence_test"
-    agent.write_text(agent.read_text().replace('<action name="on"', f'<action name="on" {attribute}="1"'))
+    agent.write_text(agent.read_text().replace('<action name="on"', f'<action name="on" {attribute}="{value}"'))
     assert "leaves the node running" in power_off_error([device(log)])
 
 
@@ -294,6 +298,19 @@ def test_secret_is_read_from_its_file(log: Path, tmp_path: Path) -> None:
     assert power_off_error([switch]) == f"level 1: {secret}: more than one line"
     secret.unlink()
     assert power_off_error([switch]) == f"level 1: {secret}: No such file or directory"
+
+
+@pytest.mark.parametrize(("password", "printed"), [("Tr0ub@dor", "Tr0ub%40dor"), ("q7", "q7")])
+def test_password_is_masked_in_the_output(log: Path, password: str, printed: str) -> None:
+    switch = device(log, before=f"echo Failed: pw={printed}; exit 1", password=password)
+    assert power_off_error([switch]).endswith("Failed: pw=***")
+
+
+def test_device_with_one_outlet_on_and_one_failing_is_broken_but_blocks_a_recovery(log: Path) -> None:
+    switch = device(log, before=f'if [ "$plug" = 1 ]; then {STATUS_ON}; fi; exit 1', plug="1,2")
+    with pytest.raises(PowerError, match="status exited with 1"):
+        read_power(switch)
+    assert _query_devices(QueryDevices([FenceDevice(**switch)])) == ["on"]
 
 
 def test_agent_is_not_run_with_a_parameter_that_it_does_not_know(log: Path) -> None:

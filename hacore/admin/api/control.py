@@ -325,7 +325,7 @@ class Controller(StoreConnection):
     def _refuse_powered_node(self, snapshot: Snapshot, node: str) -> None:
         """Raise RefusedError if a fence device of the node reports on.
 
-        A device that does not answer is no obstacle, because a BMC loses its power together with its machine.
+        A device that does not answer is only a warning, because a BMC loses its power together with its machine.
         """
         from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, query_levels
 
@@ -333,12 +333,19 @@ class Controller(StoreConnection):
         if not levels:
             return
         self.on_progress(f"asking the fence devices of {node}, for up to {QUERY_TIMEOUT_S:g} s")
-        for answer in query_levels(levels, QUERY_TIMEOUT_S):
+        answers = query_levels(levels, QUERY_TIMEOUT_S)
+        for answer in answers:
             if answer.state == "on":
                 raise RefusedError(
                     f"{node} may be running: its fence device {answer.agent} (level {answer.level}) reports on; "
                     "switch it off through that device, and repeat this command; if the device belongs to another "
                     f"machine, run `hacore node device {node} --remove --level {answer.level}`"
+                )
+        for answer in answers:
+            if answer.problem:
+                self.on_progress(
+                    f"warning: hacore cannot check with {answer.agent} (level {answer.level}) that {node} is off: "
+                    f"{answer.problem}"
                 )
 
     def _check_fenceable(self, node: str) -> ClusterView:

@@ -174,11 +174,13 @@ def _has_heartbeat(store: Store, node: str, within_s: float) -> bool:
 
 
 def _query_device(level: int, device: FenceDevice, *, timeout_s: float) -> DeviceStatus:
-    from hacore.node.fence_agents import PowerError, query_status
+    from hacore.node.fence_agents import PartlyOnError, PowerError, query_status
 
     begin_s, state, problem = now_s(), "unknown", ""
     try:
         state = query_status(dump(device), begin_s + timeout_s)
+    except PartlyOnError as failure:
+        state, problem = "on", str(failure)
     except (PowerError, OSError) as unknown:
         problem = str(unknown)
     return DeviceStatus(level, device.agent, state, round(now_s() - begin_s, 1), problem)

@@ -271,7 +271,7 @@ class MonitorDevices(MachineRequest[list[PowerHistory]], frozen=True):
 
 
 class QueryDevices(MachineRequest[list[str]], frozen=True):
-    """What each of these devices reports now: ``on``, ``off``, or "" if it fails."""
+    """What each of these devices reports now: ``on`` if any outlet does, else ``off``, or "" if it fails."""
 
     devices: Sequence[FenceDevice]
 

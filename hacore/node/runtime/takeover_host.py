@@ -25,7 +25,7 @@ from hacore.linux.file_access import replace_private
 from hacore.linux.systemd_status import SystemdNotifier
 from hacore.linux.tasks import map_in_parallel
 from hacore.node.config.machine import SYSTEM_DIRECTORY, load_config, state_path
-from hacore.node.fence_agents import PowerError, power_off, query_status
+from hacore.node.fence_agents import PartlyOnError, PowerError, power_off, query_status
 from hacore.node.runtime.crm_host import MONITOR_INTERVAL_S, MONITOR_TIMEOUT_S, DeviceMonitor
 from hacore.node.runtime.member_host import EtcdMemberHost, lock_etcd_member, run_steps
 
@@ -56,9 +56,12 @@ def run_takeover(directory: Path) -> NoReturn:
 
 def _query_devices(request: QueryDevices) -> list[str]:
     def query(device: FenceDevice) -> str:
-        with suppress(PowerError, OSError):
+        try:
             return query_status(dump(device), now_s() + MONITOR_TIMEOUT_S)
-        return ""
+        except PartlyOnError:
+            return "on"
+        except (PowerError, OSError):
+            return ""
 
     return map_in_parallel(query, request.devices)
 

@@ -179,6 +179,27 @@ def test_device_without_an_on_does_not_block_a_confirmation(cluster: FakeCluster
     assert command.startswith("confirm-off node1")
 
 
+@pytest.mark.parametrize("plug", [1, 2])
+def test_confirmation_is_refused_if_one_outlet_is_on_and_one_fails(
+    cluster: FakeCluster, agents: Path, plug: int
+) -> None:
+    write_fence_agent(agents / "fence_own", f'[ "$plug" = {plug} ] && echo Status: ON', ["plug", "plug_separator"])
+    cluster.put(SETTINGS, {"fencing": {"node1": [[{"agent": "fence_own", "parameters": {"plug": "1,2"}}]]}})
+    refusal = cluster.run_expecting(1, "node fence node1 --already-off --yes --no-wait").stderr
+    assert "fence_own (level 1) reports on" in " ".join(refusal.split())
+    assert cluster.queued_commands() == []
+
+
+def test_confirmation_warns_of_each_device_without_an_answer(cluster: FakeCluster, agents: Path) -> None:
+    give_devices(cluster, agents, "echo Failed: no route; exit 1", "", "echo Status: OFF; exit 2")
+    (agents / "fence_own1").unlink()
+    printed = " ".join(cluster.run_expecting(0, "node fence node1 --already-off --yes --no-wait").stderr.split())
+    assert printed.count("warning: ") == 2
+    assert "Failed: no route" in printed
+    assert "fence_own1 is not installed" in printed
+    assert len(cluster.queued_commands()) == 1
+
+
 # --------------------------------------------------------------------------------------------------- real agents
 
 IPMI = "fence_ipmilan --set ip=10.0.0.11"
