@@ -35,7 +35,7 @@ from hacore.admin.explain.problem_changes import (
 )
 from hacore.admin.explain.problems import CLUSTER_SOURCE
 from hacore.core.documents.notices import NOTICES, Notice, Notices, Notification
-from hacore.core.documents.own_causes import OMITTED, drop_output
+from hacore.core.documents.own_causes import OMITTED, drop_fence_output, drop_output
 from hacore.core.documents.schema import SETTINGS, dump, read_if_valid, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import HacoreError, StoreError, StoreUnavailableError
@@ -237,7 +237,7 @@ class ProblemWatch:
         self._revision = answer.revision
 
     def _report_outage(self) -> None:
-        outage = diagnose_outage(self._directory)
+        outage = diagnose_outage(self._directory, drop_fence_output)
         # An earlier node either lacks the store, too, or has it and is among those that report this node.
         # After a boot without the store, no node is known to have recipients, so each one reports.
         earlier = (node for node in self._notices.nodes if node < self._node)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -41,8 +42,11 @@ class StoreOutage(Struct, frozen=True):
     problem: ClusterProblem
 
 
-def diagnose_outage(directory: Path) -> StoreOutage:
-    """Ask the nodes and etcd's members directly. Raises ConfigError."""
+def diagnose_outage(directory: Path, reduce_error: Callable[[str], str] = str) -> StoreOutage:
+    """Ask the nodes and etcd's members directly. Raises ConfigError.
+
+    ``reduce_error`` returns the part of a fence device's error that the result may have.
+    """
     config = load_config(directory)
     peers = ask_peers(directory)
     answering = [node for node, peer in peers.items() if peer.addresses and node != config.node]
@@ -54,7 +58,8 @@ def diagnose_outage(directory: Path) -> StoreOutage:
             if isinstance(store, EtcdStore):
                 health = probe_endpoints(store.gateway, partial(_name_machine, config, find_peers(directory, config)))
         running = [config.node or THIS_MACHINE, *answering]
-        found = [*find_etcd_conditions(health, (), running, is_pair=config.is_pair), *find_failing_devices(directory)]
+        devices = find_failing_devices(directory, reduce_error)
+        found = [*find_etcd_conditions(health, (), running, is_pair=config.is_pair), *devices]
     return StoreOutage(peers, found, explain_outage(found, health.members, answering, is_pair=config.is_pair))
 
 
@@ -73,11 +78,11 @@ def _name_machine(config: Config, peers: PeerDirectory, url: str) -> str:
     return index_addresses(peers.listeners).get(host, place.netloc)
 
 
-def find_failing_devices(directory: Path) -> list[Condition]:
+def find_failing_devices(directory: Path, reduce_error: Callable[[str], str] = str) -> list[Condition]:
     """Return the fence devices that have failed the last query of this machine's daemons. This needs no store."""
     config = load_config(directory)
     problems = read_problems(state_path(directory, config.node)) if config.node else {}
     return [
-        describe_failing_device(name.partition("@")[0], config.node, error, is_pair=config.is_pair)
+        describe_failing_device(name.partition("@")[0], config.node, reduce_error(error), is_pair=config.is_pair)
         for name, error in problems.items()
     ]

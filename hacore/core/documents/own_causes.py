@@ -4,6 +4,8 @@ has printed may contain secrets that no node can recognise.
 A :class:`Reason` loses its field ``output``. But the last line of an agent or a check is also quoted within texts, and
 many reports have only a text. So a text keeps only what is known to be hacore's: the clause before its first colon, and
 an exit code. That holds for the reports of every release, and of every plug-in.
+
+The error of a fence device quotes the agent only after an exit code, so it keeps all that precedes the quotation.
 """
 
 from __future__ import annotations
@@ -34,7 +36,8 @@ _QUOTING_DOCUMENTS = (
 _OWN_FIELDS = ("advice", "risk", "held_back", "power")
 """The ends of the names of the fields in these documents that quote none."""
 _QUOTING_EVENT_FIELDS = frozenset({"problem", "reason", "reasons"})
-_OWN_EVENTS = frozenset({"document_error", "store_unavailable", "power_off_failed", "power_on_failed"})
+_OWN_EVENTS = frozenset({"document_error", "store_unavailable"})
+_DEVICE_EVENTS = frozenset({"power_off_failed", "power_on_failed"})
 
 _FIRST_CLAUSE = r"(?s)([a-z0-9]+:[\w.@-]+: )*.*?(?=: |\Z)"
 """It may follow the ids of services."""
@@ -45,6 +48,9 @@ _OWN_CHECK_RESULT = (
     r"|the (lookup of its host name|node was paused) [^:]+|\S+\.[a-z]+ (has failed\b|is [a-z ]+\Z)"
 )
 """The results of checks without a command. The output of a command is always followed by its exit code."""
+_FENCE_OUTPUT = r"( exited with -?\d+): "
+_FENCE_FAILURE = r"; (?:level \d+: )?fence_[\w-]+ (?:status|off|on|metadata) (?:exited with -?\d+|timed out)"
+"""The failure of a further device. Nothing else marks the end of the previous agent's output."""
 
 
 def drop_output(snapshot: Snapshot) -> Snapshot:
@@ -54,6 +60,8 @@ def drop_output(snapshot: Snapshot) -> Snapshot:
         if key.startswith(_QUOTING_DOCUMENTS):
             has_checks = key.startswith(node_reports.CHECKS_REPORT.prefix)
             documents[key] = replace(document, value=_reduce(document.value, has_checks=has_checks))
+        elif key.startswith(node_reports.DEVICES_REPORT.prefix):
+            documents[key] = replace(document, value=_reduce_device_errors(document.value))
     return Snapshot(documents, snapshot.revision)
 
 
@@ -62,11 +70,22 @@ def drop_event_output(event: str, fields: Mapping[str, Any]) -> dict[str, Any]:
     reduced = dict(fields)
     if event in _OWN_EVENTS:
         return reduced
+    if event in _DEVICE_EVENTS:
+        return {name: _reduce_device_errors(value) for name, value in fields.items()}
     reduce_text = _reduce_check_result if event == "node_check" else _reduce_text
     for name in _QUOTING_EVENT_FIELDS.intersection(fields):
         value = fields[name]
         reduced[name] = [*map(reduce_text, value)] if isinstance(value, list | tuple) else reduce_text(str(value))
     return reduced
+
+
+def drop_fence_output(error: str) -> str:
+    """Return the error of one or more fence devices without anything that their agents have printed."""
+    output = re.search(_FENCE_OUTPUT, error)
+    if not output:
+        return error
+    further = re.findall(_FENCE_FAILURE, error[output.end() :])
+    return error[: output.end(1)] + "".join(further)
 
 
 def _reduce(value: JSON, *, has_checks: bool) -> JSON:
@@ -86,6 +105,15 @@ def _reduce(value: JSON, *, has_checks: bool) -> JSON:
         else:
             reduced[name] = _reduce(item, has_checks=has_checks or name == "health")
     return reduced
+
+
+def _reduce_device_errors(value: JSON) -> JSON:
+    """Return a report or an error of fence devices without the output of their agents."""
+    if isinstance(value, dict):
+        return {node: _reduce_device_errors(errors) for node, errors in value.items()}
+    if isinstance(value, list):
+        return [_reduce_device_errors(error) for error in value]
+    return drop_fence_output(value) if isinstance(value, str) else value
 
 
 def _reduce_text(text: str) -> str:

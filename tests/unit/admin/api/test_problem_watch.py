@@ -5,18 +5,20 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.admin.api import problem_watch
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.problem_watch import ProblemWatch
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.problem_changes import LONG_DELAY_S
 from hacore.core.documents.notices import NOTICES
 from hacore.core.documents.schema import STATUS, lrm_key
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import Unavailable
-from hacore.node.config.machine import URLS_FILE
+from hacore.node.config.machine import URLS_FILE, Config, load_config
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.condition_examples import Example
 from tests.support.etcd.member import free_port
@@ -160,6 +162,29 @@ def test_message_has_the_cause_but_no_output(site: Site, text: str) -> None:
     site.run(60)
     assert text.partition(":")[0].encode() in site.posts[0]
     assert "CANARY" not in repr((site.posts, site.cluster.value(NOTICES)))
+
+
+def test_message_names_a_failing_fence_agent_without_its_output(site: Site) -> None:
+    site.cluster.put("devices/node2", {"node1": ["fence_ipmilan status exited with 1: Failed: CANARY"]})
+    site.run(int(LONG_DELAY_S) + 60)
+    assert b"fence_ipmilan status exited with 1" in site.posts[0]
+    assert "CANARY" not in repr((site.posts, site.cluster.value(NOTICES)))
+
+
+def test_message_of_an_outage_has_no_output_of_a_fence_agent(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    for method in ("read", "transact"):
+        monkeypatch.setattr(SqliteStore, method, lambda *_: Unavailable("no leader"))
+    monkeypatch.setattr("hacore.admin.api.store_outage.ask_peers", lambda *_: {})
+    config = replace(load_config(site.cluster.directory), node="node1")
+    monkeypatch.setattr("hacore.admin.api.store_outage.load_config", lambda _: config)
+    monkeypatch.setattr(Config, "is_pair", True)
+    majority = WarningCode.ETCD_NO_MAJORITY("", "etcd has no majority", "start the other machine")
+    monkeypatch.setattr("hacore.admin.api.store_outage.find_etcd_conditions", lambda *_, **__: [majority])
+    errors = {"node2@1.device": "fence_ipmilan status exited with 1: Failed: CANARY"}
+    monkeypatch.setattr("hacore.admin.api.store_outage.read_problems", lambda _: errors)
+    site.run(int(LONG_DELAY_S) + 60)
+    assert b"fence_ipmilan status exited with 1" in site.posts[0]
+    assert "CANARY" not in repr(site.posts)
 
 
 def test_message_that_an_earlier_release_has_queued_loses_its_details(site: Site) -> None:

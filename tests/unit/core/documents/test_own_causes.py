@@ -53,3 +53,26 @@ def test_results_of_checks(result: str, own: str) -> None:
     assert reduce_document("lrm/node1", {"health": health})["health"]["7"][""]["reason"] == own
     assert drop_event_output("node_check", {"problem": result}) == {"problem": own}
     assert drop_event_output("node_check", {"problem": own}) == {"problem": own}
+
+
+@pytest.mark.parametrize(
+    ("error", "own"),
+    [
+        ("fence_a status exited with 1: Failed: CANARY; CANARY", "fence_a status exited with 1"),
+        ("fence_a status timed out", "fence_a status timed out"),
+        ("level 1: fence_a: 'ip' is missing", "level 1: fence_a: 'ip' is missing"),
+        (
+            "fence_a status exited with -9: CANARY; fence_b status exited with 1: CANARY",
+            "fence_a status exited with -9; fence_b status exited with 1",
+        ),
+        (
+            "level 1: fence_a off exited with 1: CANARY; level 2: CANARY; level 2: fence_b off timed out",
+            "level 1: fence_a off exited with 1; level 2: fence_b off timed out",
+        ),
+    ],
+)
+def test_errors_of_fence_devices(error: str, own: str) -> None:
+    assert reduce_document("devices/node2", {"power": ["", error]}) == {"power": ["", own]}
+    for event in ("power_off_failed", "power_on_failed"):
+        assert drop_event_output(event, {"node": "node1", "reason": error}) == {"node": "node1", "reason": own}
+        assert drop_event_output(event, {"reason": own}) == {"reason": own}
