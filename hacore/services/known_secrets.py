@@ -28,6 +28,9 @@ from hacore.linux.tasks import BackgroundTask
 MIN_LENGTH = 4
 """A shorter value also occurs in ordinary words, where its masks would give it away."""
 _ELLIPSES = ("...", "\N{HORIZONTAL ELLIPSIS}")
+_NAME = r"(?<![\w@.:/-])[\w@.:/-]*\w"
+"""A word, a path, or the name of a unit or a service."""
+_UNIT_NAME = r"\w[\w@.-]*\.(service|socket|timer|target|path|mount|automount|slice|scope)"
 
 _spellings: dict[str, bool] = {}
 """Each with whether all of it is secret. A URL with a password is masked as a whole, but its ends are public."""
@@ -96,9 +99,39 @@ def mask_output(output: str) -> str:
 
 
 def make_public(reason: Reason) -> Reason:
-    """Return the reason without the secrets, and short enough for the store."""
-    output = mask_output(reason.output)
-    return replace(reason, text=mask(reason.text), output=output, advice=mask(reason.advice)).shorten()
+    """Return the reason without the secrets, and short enough for the store.
+
+    A password such as "postgres" may be part of a name. A mask there would give the password away, and make the advice
+    useless. So the text and the advice keep the names that hacore has put into them.
+    """
+    names = _find_public_names(reason)
+    # The text may quote a program, so a password that is a whole word in it is always masked.
+    text = _mask_outside(reason.text, names - _spellings.copy().keys(), reason.subject)
+    advice = _mask_outside(reason.advice, names | {reason.subject.partition(":")[2]}, reason.subject)
+    return replace(reason, text=text, output=mask_output(reason.output), advice=advice).shorten()
+
+
+def _find_public_names(reason: Reason) -> set[str]:
+    """Return the subject, its units in the text, and the units, paths and ordinary words in the advice."""
+    names = {reason.subject}
+    own_name = reason.subject.partition(":")[2]
+    for name in re.findall(_NAME, reason.text):
+        if own_name and own_name in name and re.fullmatch(_UNIT_NAME, name):
+            names.add(name)
+    for name in re.findall(_NAME, reason.advice):
+        has_whole_secret = any(word in _spellings for word in re.findall(r"[a-z]+", name))
+        if name.startswith("/") or re.fullmatch(_UNIT_NAME, name) or not has_whole_secret:
+            names.add(name)
+    return names
+
+
+def _mask_outside(text: str, names: set[str], subject: str) -> str:
+    """Mask the secrets. Only one that is a lowercase word, or part of the public subject, may stay within ``names``."""
+    for spelling in sorted(_spellings.copy(), key=len, reverse=True):
+        is_in_subject = spelling in subject and re.fullmatch(_NAME, spelling)
+        if not (is_in_subject or re.fullmatch(r"[a-z]+", spelling)):
+            text = text.replace(spelling, MASK)
+    return re.sub(_NAME, lambda found: found[0] if found[0] in names else mask(found[0]), text)
 
 
 def _mask_ends(line: str) -> str:

@@ -76,8 +76,18 @@ _SECRET_OPTIONS = {
 """By program: what precedes a secret among its arguments."""
 _COMMAND = r"""(?:"[^"]*"|'[^']*'|[^;&|]|[;&|](?!\s))+"""
 """One command of a shell's list or pipeline."""
-_SUBSTITUTION = r'"?(`|\$(?!\d))'
-"""A value that a shell substitutes, such as "$(cat FILE)", is no secret. A hash such as $2y$... is one."""
+_DEFAULT = r"\$\{\w{1,200}:?[-=]"
+"""What precedes the default value of a shell's variable, as in ${NAME:-VALUE}."""
+_SUBSTITUTION = rf'"?(?!{_DEFAULT}"?[^$`}}"])(`|\$(?!\d))'
+"""A value that a shell substitutes, such as "$(cat FILE)", is no secret. A hash such as $2y$... is one, and so is a
+literal default value."""
+_QUOTATION = (
+    r"""\\.|"(?:\\.|[^"\\])*"|(?<!\S)#.*|(?<!<)<<(?!<)(?s:.*)"""  # an apostrophe is no quote in these
+    r"""|\b(?:(?:\w{0,4}sh|su|runuser|flock) (?:[^'";&|\n]{0,200} )?(?:-[a-z]*c +|--command[ =])"""
+    r"""|(?:ssh|eval|trap) [^'";&|\n]{0,200})'[^']*'"""  # another shell runs this text
+    r"|(?P<literal>'[^']*')"
+)
+"""Its group ``literal`` is a text in single quotes in which no shell substitutes anything."""
 _INNER_SPACE = "\0"
 """Stands for a space within an argument. No argument can have this character."""
 _MAX_SECRET_LENGTH = 4096
@@ -113,7 +123,7 @@ def _is_named_secret(name: str, value: str) -> bool:
 def _locate_secrets(text: str, *, has_shell: bool) -> tuple[int, ...]:
     """Return the positions at which secrets begin within a text."""
     named = (found for pattern in _NAMED_VALUES for found in re.finditer(pattern, text))
-    starts = [found.start(2) for found in named if _is_named_secret(found[1], found[2].lstrip("\"'"))]
+    starts = [found.start(2) for found in named if _is_named_secret(found[1], _take_default(found[2]).lstrip("\"'"))]
     starts += [found.start("value") for found in re.finditer(_UNNAMED_SECRET, text)]
     for command in re.finditer(_COMMAND, text):
         for program, option in _SECRET_OPTIONS.items():
@@ -121,7 +131,24 @@ def _locate_secrets(text: str, *, has_shell: bool) -> tuple[int, ...]:
                 secret = re.compile(rf"\s({option})(?=(?P<value>\S\S?))")
                 arguments = secret.finditer(text, command.start() + call.start(), command.end())
                 starts += [found.start("value") for found in arguments]
-    return tuple(start for start in starts if not (has_shell and re.match(_SUBSTITUTION, text[start : start + 3])))
+    if has_shell and starts:
+        return tuple(_drop_substitutions(text, starts))
+    return tuple(starts)
+
+
+def _drop_substitutions(text: str, starts: Sequence[int]) -> list[int]:
+    """Return the positions in a command line at which a shell leaves the value as it is written."""
+    literal = set[int]()
+    for found in re.finditer(_QUOTATION, text):
+        literal.update(range(*found.span("literal")))
+    substitution = re.compile(_SUBSTITUTION)
+    return [start for start in starts if start in literal or not substitution.match(text, start)]
+
+
+def _take_default(value: str) -> str:
+    """Return the default value of a shell's variable, or else the value itself."""
+    default = re.match(rf"""["']?{_DEFAULT}["']?([^}}"']+)""", value)
+    return default[1] if default else value
 
 
 @lru_cache(maxsize=8192)  # a node examines the same commands at each probe
@@ -161,16 +188,29 @@ def _cut_secret(text: str, start: int) -> list[str]:
     """Return the possible values of the secret that begins at this position."""
     rest = text[start : start + _MAX_SECRET_LENGTH]
     if quoted := re.match(r"""(["'])(.*?)(?<!\\)\1""", rest):
-        return [quoted[2]]
+        return [quoted[2], *_cut_inner_password(quoted[2])]
     word = re.split(r"\s", rest)[0]
-    if "@" in word and re.search(r"://[^/\s]*\Z|(?<!\S)\w+:\Z", text[max(0, start - 200) : start]):
-        values = [word.partition("@")[0], word.rpartition("@")[0]]  # the host is no secret
-    else:
+    before = text[max(0, start - 200) : start]
+    values = []
+    if "@" in word and re.search(r"://[^/\s]*\Z|\w[:/]\Z", before):
+        values += [word.partition("@")[0], word.rpartition("@")[0]]  # the host is no secret
+    if not (values and re.search(r"://[^/\s]*\Z", before)):  # outside a URL, an @ may be part of the password
         ends = (r"""["']""", "[,;&]", r"""[,;&"'<)|\\]""", _INNER_SPACE)
-        values = [word, *(re.split(end, word)[0] for end in ends)]
-    if text[start - 1 : start] in {"'", '"'}:
-        values.append(rest.partition(text[start - 1])[0])
+        values += [word, *(re.split(end, word)[0] for end in ends)]
+    if before.endswith(("'", '"')):
+        values.append(rest.partition(before[-1])[0])
+    values += [password for value in values for password in _cut_inner_password(value)]
+    if braced := re.match(r"\{((?:[^}]|\}\})*)\}", rest):  # ODBC's quotes
+        values.append(braced[1].replace("}}", "}"))
     return [*values, *map(_decode_percents, values)]
+
+
+def _cut_inner_password(value: str) -> list[str]:
+    """Return the password in USER:PASSWORD or in ${NAME:-PASSWORD}; nothing for other values."""
+    if found := re.match(r"[\w.@-]+:(?!//)(.+)", value):
+        return [found[1]]
+    default = _take_default(value)
+    return [] if default == value else [default]
 
 
 def _decode_percents(value: str) -> str:

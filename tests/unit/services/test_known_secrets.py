@@ -45,6 +45,19 @@ def publish(output: str) -> str:
         ("app postgres://shop:CANARY%40%c3%a4@db/shop", "CANARY%40%c3%a4"),
         ("app postgres://shop:p@CANARY@db/shop", "p@CANARY"),
         ("""app --config '{"password": "CANARY 1"}'""", "CANARY 1"),
+        ("db 'postgres://u:$CANARY1@h/db'", "$CANARY1"),
+        ("curl -u 'bob:$CANARY1' h", "$CANARY1"),
+        ("db '--password=$CANARY1'", "$CANARY1"),
+        ("curl -u bob:p@CANARY h", "p@CANARY"),
+        ("app jdbc:oracle:thin:scott/CANARY1@h:1521/x", "CANARY1"),
+        ("sqlplus scott/CANARY1@orcl", "CANARY1"),
+        ("app 'my-user:CANARY1@tcp(h:3306)/db'", "CANARY1"),
+        ("app --auth bob:CANARY1", "CANARY1"),
+        ("app --auth 'bob:CANARY 1'", "CANARY 1"),
+        ("app --password=${PW:-CANARY1}", "CANARY1"),
+        ('app --password="${X:-CANARY 1}"', "CANARY 1"),
+        ("app postgres://u:${X:-CANARY1}@h/db", "CANARY1"),
+        ("app 'Server=h;Pwd={CANARY; }}1};User=x'", "CANARY; }1"),
         (["app", "--password", "two CANARY words"], "two CANARY words"),
         (["-e", "DB_PASSWORD=CANARY1", "-v", "/a:/b"], "CANARY1"),
     ],
@@ -107,3 +120,53 @@ def test_check_does_not_report_its_password() -> None:
 def test_helper_that_cuts_a_secret() -> None:
     known_secrets.remember_command("app --password=CANARY-12345")
     assert run("", ["sh", "-c", "echo refused CANARY-1; exit 1"], 60).reason == "refused *** (exit code 1)"
+
+
+@pytest.mark.parametrize(
+    ("subject", "text", "advice"),
+    [
+        ("unit:postgresql", "postgresql.service has failed", "run `journalctl -u postgresql.service`"),
+        ("unit:db", "postgres@15-main.service has failed.", "see `journalctl -u postgres@15-main.service`"),
+        ("unit:shop1", "shop1.service has failed", "run `hacore start unit:shop1`"),
+        ("proc:db", "its data is on /srv/postgres, which is not mounted", "run `mount /srv/postgres`"),
+        ("drbd:postgres", "drbd:postgres is outdated", "run `drbdadm adjust postgres`; see postgresql-drbd.md"),
+    ],
+)
+def test_password_that_is_part_of_a_name(subject: str, text: str, advice: str) -> None:
+    known_secrets.remember_command("app --db postgres://postgres:postgres@db/app --password shop1")
+    reason = Reason(Cause.FAILED, subject, text, advice=advice)
+    assert known_secrets.make_public(reason) == reason
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "refused postgres.",
+        "mysql -ppostgres",
+        "u%3Apostgres%40db",
+        "postgresis wrong",
+        "GET /login/postgres",
+        "u:postgres@db.service",
+        "postgres@db.service.consul",
+        "tunnel@CANARY1.service",
+        "CANARY postgres.service",
+    ],
+)
+def test_names_do_not_uncover_a_password(text: str) -> None:
+    known_secrets.remember_command("app --password postgres --token CANARY1 --secret 'CANARY postgres.service'")
+    advice = "run `drbdadm adjust postgres` in /CANARY1"
+    public = known_secrets.make_public(Reason(Cause.FAILED, "drbd:postgres", text, text, advice))
+    assert "postgres" not in public.text + public.output
+    assert "CANARY" not in str(public)
+
+
+def test_password_in_the_name_of_an_unrelated_unit() -> None:
+    known_secrets.remember_command("app --password postgres")
+    reason = Reason(Cause.FAILED, "proc:web", "cannot reach postgres@db.service")
+    assert known_secrets.make_public(reason).text == "cannot reach ***@db.service"
+
+
+def test_password_in_advice() -> None:
+    known_secrets.remember_command("app --password postgres")
+    reason = Reason(Cause.FAILED, "proc:db", "failed", advice="try postgres, or u:postgres@db")
+    assert known_secrets.make_public(reason).advice == "try ***, or u:***@db"
