@@ -1,12 +1,12 @@
-"""Refuses a change that names an empty file as a secret, because the program would run with an empty password.
+"""Refuses a change that names an empty or unusable file as a secret: the program would have no password, or not start.
 
 Only this machine's files are read. A missing one is no mistake, because this machine need not be a node.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 
@@ -19,11 +19,11 @@ from hacore.linux.file_access import SecretFileError, read_secret
 
 
 def refuse_empty_secrets(draft: Draft, mistakes: Mistakes) -> None:
-    """Raise RefusedError if a service or a node's fence device gets an empty secret that it has not had before."""
+    """Raise RefusedError if a service or a node's fence device gets a new secret that is empty or unusable."""
     for section, owner, path in sorted(_list_secrets(draft) - _list_secrets(draft.old)):
         with mistakes.at(section, owner):
-            if _is_empty(path):
-                raise RefusedError.about(owner, f"the secret's file {path} is empty; write the secret into it")
+            if problem := _find_problem(path):
+                raise RefusedError.about(owner, problem)
 
 
 def _list_secrets(configuration: Configuration) -> set[tuple[str, str, str]]:
@@ -50,7 +50,14 @@ def _find_files(table: Mapping[str, JSON]) -> Iterator[str]:
         yield from _find_files(inner)
 
 
-def _is_empty(path: str) -> bool:
-    with suppress(OSError, SecretFileError):
-        return Path(path).is_file() and not read_secret(path)  # a pipe would block
-    return False
+def _find_problem(path: str) -> str:
+    """Return why the file cannot serve as a secret; "" if it can, or if this user cannot read it here."""
+    if not (os.access(path, os.R_OK) and Path(path).is_file()):  # a pipe would block
+        return ""
+    try:
+        secret = read_secret(path)
+    except SecretFileError as problem:
+        return str(problem)
+    if not os.fsencode(secret).strip():
+        return f"the secret's file {path} is empty; write the secret into it"
+    return ""

@@ -48,3 +48,15 @@ def test_stored_service_keeps_its_empty_secret(cluster: FakeCluster, tmp_path: P
     assert not cluster.apply(cluster.run_ok("export")).changed
     cluster.run_ok(f"cluster backup {tmp_path}/backup")
     assert read_backup(tmp_path / "backup").common.secrets == {"token": b""}
+
+
+@pytest.mark.parametrize(
+    ("content", "problem"),
+    [(b" \t\r\n", "is empty"), (b"a\nb\n", "more than one line"), ("pw\r\n".encode("utf-16"), "a NUL byte")],
+)
+def test_unusable_secret_is_refused(cluster: FakeCluster, tmp_path: Path, content: bytes, problem: str) -> None:
+    path = tmp_path / "token"
+    path.write_bytes(content)
+    assert problem in cluster.run_refused(f"{ADD} --secret environment.TOKEN={path}")
+    path.write_bytes(b" \xfc ")
+    cluster.run_ok(f"{ADD} --secret environment.TOKEN={path}")
