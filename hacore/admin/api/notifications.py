@@ -19,6 +19,7 @@ from hacore.node.history.cluster_history import ClusterHistory, Entry, shorten
 _TYPES = {"critical": "failure", "warning": "warning", "resolved": "success", "info": "info"}
 """Apprise's name for each level. Chats and pagers take their colour and their urgency from it."""
 _COMMENT_MARKS = ("#", ";")
+_SECOND_URL = re.compile(r"[\s,;]\w+://")
 _CHAT_MARKUP = re.compile(
     r"(?i)(?<![\w/])@(?=[\w&])|@(?=(all|channel|everyone|here|room)\b)|<(?=[!#]|\w+[:/])|\](?=\()"
 )
@@ -59,6 +60,8 @@ def _send_to(line: str, message: Notification) -> str:
     """Send the message to the recipient in one line, and return the error; "" if there is none."""
     import apprise
 
+    if _SECOND_URL.search(line.partition("://")[2]):  # Apprise would send it to the first, with its password
+        return "the line has more than one URL; write one URL per line"
     # Apprise gets each line by itself, because it drops a whole file for one malformed line.
     config = apprise.AppriseConfig()
     config.add_config(line, format="text")

@@ -57,6 +57,7 @@ from hacore.admin.cli.plan_commands import (
 )
 from hacore.admin.cli.results import Change
 from hacore.admin.cli.service_commands import rule_option, split_names
+from hacore.admin.cli.terminal import use_utf8_output
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import describe_rule
 from hacore.core.documents.schema import dump
@@ -91,6 +92,7 @@ def export(
         print_answer(schema_document, [format_json(schema_document)])
         return
     exported = open_cluster().export(sid, secrets=secrets)
+    use_utf8_output()
     print_answer(exported.tables, [exported.text.removesuffix("\n")])
     for warning in exported.warnings:
         print_warning(warning)
@@ -195,6 +197,7 @@ def import_files(
         }
         set_answer(answer)
     else:
+        use_utf8_output()
         click.echo(text, nl=False)
         click.echo("\n".join(lines), err=True)
     if not (redundancy and redundancy.is_met) or redundancy.unmanaged or result.left_out:

@@ -43,6 +43,13 @@ def get_unfiltered(stream: TextIO) -> TextIO:
     return stream.target if isinstance(stream, _FilteredStream) else stream
 
 
+def use_utf8_output() -> None:
+    """Write stdout as UTF-8 in any locale, for a command that prints the content of a file."""
+    target = get_unfiltered(sys.stdout)
+    if isinstance(target, io.TextIOWrapper):
+        target.reconfigure(encoding="utf-8")
+
+
 @contextmanager
 def filter_output() -> Iterator[None]:
     """Filter all that this process writes to ``sys.stdout`` and ``sys.stderr``."""

@@ -104,6 +104,14 @@ def test_recipient_that_cannot_be_loaded_is_named(tmp_path: Path, hook: tuple[in
     assert "sent to all" not in result.output
 
 
+@pytest.mark.parametrize("separator", [" ", ",", ", ", ";"])
+def test_line_with_two_urls_is_named(tmp_path: Path, hook: tuple[int, list[Any]], separator: str) -> None:
+    url = f"json://127.0.0.1:{hook[0]}/"
+    (tmp_path / URLS_FILE).write_text(f"{url}a{separator}{url}b\nops, chat = {url}?-Link=https://localhost/")
+    assert re.fullmatch("line 1 of .*one URL per line", send_notification(tmp_path, Notification("info", "a", "b")))
+    assert len(hook[1]) == 1
+
+
 @pytest.mark.parametrize("option", ["", "&format=html"])
 def test_mail_has_no_markup_and_keeps_its_lines(tmp_path: Path, mails: tuple[int, list[Any]], option: str) -> None:
     url = f"mailto://127.0.0.1:{mails[0]}?from=ha@example.org&to=ops@example.org&mode=insecure{option}"

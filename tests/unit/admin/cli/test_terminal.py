@@ -10,7 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from hacore.admin.cli import main
 from hacore.admin.cli.output import wrap
 from hacore.node.config.machine import CONFIG_NAME, state_path
 from hacore.services.proc import ProcessDriver
@@ -39,6 +41,15 @@ def test_export_keeps_the_comment(cluster: FakeCluster) -> None:
     text = run_hacore(cluster.directory, "export", color=True).stdout
     assert text.replace("\n", "").isprintable()
     assert repr(TEXT) in repr(tomllib.loads(text))
+
+
+def test_file_is_printed_as_utf8_in_an_ascii_locale(cluster: FakeCluster) -> None:
+    cluster.run_ok("set proc:web --comment Büro")
+    guests = cluster.directory / "resources.cfg"
+    guests.write_text("vm: 100\n\tcomment Büro\n", encoding="utf-8")
+    for words in (["export"], ["import", str(guests)]):
+        result = CliRunner(charset="ascii").invoke(main, ["-C", str(cluster.directory), *words])
+        assert "Büro" in repr(tomllib.loads(result.stdout_bytes.decode()))
 
 
 @pytest.mark.parametrize("words", [[TEXT], ["status", f"--{TEXT}"], ["import", TEXT], ["import", "\udc9b2J"]])
