@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections import Counter
 from collections.abc import Collection, Sequence
 
 from hacore.core.documents.schema import InvalidNameError, Resource, check_node, check_sid, node_names_of, resources_of
@@ -31,7 +32,7 @@ def require_node(snapshot: Snapshot, node: str) -> None:
 
 def check_node_names(nodes: Sequence[str]) -> None:
     """Raise InvalidInputError for an invalid or repeated name."""
-    if repeated := sorted({node for node in map(check_node, nodes) if nodes.count(node) > 1}):
+    if repeated := sorted(node for node, count in Counter(map(check_node, nodes)).items() if count > 1):
         raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
 
 

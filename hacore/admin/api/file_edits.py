@@ -20,7 +20,7 @@ from hacore.admin.api.cluster_file import ClusterFile, merge_rules, parse_tables
 from hacore.admin.api.cluster_settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.configuration import Configuration, Draft, read_valid
 from hacore.admin.api.control import follow
-from hacore.admin.api.disk_removals import refuse_disk_removal
+from hacore.admin.api.disk_removals import refuse_disk_removals
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import FileText, Mistakes, format_key, render_entries
 from hacore.admin.api.file_words import NEEDS, drop_empty_tables, drop_own_rules, mask_entry, select_every_node
@@ -51,7 +51,6 @@ from hacore.core.documents.schema import (
     SERVICE_SETTINGS,
     Resource,
     join_names,
-    resources_of,
     status_of,
 )
 from hacore.core.errors import OperationFailedError, RefusedError, WaitTimeoutError
@@ -143,7 +142,7 @@ class FileEditor(StoreConnection):
         source = FileText.read(path)
         first = read_valid(self)  # an unreadable service would count as new, and could be started a second time
         with Mistakes(source) as mistakes:
-            tables = read_limited_tables(source, len(resources_of(first)))
+            tables = read_limited_tables(source, Configuration(first))
             file = parse_tables(tables, mistakes)
             options = _MergeOptions(prune, restart, allow_disk_removal, _list_with_state(tables))
             edit = partial(_merge_file, self.directory, file, mistakes, options)
@@ -176,8 +175,8 @@ class FileEditor(StoreConnection):
         """
         source = FileText.read(edited)
         mistakes = Mistakes(source)
-        before, after = read_tables(FileText.read(original)), read_table(read_tables(source), FILE_KEYS, mistakes)
-        read_valid(self)
+        before = read_tables(FileText.read(original))
+        after = read_table(read_limited_tables(source, Configuration(read_valid(self))), FILE_KEYS, mistakes)
         files: list[ClusterFile] = []
 
         def merge(new: Draft) -> None:
@@ -334,12 +333,13 @@ def _merge_file(
             resource = _merge_service(stored, resource)
             with mistakes.at("services", sid):
                 resource = update_version(new.before, sid, stored, resource, restart=options.restart)
-                if not options.allow_disk_removal:
-                    refuse_disk_removal(new.before, sid, stored, resource)
         if options.restart and is_outdated(new.before, sid, resource):  # also by an earlier change
             resource = replace(resource, restart_version=resource.version)
         new.services[sid] = resource
     new.rules = merge_rules(file, drop_own_rules(new.rules, file.services), old.rules, new.services, mistakes)
+    if not options.allow_disk_removal:
+        unrefused = [sid for sid in new.services if "" not in mistakes.list_wrong_keys("services", sid)]
+        refuse_disk_removals(new, unrefused, mistakes)
     new.settings = merge_settings(directory, new.settings, changes)
     new.set_fence_devices(file.fence_devices)
     _check_pruned(new, mistakes, may_run=may_run)

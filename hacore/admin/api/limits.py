@@ -17,24 +17,62 @@ MAX_SERVICES = 5000
 """With 300 bytes each, they fill the largest request that etcd accepts by default."""
 MAX_CHAIN = 100
 """The most services that start one after the other. A preview simulates two rounds of the master for each."""
+MAX_MEMBERS = 100
+"""Per group. The checks compare each member with all others."""
+MAX_NODES = 100
+"""In a cluster file. ``plan failures`` simulates the failure of each."""
 
 _SERVICE_HEADER = re.compile(r"""^[ \t]*\[services\.["']([^"'\n]+)["']\]""", re.MULTILINE)
+_SERVICE_KEY = re.compile(r"""(?:^|[{,])[ \t]*(?:services\.)?["'](\w+:[^"'\n]+)["'][ \t]*[=.]""", re.MULTILINE)
+_NAME_LIST = re.compile(r"^[ \t]*(nodes|store_members|members)[ \t]*=[ \t]*\[([^\]]*)", re.MULTILINE)
+_COMMENT = re.compile(r"#.*")
+_NAME = re.compile(r"""["'][^"'\n]*["']""")
 
 
-def read_limited_tables(source: FileText, stored_count: int = 0) -> dict[str, JSON]:
-    """Do the same as ``read_tables``, but refuse too many services at once, because their checks would take seconds."""
+def read_limited_tables(source: FileText, stored: Configuration | None = None) -> dict[str, JSON]:
+    """Do the same as ``read_tables``, but refuse a file beyond a limit at once, because its checks would take seconds.
+
+    The file may be as large as the ``stored`` configuration.
+    """
     subject = f"{source.name} has"
-    headers = set(_SERVICE_HEADER.findall(source.text))  # the usual form can be counted without parsing
-    check_service_count(subject, len(headers), stored_count)
+    resources = stored.services if stored else {}
+    stored_nodes = len(stored.nodes) if stored else 0
+    stored_members = max((len(resource.part_ids()) for resource in resources.values()), default=0)
+
+    def check_list(key: str, count: int) -> None:
+        if key == "members":
+            _check_member_count(f"a group in {source.name} has", count, stored_members)
+        else:
+            check_node_count(subject, count, stored_nodes)
+
+    # The usual forms are counted in the text, because the parser alone takes seconds for a large file.
+    sids = {*_SERVICE_HEADER.findall(source.text), *_SERVICE_KEY.findall(source.text)}
+    check_service_count(subject, len(sids), len(resources))
+    for key, names in _NAME_LIST.findall(source.text):
+        check_list(key, len(_NAME.findall(_COMMENT.sub("", names))))
     tables = read_tables(source)
+    for key in ("nodes", "store_members"):
+        check_list(key, _count_items(tables, key))
     if isinstance(services := tables.get("services"), dict):
-        check_service_count(subject, len(services), stored_count)
+        check_service_count(subject, len(services), len(resources))
+        for table in services.values():
+            check_list("members", _count_items(table, "members"))
     return tables
+
+
+def _count_items(table: JSON, key: str) -> int:
+    """Return the length of a list in an unchecked table; 0 if there is no such list."""
+    items = table.get(key) if isinstance(table, dict) else None
+    return len(items) if isinstance(items, list) else 0
 
 
 def check_growth(draft: Draft) -> None:
     """Raise InvalidInputError if the change takes the configuration beyond a limit, or further beyond it."""
     check_service_count("the cluster would have", len(draft.services), len(draft.old.services))
+    for sid, resource in draft.services.items():
+        old = draft.old.services.get(sid)
+        stored_count = len(old.part_ids()) if old else 0
+        _check_member_count(f"{sid} would have", len(resource.part_ids()), stored_count)
     length, last = _find_longest_chain(draft)
     if length > MAX_CHAIN and length > _find_longest_chain(draft.old)[0]:
         raise InvalidInputError(
@@ -48,6 +86,21 @@ def check_service_count(subject: str, count: int, stored_count: int = 0) -> None
     if count > max(MAX_SERVICES, stored_count):
         raise InvalidInputError(
             f"{subject} {count:,} services, but the limit is {MAX_SERVICES:,}; divide them among several clusters"
+        )
+
+
+def check_node_count(subject: str, count: int, stored_count: int = 0) -> None:
+    """Do the same as ``check_service_count`` for nodes."""
+    if count > max(MAX_NODES, stored_count):
+        raise InvalidInputError(
+            f"{subject} {count:,} nodes, but the limit is {MAX_NODES}; divide them among several clusters"
+        )
+
+
+def _check_member_count(subject: str, count: int, stored_count: int) -> None:
+    if count > max(MAX_MEMBERS, stored_count):
+        raise InvalidInputError(
+            f"{subject} {count:,} members, but the limit is {MAX_MEMBERS}; divide them among several groups"
         )
 
 

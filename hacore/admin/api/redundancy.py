@@ -12,7 +12,7 @@ from hacore.admin.api.change_checks import check_consistency, check_definitions
 from hacore.admin.api.cluster_file import ClusterFile, merge_rules, parse_tables
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.file_text import FileText, Mistakes
-from hacore.admin.api.limits import check_growth, read_limited_tables
+from hacore.admin.api.limits import check_growth, check_node_count, read_limited_tables
 from hacore.admin.api.store_access import Report, describe_service, report_nothing
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
 from hacore.core.documents.schema import (
@@ -104,6 +104,7 @@ def simulate_failures(
     file: ClusterFile, mistakes: Mistakes, node_count: int = 1, on_progress: Report = report_nothing
 ) -> Redundancy:
     """Do the same as :func:`check_redundancy` for a file that has been read, and has nodes."""
+    check_node_count("the cluster would have", len(file.nodes))
     sizes = StaticStats({node: Capacity(ASSUMED_CPUS, parse_memory(text)) for node, text in file.node_memory.items()})
     empty = Snapshot({MEMBERS: Document(file.nodes, 1), STATIC_STATS: Document(dump(sizes), 1)}, 1)
     new = Draft(empty)

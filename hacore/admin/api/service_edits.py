@@ -18,7 +18,7 @@ from hacore.admin.api.arguments import (
 from hacore.admin.api.change_checks import check_rules_are_followed
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import follow, read_view
-from hacore.admin.api.disk_removals import refuse_disk_removal
+from hacore.admin.api.disk_removals import refuse_disk_removals
 from hacore.admin.api.file_text import Refusals
 from hacore.admin.api.file_words import change_own_rules
 from hacore.admin.api.service_options import (
@@ -168,9 +168,10 @@ class ServiceEditor(StoreConnection):
             if skip_search and _needs_admission(new.before, sid, options):
                 wanted = replace(wanted, searched_version=wanted.version)
             new.services[sid] = wanted
-            if not allow_disk_removal:
-                refuse_disk_removal(new.before, sid, current, wanted)
             change_own_rules(new.rules, sid, options)
+            if not allow_disk_removal:
+                with Refusals() as refusals:
+                    refuse_disk_removals(new, [sid], refusals)
 
         def is_awaited(draft: Draft) -> bool:
             return not (skip_search or dry_run) and _needs_admission(draft.before, sid, options)

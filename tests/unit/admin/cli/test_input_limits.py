@@ -139,3 +139,38 @@ def test_cluster_beyond_the_limits_keeps_what_it_has(cluster: FakeCluster, monke
     assert "would have 6 services" in cluster.run_refused("add proc:more --command true")
     monkeypatch.setattr(limits, "MAX_SERVICES", 6)
     assert "a chain of 6 services" in cluster.run_refused("add proc:more --command true --requires proc:s4")
+
+
+def format_group(count: int) -> str:
+    names = [f"m{number}" for number in range(count)]
+    members = [f"proc:{name}" for name in names]
+    commands = "".join(f'{name}.command = "true"\n' for name in names)
+    return f'[services."group:g"]\nmembers = {members}\n{commands}'
+
+
+MANY_NODES = str([f"n{number}" for number in range(101)])
+BEYOND = {
+    "nodes": (f"nodes = {MANY_NODES}\nno TOML", "101 nodes, but the limit is 100"),
+    "quoted key": (f'"store_members" = {MANY_NODES}', "101 nodes, but the limit is 100"),
+    "members": (f"{format_group(101)}no TOML", "101 members, but the limit is 100"),
+    "quoted members": (format_group(101).replace("members", '"members"'), "101 members, but the limit is 100"),
+    "inline tables": (
+        "[services]\n" + "".join(f'"proc:s{number}" = {{}}\n' for number in range(MAX_SERVICES + 1)) + "no TOML",
+        "5,001 services, but the limit is 5,000",
+    ),
+}
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize(("text", "message"), BEYOND.values(), ids=BEYOND)
+def test_long_list_is_refused_before_it_is_checked(cluster: FakeCluster, command: str, text: str, message: str) -> None:
+    assert message in refuse(cluster, command, text)
+
+
+def test_group_beyond_the_limit_keeps_its_members(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster.apply(format_group(3))
+    monkeypatch.setattr(limits, "MAX_MEMBERS", 2)
+    assert not cluster.apply(cluster.run_ok("export"), "--prune").changed
+    cluster.run_ok("set group:g --comment changed")
+    longer = "set group:g --members proc:m0,proc:m1,proc:m2,proc:m3 --set m3.command=true"
+    assert "would have 4 members" in cluster.run_refused(longer)

@@ -72,6 +72,55 @@ def test_apply_removes_a_disk_only_with_the_option(cluster: FakeCluster, options
     assert cluster.apply(DB, f"{options} {ALLOW}").changed
 
 
+DISK = f'[services."disk:data"]\ndisk = "{DATA}:/srv/db"\n'
+LINKS = 'requires = ["disk:data"]\ntogether = ["disk:data"]\n'
+LINKED = DISK + DB + LINKS
+OTHER = '[services."proc:other"]\ncommand = "other"\n'
+SUBVOLUME = AGENT.replace('"ext4"', '"btrfs", options = "subvol=db"')
+REPLICATED = MEMBER.replace('["disk:data"', '["drbd:r0", "disk:data"')
+
+
+@pytest.mark.parametrize(
+    ("stored", "words"),
+    [
+        (LINKED + OTHER, "proc:db --requires proc:other"),
+        (LINKED, "proc:db --together ''"),
+        (f'{DISK}{DB}after = ["disk:data"]\n', "proc:db --after ''"),
+        (MEMBER, "group:db --members proc:db,disk:data"),
+        (REPLICATED, "group:db --members disk:data,proc:db"),
+        (SUBVOLUME, "group:db --set data.parameters.options=noatime"),
+    ],
+    ids=["requires", "together", "after", "order", "drbd", "subvolume"],
+)
+def test_set_takes_a_disk_indirectly_only_with_the_option(cluster: FakeCluster, stored: str, words: str) -> None:
+    cluster.apply(stored)
+    assert "would lose the disk" in cluster.run_refused(f"set {words}")
+    assert cluster.change(f"set {words} {ALLOW}").changed
+
+
+@pytest.mark.parametrize("options", ["", "--prune --stop"])
+def test_apply_drops_a_required_disk_only_with_the_option(cluster: FakeCluster, options: str) -> None:
+    cluster.apply(LINKED)
+    assert f"proc:db {LOSS}" in cluster.apply_refused(DB, options)
+    assert cluster.apply(DB, f"{options} {ALLOW}").changed
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (LINKED, WITH_DISK),
+        (WITH_DISK, LINKED),
+        (LINKED, f'{DISK}{OTHER}{LINKS}{DB}requires = ["proc:other"]\ntogether = ["proc:other"]\n'),
+        (f'{WITH_DISK}{OTHER}requires = ["proc:db"]\n', WITH_DISK + OTHER),
+        (SUBVOLUME, SUBVOLUME.replace("subvol=db", "noatime,subvol=/db")),
+    ],
+    ids=["into the service", "out of the service", "indirect link", "client of a database", "other option"],
+)
+def test_rearrangement_that_keeps_the_disk_needs_no_option(cluster: FakeCluster, old: str, new: str) -> None:
+    cluster.apply(old)
+    assert cluster.apply(new, "--prune --stop").changed
+
+
 def test_mistake_in_a_table_is_no_removal_of_its_disk(cluster: FakeCluster) -> None:
     cluster.apply(WITH_DISK)
     assert "would lose" not in cluster.apply_refused(WITH_DISK.replace('"db"', "3"))
