@@ -47,7 +47,11 @@ ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[S]erviceCalls'
 """The process with the drivers comes from outside the machine's control groups, where it can create none."""
 START_TOGETHER = """
 import pathlib, sys, threading
+from hacore.core.documents.decoders import prepare_decoders
+from hacore.services.registry import SERVICE_TYPES
 from hacore_lab.testing import ServiceCalls
+SERVICE_TYPES.load_all()  # as a daemon does before its threads start
+prepare_decoders()
 for sid in sys.argv[1:]:
     threading.Thread(target=ServiceCalls(pathlib.Path("/run/hacore"), "node1").start, args=(sid, {})).start()
 """

@@ -10,6 +10,7 @@ from tests.support.etcd.releases import BUILD_DIR
 from tests.system.deploy.machines import build_package, copy_checkout
 
 RELEASE_0_3 = "4a59b715"
+RELEASE_0_4 = "be6a7d83"
 
 
 def provide_package(directory: Path) -> Path:
@@ -19,10 +20,10 @@ def provide_package(directory: Path) -> Path:
     return build_package(copy_checkout(directory / "checkout"))
 
 
-def provide_release_package() -> Path:
-    """Return the package of release 0.3.0. It is built once, and cached with the machines' roots."""
-    package = BUILD_DIR.with_name(f"hacore_{RELEASE_0_3}.deb")
+def provide_release_package(commit: str = RELEASE_0_3) -> Path:
+    """Return the package of a release. It is built once, and cached with the machines' roots."""
+    package = BUILD_DIR.with_name(f"hacore_{commit}.deb")
     if not package.exists():
         with TemporaryDirectory(dir=package.parent) as directory:
-            build_package(export_build(RELEASE_0_3, Path(directory))).rename(package)
+            build_package(export_build(commit, Path(directory))).rename(package)
     return package

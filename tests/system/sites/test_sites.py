@@ -28,7 +28,7 @@ from tests.system.sites.namespace_site import SITES_ROOT
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedPairSite, ReleasedSite
 from tests.system.sites.results import Failure, Result
 from tests.system.sites.site import ACTIVE, Site
-from tests.system.sites.site_packages import RELEASE_0_3, provide_release_package
+from tests.system.sites.site_packages import RELEASE_0_3, RELEASE_0_4, provide_release_package
 from tests.system.sites.updates import fail_over_and_back, update
 from tests.system.sites.watch import Watch
 
@@ -178,6 +178,18 @@ class TestUpdate:
         assert not keeper.run(ReleasedPairSite, partial(update, package, ["beta"]), "mixed-update").surprise
         assert not keeper.run(ReleasedPairSite, fail_over_and_back, "mixed-power_loss").surprise
         assert not keeper.run(ReleasedPairSite, partial(update, package, ["alpha"]), "mixed-update").surprise
+
+
+@require("the git history with release 0.4.0", is_met=HAS_RELEASE)
+def test_last_release_is_updated_and_fails_over_between_two_versions(
+    tmp_path_factory: pytest.TempPathFactory, package: Path
+) -> None:
+    """The site has today's cluster file, so its disk and its addresses have the built-in types."""
+    with closing(SiteKeeper(tmp_path_factory, provide_release_package(RELEASE_0_4))) as keeper:
+        assert not keeper.run(PostgresqlSite, partial(update, package, ["alpha"]), "mixed-update").surprise
+        assert not keeper.run(PostgresqlSite, fail_over_and_back, "mixed-power_loss").surprise
+        assert not keeper.run(PostgresqlSite, partial(update, package, ["beta", "gamma"]), "mixed-update").surprise
+        assert not keeper.run(PostgresqlSite, events.power_loss, "updated-power_loss").surprise
 
 
 class TestFiles:

@@ -1,4 +1,4 @@
-"""The event ``update``: a site of release 0.3.0 gets the new package node by node, as docs/howto/upgrade.md says."""
+"""The event ``update``: a site of an earlier release gets the new package node by node, as docs/howto/upgrade.md says."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ from tests.system.sites.results import Failure
 from tests.system.sites.site import ACTIVE, Site
 from tests.system.sites.watch import SAMPLE_INTERVAL_S, STATUS_INTERVAL_S, Watch
 
-OLD_VERSION = "0.3.0"
 MIXED_S = 30.0
 """How long the site is watched after each node's update. A lock that is no longer renewed would expire in that time."""
 
@@ -69,7 +68,7 @@ def fail_over_and_back(site: Site, watch: Watch, repairs: ExitStack) -> None:
 def _update_node(site: Site, node: str) -> None:
     """Install the package, and check that the daemons of this node, and of no other, have changed their version."""
     versions = site.cluster.running_versions()
-    assert versions[node] == OLD_VERSION
+    assert versions[node] != __version__
     old_daemons = _list_daemons(site, node)
     # The installation succeeds even if the old daemons keep running.
     output = site.cluster.run_ok(node, INSTALL_UPDATE)
