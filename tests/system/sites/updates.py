@@ -1,4 +1,4 @@
-"""The event ``update``: a site of an earlier release gets the new package node by node, as docs/howto/upgrade.md says."""
+"""The event ``update``: a released site gets the new package node by node, as docs/howto/upgrade.md says."""
 
 from __future__ import annotations
 
