@@ -128,7 +128,7 @@ def test_crash_is_noticed_and_no_server_runs_twice(cluster: Cluster, servers: Pr
 
 
 def test_redis_is_refused_for_its_data_and_nginx_is_not(cluster: Cluster) -> None:
-    with expect_error(ErrorKind.REFUSED, "keeps data in /var/lib/redis"):
+    with expect_error(ErrorKind.REFUSED, "/var/lib/redis", "--local-data"):
         add_as_advised(cluster, "unit:redis", local_data=False)
     add_as_advised(cluster, "unit:nginx", local_data=False)
     wait_until_running(cluster, {"unit:nginx": ("nginx",)}, cluster.b)

@@ -10,7 +10,7 @@ import pytest
 from hacore.admin.api import doctor, machine_checks, store_checks
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.codes import Subject, WarningCode
-from hacore.admin.machine import relay
+from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
 from hacore.core.evidence.observations import EtcdHealth
@@ -245,7 +245,7 @@ def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
     host.patch.setattr(etcd.EtcdStore, "transact", lambda _, *request: host.cluster.store.transact(*request))
     host.answer(store_checks, "read_version", "3.5.5")
     host.answer(store_checks, "read_space", StoreError("no answer"))
-    host.answer(relay, "read_etcd_member_health", health or make_etcd())
+    host.answer(etcd_health, "read_etcd_member_health", health or make_etcd())
     host.patch.setattr(store_checks, "LARGE_DOCUMENT_MIB", 0.0)
 
 

@@ -260,7 +260,7 @@ def test_requests_have_their_advice(cluster: FakeCluster, monkeypatch: pytest.Mo
     cluster.write(**Example(make_rule("node-affinity", nodes={"node1": 0})).build_documents())
     (cluster.directory / "hacore.toml").write_text(f'node = "node1"\nstate = "{cluster.directory}"\n')
     monkeypatch.setattr(ProcessDriver, "check_recovery", lambda *_: "its disk is local")
-    monkeypatch.setattr("hacore.admin.api.etcd_view.read_health", lambda _: make_etcd())
+    monkeypatch.setattr("hacore.admin.api.etcd_view.read_store_health", lambda _: make_etcd())
     monkeypatch.setattr(store_checks, "PmxcfsBackend", SqliteBackend)
     monkeypatch.setattr(store_checks, "read_timeouts", Mock(side_effect=CorosyncError("corosync does not run")))
     with Cluster.open(cluster.directory) as api:

@@ -133,7 +133,7 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
 def test_plan_counts_on_a_takeover_only_if_one_is_possible(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, example: Example, voters: int, cause: str
 ) -> None:
-    monkeypatch.setattr("hacore.admin.api.etcd_view.read_health", lambda _: observe(*["has_leader"] * voters))
+    monkeypatch.setattr("hacore.admin.api.cluster.read_health", lambda _: observe(*["has_leader"] * voters))
     view = replace(example, documents={**example.documents, **LAST_TO_RUN}).build_view()
     plan = Planner(view.snapshot, cluster.store).node_down("node1")
     assert cause in "".join(plan.warnings)
