@@ -21,6 +21,8 @@ _EXPENDABLE = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _STANDARD_STREAMS = {"0", "1", "2"}
+_ENGINE_PROGRAMS = {"podman", "conmon"}
+"""They run within a service's unit, and write only the engine's own records, such as its list of containers."""
 
 
 def is_expendable(path: str) -> bool:
@@ -45,6 +47,8 @@ def list_written_files(pids: Iterable[int]) -> set[str]:
     own_mounts = procfs.read_own_mounts()
     files: set[str] = set()
     for pid in pids:
+        if procfs.read_text(f"/proc/{pid}/comm").strip() in _ENGINE_PROGRAMS:
+            continue
         if opened := list(_list_opened(pid)):
             mounts = {mount.id: mount for mount in procfs.read_mounts(pid)}
             found = (_translate(path, mounts[mount_id], own_mounts) for path, mount_id in opened if mount_id in mounts)
