@@ -1,7 +1,12 @@
 """Which names show data, and which do not."""
 
+import subprocess
+import sys
+from pathlib import Path
+
 import pytest
 
+from hacore.services import data_paths
 from hacore.services.data_paths import is_expendable, select_data
 
 
@@ -49,3 +54,17 @@ def test_similar_names_are_data(path: str) -> None:
 
 def test_of_the_paths_of_debians_redis_only_its_database_counts() -> None:
     assert select_data(["/var/lib/redis/", "/var/log/redis", "/var/run/redis", "/etc/redis"]) == ["/var/lib/redis"]
+
+
+@pytest.mark.parametrize(("program", "is_data"), [("database", True), ("podman", False)])
+def test_files_of_a_container_engine_are_no_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, program: str, is_data: bool
+) -> None:
+    monkeypatch.setattr(data_paths, "is_expendable", lambda _: False)  # the test's files are temporary
+    (tmp_path / program).symlink_to(sys.executable)
+    script = "import sys; file = open(sys.argv[1], 'w'); print(flush=True); sys.stdin.read()"
+    command: list[str | Path] = [tmp_path / program, "-c", script, tmp_path / "db.sql"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout
+        process.stdout.readline()
+        assert bool(data_paths.list_written_files([process.pid])) == is_data
