@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
+from pathlib import Path
 
 from msgspec import Struct
 
@@ -48,6 +49,8 @@ STORE_TRIES = 20
 """All nodes write the same document, and each conflict means that another one has succeeded."""
 DEVICE_WAIT_S = 3.0
 """How long a start waits for udev to name a device that an earlier part has just created."""
+UDEV_QUEUE = Path("/run/udev/queue")
+"""Exists while udev has events to process. Otherwise a missing device will not appear, and a wait delays a failover."""
 POLL_INTERVAL_S = 0.5
 
 
@@ -115,7 +118,9 @@ class IdentityKeeper(DiskGuard):
         self.check_name(sid, disk)
         if expected := self._find_expected(use.sid, disk):
             if isinstance(disk, FileSystemDisk):
-                wait_until(lambda: bool(disk.list_devices(sid)), DEVICE_WAIT_S, POLL_INTERVAL_S)
+                wait_until(
+                    lambda: not UDEV_QUEUE.exists() or bool(disk.list_devices(sid)), DEVICE_WAIT_S, POLL_INTERVAL_S
+                )
             found = disk.list_identities(sid, self._host.home)
             if not found:
                 text = f"this node does not see the disk {disk.name}, or cannot read it"

@@ -6,6 +6,7 @@ import fcntl
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -28,6 +29,7 @@ from hacore.core.operations.service import Service
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.reports.prerequisites import _ServiceCheck
+from hacore.node.runtime import identity_keeper
 from hacore.node.runtime.identity_keeper import IdentityKeeper
 from hacore.services import disk_identity
 from hacore.services.holds import zfs_pool
@@ -159,6 +161,20 @@ def test_another_disk_is_refused_and_left_alone(tmp_path: Path, sid: str) -> Non
         run_shell(f"umount {site.other}; wipefs -aq {site.other}")
         assert "no UUID" in site.find_lack()
         site.expect_refusal("no UUID", OWN_UUID)
+
+
+@BOTH_TYPES
+@in_own_namespaces
+def test_start_waits_for_a_missing_disk_only_while_udev_is_busy(tmp_path: Path, sid: str) -> None:
+    with make_site(tmp_path, sid, STABLE) as site, patch.object(identity_keeper, "DEVICE_WAIT_S", 10_000):
+        site.start_and_stop()
+        run_shell(f"rm {STABLE}")
+        site.expect_refusal(STABLE)
+
+        run_shell("mkdir -p /run/udev; touch /run/udev/queue")
+        run_shell(f"(sleep 1; ln -s {site.own} {STABLE}; rm /run/udev/queue) > /dev/null 2>&1 &")
+        site.start_and_stop()
+        assert site.list_identities() == [OWN_UUID]
 
 
 @AGENT
