@@ -92,17 +92,16 @@ def test_loss_of_data_at_the_next_boot_is_reported(machine: EngineMachine, guest
         guest("start")
 
 
-@pytest.mark.parametrize(
-    ("change", "risk"),
-    [
-        ("s#<os>#<os firmware='efi'>#", "UEFI variables in /var/lib/libvirt/qemu/nvram"),
-        ("s#'block'#'volume'#; s#dev='/dev/disk/by-id/SHARED'#pool='own' volume='web'#", "local disk /srv/own/web"),
-    ],
-)
-def test_local_data_is_reported(machine: EngineMachine, guest: ServiceHandle, change: str, risk: str) -> None:
+def test_local_firmware_variables_are_reported(machine: EngineMachine, guest: ServiceHandle) -> None:
+    machine.run_ok(f"sed -i \"s#<os>#<os firmware='efi'>#\" {FILE}")
+    assert "UEFI variables in /var/lib/libvirt/qemu/nvram" in guest("check_recovery")
+
+
+def test_volume_of_a_pool_is_data(machine: EngineMachine, guest: ServiceHandle) -> None:
+    change = "s#'block'#'volume'#; s#dev='/dev/disk/by-id/SHARED'#pool='own' volume='web'#"
     machine.run_ok("mkdir -p /srv/own; touch /srv/own/web; virsh pool-create-as own dir --target /srv/own || :")
     machine.run_ok(f'sed -i "{change}" {FILE}')
-    assert risk in guest("check_recovery")
+    assert guest("list_data_places") == ["/srv/own/web"]
 
 
 def test_imitation_is_no_guest(machine: EngineMachine, guest: ServiceHandle) -> None:
