@@ -7,7 +7,7 @@ import pytest
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.rules import NodeAffinity
-from hacore.core.documents.schema import RULES, Resource, dump
+from hacore.core.documents.schema import COMMANDS, RULES, Command, Commands, Resource, dump
 from hacore.core.documents.unowned import unowned_of
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
@@ -42,7 +42,8 @@ def test_unrelated_mount_keeps_no_service_down_at_a_drain_of_real_nodes(tmp_path
         warnings = cluster.operator.warnings(WarningCode.SIDE_EFFECT)
         assert all(f"hacore node dismiss mount:{backup}" in warnings[sid].remedy for sid in warned)
 
-        cluster.operator.drain("node2", no_wait=True)
+        # The command refuses the drain if a service was already running when the disk was mounted.
+        cluster.store.transact({}, {COMMANDS: dump(Commands(1, [Command(1, "enable-node-maintenance node2")]))})
         cluster.wait_for("the drain", lambda: cluster.status().nodes["node2"] == "maintenance")
         cluster.wait_for_start(*SIDS)
         assert {sid: cluster.status().services[sid] for sid in warned} == warned

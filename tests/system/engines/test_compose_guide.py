@@ -53,6 +53,8 @@ def crash_without_engine(cluster: EngineCluster, machine: EngineMachine) -> Iter
 @pytest.mark.timeout(600 + 600 * ROUNDS)
 def test_guide_survives_faults(cluster: EngineCluster) -> None:
     address = f"{cluster.net.subnet}.50"
+    for machine in cluster.both:  # the shared directory stands for the guide's file server
+        machine.run_ok("echo 'files:/shared /srv/shared nfs noauto' >> /etc/fstab")
     *logs, orders = follow(cluster, "compose.md", NAMES).splitlines()
     assert orders == "0"
     assert "container:shop" in logs[-1]
