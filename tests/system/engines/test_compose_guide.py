@@ -54,7 +54,7 @@ def crash_without_engine(cluster: EngineCluster, machine: EngineMachine) -> Iter
 def test_guide_survives_faults(cluster: EngineCluster) -> None:
     address = f"{cluster.net.subnet}.50"
     for machine in cluster.both:  # the shared directory stands for the guide's file server
-        machine.run_ok("echo 'files:/shared /srv/shared nfs noauto' >> /etc/fstab")
+        machine.run_ok("echo 'files:/shared /srv/shared nfs nofail' >> /etc/fstab")
     *logs, orders = follow(cluster, "compose.md", NAMES).splitlines()
     assert orders == "0"
     assert "container:shop" in logs[-1]
