@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api.configuration import Configuration, Draft
-from hacore.admin.api.file_text import Mistakes
+from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.disk_names import is_unstable, split_disk
 from hacore.core.documents.node_reports import read_stable_names
@@ -66,6 +66,9 @@ class _Layout:
     def _rules(self) -> CompiledRules:
         return compile_rules(self._configuration.rules, self._configuration.nodes)
 
+    def has_predecessors(self, sid: str) -> bool:
+        return sid in self._predecessors
+
     def is_together(self, sid: str, other: str) -> bool:
         return sid == other or self._rules.leader_of(sid) == self._rules.leader_of(other)
 
@@ -106,17 +109,23 @@ class _Layout:
         return provided
 
 
-def refuse_disk_removals(draft: Draft, sids: Collection[str], mistakes: Mistakes) -> None:
+def refuse_disk_removals(draft: Draft) -> None:
+    """Raise RefusedError if a service that stays loses a disk."""
+    with Refusals() as refusals:
+        record_disk_removals(draft, draft.services, refusals)
+
+
+def record_disk_removals(draft: Draft, sids: Collection[str], mistakes: Mistakes) -> None:
     """Record each of these services that loses a disk, gets it on another directory, or would start before it.
 
     The disk may be a service of its own, to which rules link the service.
     """
     old = _Layout(draft.old)
     new = _Layout(draft)
-    has_same_rules = draft.rules == draft.old.rules
+    has_same_links = draft.rules == draft.old.rules and draft.old.services.keys() <= draft.services.keys()
     for sid in sorted(draft.old.services.keys() & sids):
-        config = draft.services[sid].config
-        if has_same_rules and config == draft.old.services[sid].config:
+        has_same_config = draft.services[sid].config == draft.old.services[sid].config
+        if has_same_config and (has_same_links or not old.has_predecessors(sid)):
             continue
         had, programs = old.read_service(sid)
         if not mistakes.unread:  # a table with a mistake lacks its disks and its rules
@@ -144,7 +153,7 @@ def _explain_loss(sid: str, lost: Sequence[_Storage]) -> str:
         advice = f"keep {join_names(owners)} and the rules that link {sid} to that disk"
     return (
         f"{sid} would lose the disk {disks}, and would then start without that data; {advice}, or add "
-        "--allow-disk-removal to `hacore set`, `apply` or `edit`"
+        "--allow-disk-removal to `hacore set`, `remove`, `apply` or `edit`"
     )
 
 

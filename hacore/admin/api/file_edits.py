@@ -20,7 +20,7 @@ from hacore.admin.api.cluster_file import ClusterFile, merge_rules, parse_tables
 from hacore.admin.api.cluster_settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.configuration import Configuration, Draft, read_valid
 from hacore.admin.api.control import follow
-from hacore.admin.api.disk_removals import refuse_disk_removals
+from hacore.admin.api.disk_removals import record_disk_removals
 from hacore.admin.api.file_keys import FILE_KEYS, read_table
 from hacore.admin.api.file_text import FileText, Mistakes, format_key, render_entries
 from hacore.admin.api.file_words import NEEDS, drop_empty_tables, drop_own_rules, mask_entry, select_every_node
@@ -339,7 +339,7 @@ def _merge_file(
     new.rules = merge_rules(file, drop_own_rules(new.rules, file.services), old.rules, new.services, mistakes)
     if not options.allow_disk_removal:
         unrefused = [sid for sid in new.services if "" not in mistakes.list_wrong_keys("services", sid)]
-        refuse_disk_removals(new, unrefused, mistakes)
+        record_disk_removals(new, unrefused, mistakes)
     new.settings = merge_settings(directory, new.settings, changes)
     new.set_fence_devices(file.fence_devices)
     _check_pruned(new, mistakes, may_run=may_run)

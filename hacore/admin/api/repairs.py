@@ -12,7 +12,6 @@ from hacore.admin.api.arguments import require_node
 from hacore.admin.api.change_checks import ChangeChecks
 from hacore.admin.api.configuration import READ_KEYS, Draft
 from hacore.admin.api.disk_removals import refuse_disk_removals
-from hacore.admin.api.file_text import Refusals
 from hacore.admin.api.setting_text import SettingText, parse_document_text
 from hacore.admin.api.store_access import StoreConnection, read_unchecked, update
 from hacore.admin.explain.cluster_view import list_replicas
@@ -103,8 +102,7 @@ class Documents:
             raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
         draft = Draft(DocumentFilter().apply(seen), DocumentFilter().apply(with_documents(seen, {key: new})))
         _add_repaired_services(seen[RESOURCES].value, draft)
-        with Refusals() as refusals:
-            refuse_disk_removals(draft, draft.redefined, refusals)
+        refuse_disk_removals(draft)
         ChangeChecks(self._cluster).run(draft)
         locks = (agent_lock_key(node) for node in draft.old.nodes if node not in draft.nodes)
         answer = commit_change(self._store, seen, {key: new}, (*READ_KEYS, *locks))

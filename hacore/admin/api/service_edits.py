@@ -33,6 +33,7 @@ from hacore.admin.api.store_access import StoreConnection, read, update
 from hacore.admin.api.write_path import (
     RESTARTABLE_STATES,
     Applied,
+    Edit,
     conclude,
     get_admitted,
     is_search_needed,
@@ -170,8 +171,7 @@ class ServiceEditor(StoreConnection):
             new.services[sid] = wanted
             change_own_rules(new.rules, sid, options)
             if not allow_disk_removal:
-                with Refusals() as refusals:
-                    refuse_disk_removals(new, [sid], refusals)
+                refuse_disk_removals(new)
 
         def is_awaited(draft: Draft) -> bool:
             return not (skip_search or dry_run) and _needs_admission(draft.before, sid, options)
@@ -239,16 +239,24 @@ class ServiceEditor(StoreConnection):
         *,
         if_running: Literal["refuse", "stop", "leave"] = "refuse",
         timeout_s: float | None = None,
+        allow_disk_removal: bool = False,
         dry_run: bool = False,
     ) -> Applied:
         """Take a service out of management and out of all rules. Rules that lose their meaning are removed.
 
         ``if_running="stop"`` stops the service, and waits like ``Operation.wait``.
         ``if_running="leave"`` leaves it running unguarded; if it is then added on another node, it may run
-        twice. Raises RefusedError while it is being moved or recovered, or is frozen.
+        twice. Raises RefusedError while it is being moved or recovered, or is frozen. Also raises it if another service
+        would lose a disk, unless ``allow_disk_removal`` is set.
         """
+
+        def take_out(new: Draft) -> None:
+            new.remove_service(sid)
+            if not allow_disk_removal:
+                refuse_disk_removals(new)
+
         if if_running == "stop":
-            _disable_and_wait(self, sid, timeout_s, dry_run=dry_run)
+            _disable_and_wait(self, sid, take_out, timeout_s, dry_run=dry_run)
         may_run = if_running == "leave" or (if_running == "stop" and dry_run)
 
         def drop(new: Draft) -> None:
@@ -260,7 +268,7 @@ class ServiceEditor(StoreConnection):
                     f"{sid} may be running on {record.node}; run `hacore remove {sid} --stop`, "
                     f"or with --leave-running to leave it as it is"
                 )
-            new.remove_service(sid)
+            take_out(new)
 
         return conclude(self, write_configuration(self, drop, dry_run=dry_run))
 
@@ -408,15 +416,19 @@ def allow_another_stop(cluster: StoreConnection, sid: str) -> None:
             raise OperationFailedError(f"{progress.text}; see `hacore status`, and run this command again")
 
 
-def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None, *, dry_run: bool) -> None:
+def _disable_and_wait(
+    cluster: StoreConnection, sid: str, take_out: Edit, timeout_s: float | None, *, dry_run: bool
+) -> None:
+    """Stop a service, unless its removal by ``take_out`` would be refused."""
+
     def disable(new: Draft) -> None:
         resource = get_configured(new.services, sid)
         if resource.state == "ignored":
             raise RefusedError(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
         check_stable(new.snapshot, sid, UNSTABLE_STATES - {"request_stop"})
         removal = Draft(new.snapshot)
-        removal.remove_service(sid)
-        with Refusals() as refusals:  # a refusal must precede the stop
+        take_out(removal)
+        with Refusals() as refusals:
             check_rules_are_followed(removal, refusals)
         new.services[sid] = replace(resource, state="disabled")
 

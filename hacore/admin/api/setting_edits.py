@@ -11,6 +11,7 @@ from msgspec import Struct
 from hacore.admin.api import goals
 from hacore.admin.api.cluster_settings import merge_settings
 from hacore.admin.api.configuration import Draft
+from hacore.admin.api.disk_removals import refuse_disk_removals
 from hacore.admin.api.node_queries import get_levels
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import Applied, conclude, write_configuration
@@ -67,13 +68,14 @@ class SettingsEditor(StoreConnection):
         return conclude(self, write_configuration(self, insert, dry_run=dry_run))
 
     def remove_rule(self, id_: str, *, dry_run: bool = False) -> Applied:
-        """Remove a rule. Raises NotFoundError."""
+        """Remove a rule. Raises NotFoundError, and RefusedError if the rule links a service to its disk."""
 
         def drop(new: Draft) -> None:
             if id_ not in new.rules:
                 existing = ", ".join(sorted(new.rules)) or "none"
                 raise NotFoundError(f"there is no rule {id_}; existing rules: {existing}")
             del new.rules[id_]
+            refuse_disk_removals(new)
 
         return conclude(self, write_configuration(self, drop, dry_run=dry_run))
 

@@ -334,6 +334,7 @@ def remove(
     stop: bool = option("Stop the service, wait until it is stopped, then remove it."),
     leave_running: bool = option("Remove the service without stopping it."),
     timeout_s: float | None = seconds("How long --stop waits. Default: as long as the stop may take."),
+    allow_disk_removal: AllowDiskRemoval,
     dry_run: DryRun,
 ) -> None:
     """Take a service out of management, and out of all rules. Rules that lose their meaning are removed.
@@ -348,14 +349,16 @@ def remove(
     the types proc and ocf end when hacore.service is stopped on their node.
 
     The command is refused while the service is being moved or recovered, and while the cluster is paused. While it is
-    being stopped, only --stop is accepted.
+    being stopped, only --stop is accepted. A disk that another service needs is removed only with --allow-disk-removal.
     """
     if stop and leave_running:
         raise click.UsageError("--stop and --leave-running exclude each other")
     if timeout_s is not None and not stop:
         raise click.UsageError("--timeout requires --stop")
     if_running: Literal["stop", "leave", "refuse"] = "stop" if stop else "leave" if leave_running else "refuse"
-    removal = open_cluster().remove(sid, if_running=if_running, timeout_s=timeout_s, dry_run=dry_run)
+    removal = open_cluster().remove(
+        sid, if_running=if_running, timeout_s=timeout_s, allow_disk_removal=allow_disk_removal, dry_run=dry_run
+    )
     verbs = {"remove": "Removed the rule", "change": f"Removed {sid} from the rule"}
     rules = [f"{verbs[it.action]} {it.name}." for it in removal.differences if it.section == "rules"]
     others = [it for it in removal.differences if (it.section, it.action) == ("services", "change")]

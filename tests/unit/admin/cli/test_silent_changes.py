@@ -105,6 +105,37 @@ def test_apply_drops_a_required_disk_only_with_the_option(cluster: FakeCluster, 
     assert cluster.apply(DB, f"{options} {ALLOW}").changed
 
 
+@pytest.mark.parametrize("option", ["--stop", "--leave-running"])
+def test_required_disk_is_removed_only_with_the_option(cluster: FakeCluster, option: str) -> None:
+    cluster.apply(LINKED)
+    cluster.settle()
+    assert f"proc:db {LOSS}" in cluster.run_refused(f"remove disk:data {option}")  # also before the stop
+    assert cluster.change(f"remove disk:data --leave-running {ALLOW}").changed
+
+
+def test_disk_is_removed_without_the_option_after_its_user(cluster: FakeCluster) -> None:
+    cluster.apply(LINKED)
+    cluster.settle()
+    assert cluster.change("remove proc:db --leave-running").changed
+    assert cluster.change("remove disk:data --leave-running").changed
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "cluster rule order --remove",
+        "cluster rule near --remove",
+        "cluster document rules order --delete",
+        "cluster document resources disk:data --delete",
+    ],
+)
+def test_link_to_a_disk_is_not_dropped_with_a_rule_or_a_document(cluster: FakeCluster, command: str) -> None:
+    cluster.apply(DISK + DB)
+    cluster.run_ok("cluster rule near proc:db disk:data --together")
+    cluster.run_ok("cluster rule order proc:db --requires disk:data")
+    assert f"proc:db {LOSS}" in cluster.run_refused(command)
+
+
 @pytest.mark.parametrize(
     ("old", "new"),
     [
