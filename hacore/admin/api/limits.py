@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
+from itertools import product
 
 from hacore.admin.api.cluster_file import read_tables
 from hacore.admin.api.configuration import Configuration, Draft
@@ -22,7 +24,7 @@ MAX_MEMBERS = 100
 MAX_NODES = 100
 """In a cluster file. ``plan failures`` simulates the failure of each."""
 
-_SERVICE_HEADER = re.compile(r"""^[ \t]*\[services\.["']([^"'\n]+)["']\]""", re.MULTILINE)
+_SERVICE_HEADER = re.compile(r"""^[ \t]*\[ *services *\. *["']([^"'\n]+)["'] *\]""", re.MULTILINE)
 _SERVICE_KEY = re.compile(r"""(?:^|[{,])[ \t]*(?:services\.)?["'](\w+:[^"'\n]+)["'][ \t]*[=.]""", re.MULTILINE)
 _NAME_LIST = re.compile(r"^[ \t]*(nodes|store_members|members)[ \t]*=[ \t]*\[([^\]]*)", re.MULTILINE)
 _COMMENT = re.compile(r"#.*")
@@ -52,18 +54,36 @@ def read_limited_tables(source: FileText, stored: Configuration | None = None) -
         check_list(key, len(_NAME.findall(_COMMENT.sub("", names))))
     tables = read_tables(source)
     for key in ("nodes", "store_members"):
-        check_list(key, _count_items(tables, key))
+        check_list(key, len(_get_names(tables, key)))
     if isinstance(services := tables.get("services"), dict):
         check_service_count(subject, len(services), len(resources))
         for table in services.values():
-            check_list("members", _count_items(table, "members"))
+            check_list("members", len(_get_names(table, "members")))
+    _check_chain(_list_written_successions(tables), stored)
     return tables
 
 
-def _count_items(table: JSON, key: str) -> int:
-    """Return the length of a list in an unchecked table; 0 if there is no such list."""
+def _get_names(table: JSON, key: str) -> list[str]:
+    """Return a list in an unchecked table; an empty one if there is no such list."""
     items = table.get(key) if isinstance(table, dict) else None
-    return len(items) if isinstance(items, list) else 0
+    return [*map(str, items)] if isinstance(items, list) else []
+
+
+def _get_predecessors(table: JSON) -> list[str]:
+    return _get_names(table, "requires") + _get_names(table, "after")
+
+
+def _list_written_successions(tables: Mapping[str, JSON]) -> list[tuple[str, str]]:
+    """Return the pairs of a service and one after which it starts, from the unchecked tables of a file."""
+    pairs: list[tuple[str, str]] = []
+    if isinstance(services := tables.get("services"), dict):
+        for sid, table in services.items():
+            pairs += product([sid], _get_predecessors(table))
+    if isinstance(rules := tables.get("rules"), dict):
+        for table in rules.values():
+            if isinstance(table, dict) and not table.get("disable"):
+                pairs += product(_get_names(table, "services"), _get_predecessors(table))
+    return pairs
 
 
 def check_growth(draft: Draft) -> None:
@@ -73,8 +93,12 @@ def check_growth(draft: Draft) -> None:
         old = draft.old.services.get(sid)
         stored_count = len(old.part_ids()) if old else 0
         _check_member_count(f"{sid} would have", len(resource.part_ids()), stored_count)
-    length, last = _find_longest_chain(draft)
-    if length > MAX_CHAIN and length > _find_longest_chain(draft.old)[0]:
+    _check_chain(_list_stored_successions(draft), draft.old)
+
+
+def _check_chain(successions: Iterable[tuple[str, str]], stored: Configuration | None) -> None:
+    length, last = _find_longest_chain(successions)
+    if length > MAX_CHAIN and length > _find_longest_chain(_list_stored_successions(stored))[0]:
         raise InvalidInputError(
             f"{last} would end a chain of {length} services that start one after the other, but the limit is "
             f"{MAX_CHAIN}; in requires and after, name only the services that each one needs"
@@ -104,10 +128,14 @@ def _check_member_count(subject: str, count: int, stored_count: int) -> None:
         )
 
 
-def _find_longest_chain(configuration: Configuration) -> tuple[int, str]:
+def _list_stored_successions(configuration: Configuration | None) -> list[tuple[str, str]]:
+    rules = configuration.rules if configuration else {}
+    return list_successions(select_rules(rules, StartOrder).values())
+
+
+def _find_longest_chain(successions: Iterable[tuple[str, str]]) -> tuple[int, str]:
     """Return the number of services in the longest chain of start orders, and its last service."""
-    orders = select_rules(configuration.rules, StartOrder)
-    graph = TopologicalSorter(group_pairs(list_successions(orders.values())))
+    graph = TopologicalSorter(group_pairs(successions))
     with suppress(CycleError):  # another check reports it, and the services outside of it are still sorted
         graph.prepare()
     length = 0

@@ -154,6 +154,10 @@ BEYOND = {
     "quoted key": (f'"store_members" = {MANY_NODES}', "101 nodes, but the limit is 100"),
     "members": (f"{format_group(101)}no TOML", "101 members, but the limit is 100"),
     "quoted members": (format_group(101).replace("members", '"members"'), "101 members, but the limit is 100"),
+    "spaces in headers": (
+        format_services(MAX_SERVICES + 1).replace("[services.", "[ services . ").replace('"]', '" ]') + "no TOML",
+        "5,001 services, but the limit is 5,000",
+    ),
     "inline tables": (
         "[services]\n" + "".join(f'"proc:s{number}" = {{}}\n' for number in range(MAX_SERVICES + 1)) + "no TOML",
         "5,001 services, but the limit is 5,000",
@@ -174,3 +178,21 @@ def test_group_beyond_the_limit_keeps_its_members(cluster: FakeCluster, monkeypa
     cluster.run_ok("set group:g --comment changed")
     longer = "set group:g --members proc:m0,proc:m1,proc:m2,proc:m3 --set m3.command=true"
     assert "would have 4 members" in cluster.run_refused(longer)
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize(
+    "end", ['[services."proc:last"]\ncommand = "true"', '[rules.last]\nservices = ["proc:last"]'], ids=["key", "rule"]
+)
+def test_long_chain_is_refused_before_its_services_are_read(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, command: str, end: str
+) -> None:
+    monkeypatch.delattr("hacore.admin.api.cluster_file._read_service")
+    text = f'{format_services(MAX_CHAIN, "requires")}{end}\nafter = ["proc:s99"]'
+    assert "proc:last would end a chain of 101 services" in refuse(cluster, command, text)
+
+
+def test_disabled_rule_is_no_part_of_a_chain(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_CHAIN", 2)
+    rule = '[rules.last]\nservices = ["proc:web"]\nafter = ["proc:s1"]\ndisable = true'
+    cluster.apply(format_services(2, "requires") + WEB + rule)
