@@ -52,7 +52,10 @@ def _find_files(table: Mapping[str, JSON]) -> Iterator[str]:
 
 def _find_problem(path: str) -> str:
     """Return why the file cannot serve as a secret; "" if it can, or if this user cannot read it here."""
-    if not (os.access(path, os.R_OK) and Path(path).is_file()):  # a pipe would block
+    file = Path(path)
+    if not os.access(file, os.R_OK):
+        return ""
+    if not (file.is_file() or file.is_dir() or file.samefile(os.devnull)):  # a pipe or a terminal would block
         return ""
     try:
         secret = read_secret(path)

@@ -60,3 +60,8 @@ def test_unusable_secret_is_refused(cluster: FakeCluster, tmp_path: Path, conten
     assert problem in cluster.run_refused(f"{ADD} --secret environment.TOKEN={path}")
     path.write_bytes(b" \xfc ")
     cluster.run_ok(f"{ADD} --secret environment.TOKEN={path}")
+
+
+@pytest.mark.parametrize(("path", "problem"), [("/dev/null", "is empty"), ("/", "Is a directory")])
+def test_path_that_can_have_no_secret_is_refused(cluster: FakeCluster, path: str, problem: str) -> None:
+    assert problem in cluster.run_refused(f"{ADD} --secret environment.TOKEN={path}")
