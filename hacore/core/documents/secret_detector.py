@@ -161,12 +161,14 @@ def find_inner_secrets(text: str, *, has_shell: bool) -> frozenset[str]:
     if not (starts := _locate_secrets(text, has_shell=has_shell)):
         return frozenset()
     for start in starts:
-        secrets.update(_cut_secret(text, start))
+        secrets.update(_cut_secret(text, start), _cut_escaped_word(text, start))
     with suppress(ValueError):  # its quotes are not balanced
         words = shlex.split(text)
         if words != [text]:
             secrets.update(_search_words(words, has_shell=has_shell))
-    return frozenset(secrets - {""})
+    # Within double quotes, a shell also removes the backslash before these two characters, but shlex does not.
+    unescaped = {re.sub(r"\\([$`])", r"\1", secret) for secret in secrets}
+    return frozenset((secrets | unescaped) - {""})
 
 
 def find_secret_arguments(words: Sequence[str]) -> frozenset[str]:
@@ -203,6 +205,21 @@ def _cut_secret(text: str, start: int) -> list[str]:
     if braced := re.match(r"\{((?:[^}]|\}\})*)\}", rest):  # ODBC's quotes
         values.append(braced[1].replace("}}", "}"))
     return [*values, *map(_decode_percents, values)]
+
+
+def _cut_escaped_word(text: str, start: int) -> list[str]:
+    """Return the word at this position as a shell passes it on; nothing if it has no backslash.
+
+    The command as a whole may be beyond shlex, for example because a comment has an apostrophe.
+    """
+    rest = text[start : start + _MAX_SECRET_LENGTH]
+    if re.match(r"\S*\\", rest):
+        words = shlex.shlex(rest, posix=True, punctuation_chars=True)
+        words.whitespace_split = True
+        words.commenters = ""
+        with suppress(ValueError):  # its quotes are not balanced
+            return [next(words, "")]
+    return []
 
 
 def _cut_inner_password(value: str) -> list[str]:
