@@ -8,6 +8,8 @@ import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from msgspec import Struct
+
 from hacore.admin.explain.wording import describe_entry
 from hacore.core.documents.notices import Notification
 from hacore.core.documents.own_causes import drop_event_output
@@ -20,10 +22,19 @@ _TYPES = {"critical": "failure", "warning": "warning", "resolved": "success", "i
 """Apprise's name for each level. Chats and pagers take their colour and their urgency from it."""
 _COMMENT_MARKS = ("#", ";")
 _SECOND_URL = re.compile(r"[\s,;]\w+://")
+_DROPPED_ADDRESS = re.compile(r"(?m)^(Dropped|Dropping|Ignoring) invalid")
+"""Only this warning shows that Apprise has loaded a URL without one of its addresses, numbers or channels."""
 _CHAT_MARKUP = re.compile(
     r"(?i)(?<![\w/])@(?=[\w&])|@(?=(all|channel|everyone|here|room)\b)|<(?=[!#]|\w+[:/])|\](?=\()"
 )
 """Such as @channel, <!here>, <URL|text> and [text](URL). The @ in root@alpha stays, because commands are copied."""
+
+
+class _Delivery(Struct, frozen=True):
+    """The result for one line. It may have several addresses, so a message that is sent can have an error, too."""
+
+    is_sent: bool
+    error: str = ""
 
 
 def describe_events(events: Iterable[str]) -> Iterator[str]:
@@ -44,30 +55,34 @@ def send_notification(directory: Path, message: Notification) -> str:
     if none could be notified.
     """
     path = directory / URLS_FILE
-    errors = {}
+    deliveries = {}
     for number, line in enumerate(map(str.strip, read_user_text(path).split("\n")), start=1):
         if line and not line.startswith(_COMMENT_MARKS):
-            errors[number] = _send_to(line, message)
-    if not errors:
+            deliveries[number] = _send_to(line, message)
+    if not deliveries:
         raise NotFoundError(f"{path} has no recipients; write one URL per line")
-    text = "; ".join(f"line {number} of {path}: {error}" for number, error in errors.items() if error)
-    if all(errors.values()):
+    errors = {number: delivery.error for number, delivery in deliveries.items() if delivery.error}
+    text = "; ".join(f"line {number} of {path}: {error}" for number, error in errors.items())
+    if not any(delivery.is_sent for delivery in deliveries.values()):
         raise OperationFailedError(f"no recipient could be notified: {text}")
     return text
 
 
-def _send_to(line: str, message: Notification) -> str:
-    """Send the message to the recipient in one line, and return the error; "" if there is none."""
+def _send_to(line: str, message: Notification) -> _Delivery:
+    """Send the message to the recipient in one line."""
     import apprise
 
     if _SECOND_URL.search(line.partition("://")[2]):  # Apprise would send it to the first, with its password
-        return "the line has more than one URL; write one URL per line"
+        return _Delivery(False, "the line has more than one URL; write one URL per line")
     # Apprise gets each line by itself, because it drops a whole file for one malformed line.
     config = apprise.AppriseConfig()
-    config.add_config(line, format="text")
-    recipients = list(apprise.Apprise(config))
+    with apprise.LogCapture(level=logging.WARNING, fmt="%(message)s") as log:  # type: ignore[no-untyped-call] # theirs
+        config.add_config(line, format="text")
+        recipients = list(apprise.Apprise(config))
+        has_dropped = _DROPPED_ADDRESS.search(log.getvalue())
     if not recipients:  # Apprise's own message may quote the line, with its password
-        return "Apprise cannot load this recipient; check its scheme and its options, and write the URL without quotes"
+        advice = "check its scheme and its options, and write the URL without quotes"
+        return _Delivery(False, f"Apprise cannot load this recipient; {advice}")
     (recipient,) = recipients
     title = message.title
     body = message.body
@@ -78,8 +93,10 @@ def _send_to(line: str, message: Notification) -> str:
     with apprise.LogCapture(level=logging.WARNING, fmt="%(message)s") as log:  # type: ignore[no-untyped-call] # theirs
         # With the format, Apprise escapes the text for a recipient that takes HTML or Markdown.
         if apprise.Apprise(recipient).notify(body, title, notify_type=kind, body_format=apprise.NotifyFormat.TEXT):
-            return ""
-        return " ".join(log.getvalue().split()).removesuffix(".") or "no reason is known"
+            if has_dropped:
+                return _Delivery(True, "Apprise has skipped an invalid address in this line; correct or delete it")
+            return _Delivery(True)
+        return _Delivery(False, " ".join(log.getvalue().split()).removesuffix(".") or "no reason is known")
 
 
 def _defuse_markup(text: str) -> str:

@@ -104,6 +104,16 @@ def test_recipient_that_cannot_be_loaded_is_named(tmp_path: Path, hook: tuple[in
     assert "sent to all" not in result.output
 
 
+@pytest.mark.parametrize("more", ["&cc=anna", "&bcc=anna"])
+def test_line_with_a_dropped_address_is_named(tmp_path: Path, mails: tuple[int, list[Any]], more: str) -> None:
+    url = f"mailto://127.0.0.1:{mails[0]}?from=ha@example.org&mode=insecure&to=ops@example.org{more}"
+    (tmp_path / URLS_FILE).write_text(url)
+    failures = send_notification(tmp_path, Notification("info", "a", "b"))  # after an error, it would be sent again
+    assert failures.startswith("line 1 of ")
+    assert "anna" not in failures
+    assert [message["To"] for message in mails[1]] == ["ops@example.org"]
+
+
 @pytest.mark.parametrize("separator", [" ", ",", ", ", ";"])
 def test_line_with_two_urls_is_named(tmp_path: Path, hook: tuple[int, list[Any]], separator: str) -> None:
     url = f"json://127.0.0.1:{hook[0]}/"
