@@ -95,6 +95,7 @@ class _Record(Struct):
     health_check: dict[str, JSON] = {}
     problem: str = ""
     """Why the start has failed."""
+    advice: str = ""
 
 
 class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
@@ -177,8 +178,8 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         if record is None and not (processes := service.observe_slice()).found:
             return [processes, *service.observe_strangers()]
         if not (record and record.containers):
-            problem = record.problem if record else ""
-            return [Report("failed", problem or "its start was interrupted")]
+            record = record or _Record()
+            return [Report("failed", record.problem or "its start was interrupted", record.advice)]
         ended = [container for container in record.containers if not container.is_alive()]
         # Servers come first, because the result of a job is unknown while the engine is down.
         servers = [container for container in ended if not container.may_complete]
@@ -308,8 +309,9 @@ class _Service:
             engine.call(*command, timeout_s=timeout_s, variables=variables if project else None, is_abortable=True)
             self._record_containers()
         except ServiceError as problem:
-            text = known_secrets.mask(problem.reason.describe_with_advice(self.sid))  # a later LRM may report it
-            self._write("record", msgspec.json.encode(_Record(problem=text)))
+            reason = known_secrets.make_public(problem.reason)  # a later LRM may report it
+            record = _Record(problem=reason.describe(self.sid), advice=reason.advice)
+            self._write("record", msgspec.json.encode(record))
             raise
 
     def _record_containers(self) -> None:
