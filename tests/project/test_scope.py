@@ -17,7 +17,7 @@ from hacore.core.operations.driver import ServiceDriver
 
 SCOPE = {
     "commands": 60,
-    "options": 333,
+    "options": 334,
     "settings of a service": 14,
     "settings of the cluster, with its timing": 20,
     "codes": 125,
