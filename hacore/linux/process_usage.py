@@ -17,6 +17,7 @@ _CPU_FIELDS = slice(11, 15)
 """After the command's name: utime, stime, cutime and cstime."""
 _IO_COUNTERS = ("wchar", "read_bytes", "write_bytes")
 """Without rchar, which grows whenever a loop polls a file, or starts `sleep`."""
+_TRANSMITTED_FIELD = 8
 _FUSE_WAIT = "request_wait_answer"
 """Where a thread waits for a file system such as GlusterFS. Any other wait for storage has the state D."""
 
@@ -28,7 +29,10 @@ class ProcessUsage(Struct, frozen=True):
     io_bytes: int
     awaits_storage: bool = False
     sent_bytes: int = 0
-    """Over its present TCP connections in this network namespace. No counter in /proc includes send()."""
+    """Over its present TCP connections in this network namespace. No counter of a process includes send().
+
+    Of the processes in another namespace, such as a container's, the oldest has all that its interfaces have sent.
+    """
 
 
 def read_usages(pids: Iterable[int]) -> dict[int, ProcessUsage]:
@@ -37,10 +41,16 @@ def read_usages(pids: Iterable[int]) -> dict[int, ProcessUsage]:
     with suppress(OSError):  # a kernel without tcp_diag still shows the other kinds of work
         sent = netlink.read_sent_bytes()
     usages = {}
-    for pid in pids:
+    counted_networks = {procfs.read_link("/proc/self/ns/net"), ""}
+    for process in procfs.sort_by_age(procfs.read_processes(pids)):
+        pid = process.pid
         if fields := _read_stat(Path(f"/proc/{pid}")):
             cpu_s = sum(map(int, fields[_CPU_FIELDS])) / _TICKS_PER_S
             sent_bytes = sum(sent.get(inode, 0) for inode in list_sockets([pid]))
+            network = procfs.read_link(f"/proc/{pid}/ns/net")
+            if network not in counted_networks:
+                counted_networks.add(network)
+                sent_bytes += _read_transmitted_bytes(pid)
             usages[pid] = ProcessUsage(cpu_s, _read_io_bytes(pid), _awaits_storage(pid), sent_bytes)
     return usages
 
@@ -53,6 +63,12 @@ def _read_stat(directory: Path) -> list[str]:
 def _read_io_bytes(pid: int) -> int:
     counters = (line.partition(": ") for line in procfs.read_text(f"/proc/{pid}/io").splitlines())
     return sum(int(value) for name, _, value in counters if name in _IO_COUNTERS)
+
+
+def _read_transmitted_bytes(pid: int) -> int:
+    """Return what all interfaces in the process's network namespace have sent (man 5 proc_pid_net)."""
+    interfaces = procfs.read_text(f"/proc/{pid}/net/dev").splitlines()[2:]
+    return sum(int(line.rpartition(":")[2].split()[_TRANSMITTED_FIELD]) for line in interfaces)
 
 
 def _awaits_storage(pid: int) -> bool:

@@ -8,7 +8,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from hacore.linux.process_search import with_descendants
 from hacore.linux.process_usage import read_usages
+from hacore.linux.procfs import read_processes, read_text
+from tests.support.needs import needs
 from tests.support.waiting import wait_for
 
 UNINTERRUPTIBLE = """
@@ -17,6 +20,12 @@ opening = [(os.POSIX_SPAWN_OPEN, 0, sys.argv[1], os.O_RDONLY, 0)]
 threading.Thread(target=lambda: os.posix_spawn("/bin/true", ["true"], {}, file_actions=opening)).start()
 """
 """A second thread has the state D, as in fsync, until a writer opens the pipe."""
+LOCAL_UPLOAD = """
+import socket, threading
+server = socket.create_server(("127.0.0.1", 0))
+threading.Thread(target=socket.create_connection(server.getsockname()).sendall, args=[bytes(2 * 10**6)]).start()
+server.accept()[0].recv(2 * 10**6, socket.MSG_WAITALL)
+"""
 
 
 @contextmanager
@@ -41,6 +50,18 @@ def test_upload_counts() -> None:
         with run(sys.executable, "-c", f"{upload}; peer.recv(1)") as pid, server.accept()[0] as connection:
             assert len(connection.recv(10**6, socket.MSG_WAITALL)) == 10**6
             wait_for("the upload", lambda: read_usages([pid])[pid].sent_bytes // 1000 == 1000)
+
+
+@needs("ip", namespaces=True)
+def test_upload_in_another_network_namespace_counts_once() -> None:
+    script = f"ip link set lo up; {sys.executable} -c '{LOCAL_UPLOAD}'; sleep 1000 & exec sleep 1000"
+    with run("unshare", "--net", "--pid", "--fork", "--kill-child", "sh", "-c", script) as pid:
+
+        def list_pids() -> list[int]:
+            return [process.pid for process in with_descendants(read_processes([pid]))]
+
+        wait_for("the upload", lambda: [read_text(f"/proc/{pid}/comm") for pid in list_pids()].count("sleep\n") == 2)
+        assert sum(usage.sent_bytes for usage in read_usages(list_pids()).values()) // 10**6 == 2
 
 
 def test_uninterruptible_wait_of_any_thread_counts(tmp_path: Path) -> None:
