@@ -54,7 +54,7 @@ class LocalSideEffects(SideEffectHost):
 
     def take_baseline(self, pids: Collection[int] = ()) -> Baseline:
         with as_service_error(_SUBJECT):
-            names = {*list_shared_mounts(), *list_addresses()}
+            names = {*list_shared_mounts(), *list_disk_mounts(), *list_addresses()}
             return Baseline(find_start_s(pids) or boot_time_s(), names, [index for index, _ in socket.if_nameindex()])
 
     def list_newer(self, baseline: Baseline) -> dict[str, bool]:

@@ -26,6 +26,8 @@ _BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
 _ON_FILE_SERVERS = "9p beegfs ceph cifs lustre nfs nfs4 smb3 virtiofs fuse.ceph-fuse fuse.glusterfs fuse.sshfs"
 NETWORK_FILESYSTEMS = frozenset(f"{_ON_FILE_SERVERS} gfs2 ocfs2".split())
 """The types that many nodes may mount at once. Other file systems of FUSE may be on a disk."""
+_BOOT_POINTS = {"/boot", "/boot/efi", "/efi"}
+"""systemd mounts these on demand, and on nodes from one image they have the same UUID."""
 
 
 class MountKind(HoldKind):
@@ -196,15 +198,27 @@ def list_shared_mounts() -> dict[str, bool]:
         f"mount:{printable(mount.point)}": not mount.is_of_user
         for mount in filter(_may_be_shared, mounts)
         if not any(map(Path(mount.point).is_relative_to, automatic))
-        if not any(other.device == mount.device and len(other.root) < len(mount.root) for other in mounts)
+        if not _is_bind(mount, mounts)
     }
 
 
 def list_disk_mounts() -> set[str]:
-    """Return those of :func:`list_shared_mounts` that are root's, and that a second mount would destroy."""
-    disks = (mount for mount in procfs.read_own_mounts() if _is_on_disk(mount))
-    names = {f"mount:{printable(mount.point)}" for mount in disks if mount.filesystem not in NETWORK_FILESYSTEMS}
-    return {name for name, is_of_root in list_shared_mounts().items() if is_of_root and name in names}
+    """Return the writable disks that root has mounted, and that a second mount would destroy.
+
+    Those of an automounter count, because the service's first access on the next node would repeat the mount there.
+    """
+    mounts = procfs.read_own_mounts()
+    return {
+        f"mount:{printable(mount.point)}"
+        for mount in mounts
+        if _is_on_disk(mount) and mount.filesystem not in NETWORK_FILESYSTEMS
+        if not (mount.is_read_only or mount.is_of_user or mount.point in _BOOT_POINTS or _is_bind(mount, mounts))
+    }
+
+
+def _is_bind(mount: Mount, mounts: list[Mount]) -> bool:
+    """Whether the mount only shows a directory of another one."""
+    return any(other.device == mount.device and len(other.root) < len(mount.root) for other in mounts)
 
 
 def _is_on_disk(mount: procfs.Mount) -> bool:
