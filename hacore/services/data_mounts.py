@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,8 +21,7 @@ from hacore.linux import procfs
 from hacore.linux.procfs import Mount
 from hacore.linux.shared_storage import LOCAL_FILESYSTEMS
 from hacore.services import systemd
-from hacore.services.data_paths import is_expendable, list_written_files
-from hacore.services.execution.helper_process import run
+from hacore.services.data_paths import is_expendable, list_written_files, resolve_paths
 from hacore.services.holds.boot_mounts import list_definitions
 from hacore.services.holds.zfs_datasets import list_datasets
 from hacore.services.holds.zfs_pool import ZfsPool, list_imported_pools, select_pools
@@ -30,7 +29,6 @@ from hacore.services.registry import describe_service
 from hacore.services.systemd import UnitProperties
 from hacore.services.unit import SystemdDriver, open_reader
 
-RESOLVE_TIMEOUT_S = 5.0
 _ABSOLUTE_PATH = re.compile(r"""(?<![\w.:/})*~])/[^\s"'`;|&<>()$:,\\]+""")
 _SYSTEM_POINT = re.compile(r"/|/(boot|dev|proc|sys)(/.*)?")
 _NO_SHARES = LOCAL_FILESYSTEMS | {"", "auto", "none", "erofs", "iso9660", "squashfs", "udf", "udf,iso9660"}
@@ -45,8 +43,8 @@ def require_mounts(service: Service, part: Part, needed: NeededMounts) -> None:
     missing = {point for point in needed.shares if not _is_on_share(point, mounts)}
     missing.update(unmounted.keys() & (needed.shares | needed.points))
     if needed.needs_all and unmounted:
-        places = _resolve(part.sid, _list_places(_read_sources(service, [part])))
-        named = _resolve(part.sid, _list_named_paths(service, part))
+        places = resolve_paths(part.sid, _list_places(_read_sources(service, [part])))
+        named = resolve_paths(part.sid, _list_named_paths(service, part))
         for point, filesystem in unmounted.items():
             # A command may name a disk that is only sometimes connected, as for backups.
             paths = places if filesystem in _NO_SHARES else [*places, *named]
@@ -92,7 +90,7 @@ class MountSearch:
         for part in service.parts:
             self._paths += _list_named_paths(service, part)
         with suppress(ServiceError):  # a file server hangs; most paths need no resolution
-            self._paths = _resolve(service.sid, self._paths)
+            self._paths = resolve_paths(service.sid, self._paths)
 
     def find(self) -> NeededMounts:
         """Return what is mounted now."""
@@ -122,7 +120,7 @@ def _find_unmounted(sid: str, mounts: list[Mount]) -> dict[str, str]:
     """Return the points of fstab and of mount units that have neither a mount nor an automounter, with their types."""
     mounted = {mount.point for mount in mounts}
     candidates = [definition for definition in list_definitions() if definition.point not in mounted]
-    points = _resolve(sid, [definition.point for definition in candidates])
+    points = resolve_paths(sid, [definition.point for definition in candidates])
     resolved = zip(points, candidates, strict=True)
     return {point: definition.filesystem for point, definition in resolved if point not in mounted}
 
@@ -196,11 +194,3 @@ def _list_texts(value: object) -> Iterator[str]:
         case list():
             for item in value:
                 yield from _list_texts(item)
-
-
-def _resolve(sid: str, paths: Sequence[str]) -> list[str]:
-    """Return the paths without symbolic links. A helper does that, because a link may lead to a server that hangs."""
-    if not paths:
-        return []
-    result = run(sid, ("realpath", "-mz", "--", *paths), RESOLVE_TIMEOUT_S)
-    return result.require_success("realpath", sid).split("\0")[:-1]

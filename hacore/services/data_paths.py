@@ -9,18 +9,24 @@ from pathlib import Path
 
 from hacore.linux import procfs
 from hacore.linux.procfs import Mount
+from hacore.services.execution.helper_process import run
 
+RESOLVE_TIMEOUT_S = 5.0
 _EXPENDABLE = re.compile(
     r"""
-      /(dev|proc|sys|run|tmp|var/(run|lock|tmp))(/.*)?
-    | /var/lib/nginx(/.*)?                     # Debian's nginx buffers requests and answers there
-    | .*/(logs?|\.?caches?|__pycache__|te?mp)(/.*)?
-    | .*\.(pid|lock|sock|te?mp)
-    | .*/(?!\d+\.log$)[^/]*[._-]log(\.\d+)?    # but 000012.log is the journal of a database, such as RocksDB
+      /(dev|proc|sys|run|tmp|var/(run|lock|log|tmp))(/.*)?
+    | /var/lib/nginx(/.*)?                        # Debian's nginx buffers requests and answers there
+    | .*/(\.?caches?|__pycache__|te?mp)(/.*)?
+    | (?!.*/0\d{5,}\.log$).*/logs?(/.*)?          # but Kafka keeps its messages in logs/TOPIC/00000000000000000000.log
+    | .*\.(pid|lo?ck|sock|te?mp)
+    | .*/(?!\d+\.log$)[^/]*[._-]log([._-][\d._-]+)?(\.txt)?  # but 000012.log is a database's journal
+    | .*/(log\.txt|20\d{6}\.log)
     """,
-    re.VERBOSE | re.DOTALL,
+    re.VERBOSE | re.DOTALL | re.IGNORECASE,
 )
-_STANDARD_STREAMS = {"0", "1", "2"}
+_OUTPUT_NAME = re.compile(r".*[/._-](std)?out(put)?(\.txt)?", re.DOTALL)
+_SHARED_WRITABLE_MAPPING = re.compile(r"^\S+ .w.s \S+ \S+ \d+ +(/.*)", re.MULTILINE)
+"""A line of /proc/PID/maps (man 5 proc_pid_maps)."""
 _ENGINE_PROGRAMS = {"podman", "conmon"}
 """They run within a service's unit, and write only the engine's own records, such as its list of containers."""
 
@@ -39,31 +45,58 @@ def select_data(permitted: Iterable[str]) -> list[str]:
     return [path for path in paths if not (is_expendable(path) or Path(path).is_relative_to("/etc"))]
 
 
-def list_written_files(pids: Iterable[int]) -> set[str]:
-    """Return the data files that these processes have open for writing, by their paths in this mount namespace.
+def resolve_paths(sid: str, paths: Sequence[str]) -> list[str]:
+    """Return the paths without symbolic links. A helper does that, because a link may lead to a server that hangs."""
+    if not paths:
+        return []
+    result = run(sid, ("realpath", "-mz", "--", *paths), RESOLVE_TIMEOUT_S)
+    return result.require_success("realpath", sid).split("\0")[:-1]
 
-    Only /proc is read, which answers even if a disk does not. Raises OSError.
+
+def list_written_files(pids: Iterable[int]) -> set[str]:
+    """Return the data files that these processes have open or mapped for writing, by their paths in this namespace.
+
+    Only /proc is read, and no disk. Raises OSError.
     """
     own_mounts = procfs.read_own_mounts()
     files: set[str] = set()
     for pid in pids:
-        if procfs.read_text(f"/proc/{pid}/comm").strip() in _ENGINE_PROGRAMS:
-            continue
-        if opened := list(_list_opened(pid)):
-            mounts = {mount.id: mount for mount in procfs.read_mounts(pid)}
-            found = (_translate(path, mounts[mount_id], own_mounts) for path, mount_id in opened if mount_id in mounts)
-            files.update(path for path in found if path and not is_expendable(path))
+        if procfs.read_text(f"/proc/{pid}/comm").strip() not in _ENGINE_PROGRAMS:
+            files.update(filter(_may_be_data, _list_written(pid, own_mounts)))
     return files
+
+
+def _may_be_data(path: str) -> bool:
+    return path.startswith("/") and not path.endswith(" (deleted)") and not is_expendable(path)
+
+
+def _list_written(pid: int, own_mounts: Sequence[Mount]) -> Iterator[str]:
+    """Yield where this namespace has the files that one process writes to."""
+    opened = dict(_list_opened(pid))
+    # A program may close a file after mapping it, and still write to it.
+    mapped = _SHARED_WRITABLE_MAPPING.findall(procfs.read_text(f"/proc/{pid}/maps"))
+    paths = {*opened, *filter(_may_be_data, mapped)}
+    if not paths:
+        return
+    if procfs.read_link(f"/proc/{pid}/root") != "/":  # a chroot hides mounts, but /proc shows the whole paths
+        yield from paths
+        return
+    mounts = procfs.read_mounts(pid)
+    mounts_by_id = {mount.id: mount for mount in (*own_mounts, *mounts)}
+    for path in paths:
+        mount = mounts_by_id.get(opened[path]) if path in opened else procfs.find_mount(path, mounts)
+        if mount:
+            yield _translate(path, mount, own_mounts)
 
 
 def _list_opened(pid: int) -> Iterator[tuple[str, int]]:
     """Yield the data files that the process has open for writing, as it sees them, each with the id of its mount."""
+    error_log = procfs.read_link(f"/proc/{pid}/fd/2")  # whatever its name is
     for link in procfs.list_entries(pid, "fd"):
         descriptor = link.rpartition("/")[2]
-        if descriptor in _STANDARD_STREAMS:  # its output is a log, whatever the file's name is
-            continue
         path = procfs.read_link(link)
-        if not path.startswith("/") or path.endswith(" (deleted)") or is_expendable(path):
+        is_log = path == error_log or (descriptor == "1" and _OUTPUT_NAME.fullmatch(path))
+        if is_log or not _may_be_data(path):
             continue
         about = re.search(r"flags:\s*(\d+)\nmnt_id:\s*(\d+)", procfs.read_text(f"/proc/{pid}/fdinfo/{descriptor}"))
         if about and int(about[1], 8) & os.O_ACCMODE != os.O_RDONLY:
@@ -72,7 +105,7 @@ def _list_opened(pid: int) -> Iterator[tuple[str, int]]:
 
 def _translate(path: str, mount: Mount, own_mounts: Sequence[Mount]) -> str:
     """Return where this namespace has a file that another process sees on ``mount``; "" if it has it nowhere."""
-    if mount in own_mounts or not Path(path).is_relative_to(mount.point):  # the latter in a chroot
+    if mount in own_mounts or not Path(path).is_relative_to(mount.point):  # the mount may just have been moved
         return path
     inside = Path(mount.root) / Path(path).relative_to(mount.point)
     above = [own for own in own_mounts if own.device == mount.device and inside.is_relative_to(own.root)]

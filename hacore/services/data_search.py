@@ -15,14 +15,13 @@ from hacore.core.operations.service import Service
 from hacore.linux import procfs
 from hacore.linux.procfs import Mount
 from hacore.linux.shared_storage import LOCAL_FILESYSTEMS, MEMORY_FILESYSTEMS
-from hacore.services.data_paths import is_expendable, list_written_files
-from hacore.services.execution.helper_process import run
+from hacore.services.data_paths import is_expendable, list_written_files, resolve_paths
 from hacore.services.holds.boot_mounts import list_boot_mounts
 from hacore.services.holds.mount import NETWORK_FILESYSTEMS
 from hacore.services.holds.zfs_pool import name_pool_of
 from hacore.services.registry import describe_service
+from hacore.services.workloads import printable
 
-RESOLVE_TIMEOUT_S = 5.0
 _NODE_FILESYSTEMS = LOCAL_FILESYSTEMS - MEMORY_FILESYSTEMS
 
 
@@ -53,11 +52,11 @@ class DataSearch:
             written = list_written_files({pid for source in self._sources for pid in source.list_pids()})
             volumes = {place for place in declared if not place.startswith("/")}
             coverage = _Coverage(self._sid, holds)
-            files = coverage.select_local([*written, *(place for place in earlier if place.startswith("/"))])
+            files = coverage.select_local((place for place in earlier if place.startswith("/")), written)
             files = {path for path in files if Path(path).is_file() and not Path(path).is_relative_to(self._home)}
             directories = set() if coverage.lacks_pool else coverage.select_local(declared - volumes)
         others = {path for path in files if not any(map(Path(path).is_relative_to, directories))}
-        return sorted({*directories, *others, *volumes})
+        return sorted(map(printable, {*directories, *others, *volumes}))
 
 
 def list_moving_holds(resources: Mapping[str, Resource], sids: Iterable[str]) -> set[str]:
@@ -82,18 +81,21 @@ class _Coverage:
         """Whether a pool is not mounted. Only its import shows which directories it covers."""
         return not self._pools <= set(map(name_pool_of, self._mounts))
 
-    def select_local(self, paths: Iterable[str]) -> set[str]:
-        """Return those of the paths that are on this node's own disks, without symbolic links."""
+    def select_local(self, paths: Iterable[str], open_files: Iterable[str] = ()) -> set[str]:
+        """Return those of both that are on this node's own disks, without symbolic links.
+
+        The kernel has resolved the ``open_files`` already, and they may be too many for a command line.
+        """
         suspects = [path for path in set(paths) if self._is_local(path, self._points)]
-        if not suspects:
+        found = {path for path in open_files if self._is_local(path, self._points)}
+        if not (suspects or found):
             return set()
         shares = [mount.point for mount in list_boot_mounts() if mount.filesystem in NETWORK_FILESYSTEMS]
-        # A helper, because a link may lead to a file server that hangs.
-        result = run(self._sid, ("realpath", "-mz", "--", *self._points, *suspects), RESOLVE_TIMEOUT_S)
-        resolved = result.require_success("realpath", self._sid).split("\0")[:-1]
+        resolved = resolve_paths(self._sid, [*self._points, *suspects])
         points = [*resolved[: len(self._points)], *shares]
         targets = resolved[len(self._points) :]
-        return {path for path in targets if self._is_local(path, points) and not is_expendable(path)}
+        found.update(path for path in targets if path in suspects or not is_expendable(path))
+        return {path for path in found if self._is_local(path, points)}
 
     def _is_local(self, path: str, points: Sequence[str]) -> bool:
         if any(map(Path(path).is_relative_to, points)):

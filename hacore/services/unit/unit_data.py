@@ -8,7 +8,7 @@ from pathlib import Path
 from hacore.core.operations.driver import DataSources
 from hacore.linux.control_group import find_root
 from hacore.services import quadlets
-from hacore.services.data_paths import select_data
+from hacore.services.data_paths import is_expendable, select_data
 from hacore.services.engines import ENGINES
 from hacore.services.systemd import UnitProperties
 from hacore.services.unit.unit_reader import list_pids
@@ -26,7 +26,8 @@ def list_directories(unit: UnitProperties) -> list[str]:
     """Return the directories with data that ``StateDirectory=`` and ``ReadWritePaths=`` name."""
     state_root = "/var/lib/private" if unit.dynamic_user else "/var/lib"
     states = [f"{state_root}/{name}" for name in unit.state_directory]
-    return select_data([*states, *(path.lstrip("-+") for path in unit.read_write_paths)])
+    states = [path for path in states if not is_expendable(f"{path}/")]  # a directory is no file such as event-log
+    return [*states, *select_data(path.lstrip("-+") for path in unit.read_write_paths)]
 
 
 def _list_volumes(sid: str, unit: UnitProperties) -> Iterator[str]:
