@@ -401,6 +401,15 @@ class RoundState(Struct, dict=True):
                 # A reported lack explains the failure, and unlike this record it ends with the repair.
                 if has_failed and self.placement.standbys.judge(sid, node).prospect < Prospect.LIKELY_LACK:
                     self._add_failed_start(sid, node, problem.explain())
+        self._forget_explained_starts()
+
+    def _forget_explained_starts(self) -> None:
+        """Remove the failed starts whose cause their node has since reported as a lack, such as a replaced disk."""
+        for sid, failures in self.status.failed_starts.items():
+            for node, failure in failures.items():
+                standby = self.placement.standbys.judge(sid, node)
+                if failure and standby.prospect >= Prospect.LIKELY_LACK and standby.reason.text == failure.text:
+                    self.forget_failed_start(sid, node)
 
     def _add_failed_start(self, sid: str, node: str, reason: Reason) -> None:
         failed = self.status.failed_starts

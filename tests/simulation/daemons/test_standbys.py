@@ -115,6 +115,18 @@ def test_failed_start_that_a_lack_explains_ends_with_that_lack() -> None:
     assert cluster.list_warnings() == []
 
 
+@pytest.mark.parametrize(("is_same_cause", "state"), [(True, "ready"), (False, "not ready")])
+def test_failed_start_ends_with_a_later_lack_only_of_the_same_cause(is_same_cause: bool, state: str) -> None:
+    cluster = StandbyCluster(DB)
+    cluster.try_start("n2")
+    failure = cluster.read_view().manager.failed_starts[DB]["n2"]
+    assert failure
+    cluster.report(Lack(str(failure), detail=failure) if is_same_cause else NO_DISK, "n2")
+    cluster.services.lacks.clear()
+    cluster.run(3)
+    assert cluster.read_metric()["n2"] == state
+
+
 def test_service_that_is_added_again_inherits_no_failed_start() -> None:
     cluster = StandbyCluster(DB)
     cluster.try_start("n2")
