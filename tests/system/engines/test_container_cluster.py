@@ -36,6 +36,7 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
         "/root/all.toml",
         f"""[services."group:all"]
         node = "a"
+        local_data = true
         members = ["container:app", "proc:next"]
         app.engine = "{engine}"
         app.image = "{IMAGE}"
@@ -116,6 +117,6 @@ def test_switch_learns_where_a_macvlan_container_has_moved(cluster: EngineCluste
 def test_status_on_another_node_shows_the_last_output_of_a_container(cluster: EngineCluster, engine: str) -> None:
     command = "sh -c 'until test -e /srv/crash; do sleep 0.2; done; echo no table $((6 * 7)); exit 1'"
     settings = {"engine": engine, "image": IMAGE, "command": command, "options": "-v /srv/shared:/srv"}
-    cluster.add("container:app", set=settings)
+    cluster.add("container:app", set=settings, local_data=True)
     (cluster.a.shared / "crash").touch()
     cluster.wait_for_status(cluster.b, "the output", lambda status: "no table 42" in repr(status))
