@@ -41,6 +41,7 @@ GROUP = ServiceOptions(members="proc:first,unit:mariadb", set={"first.command": 
 def add_mariadb(cluster: Cluster, sid: str, **options: Unpack[ServiceOptions]) -> dict[str, tuple[str, ...]]:
     cluster.run_on_both("systemctl disable --now mariadb mariadb.socket")
     cluster.a.run_ok(REPACK)
+    options["local_data"] = True  # these machines share no disk
     cluster.add(sid, **options)
     return {sid: ("mariadbd",)}
 
