@@ -91,16 +91,29 @@ def _list_written(pid: int, own_mounts: Sequence[Mount]) -> Iterator[str]:
 
 def _list_opened(pid: int) -> Iterator[tuple[str, int]]:
     """Yield the data files that the process has open for writing, as it sees them, each with the id of its mount."""
-    error_log = procfs.read_link(f"/proc/{pid}/fd/2")  # whatever its name is
+    logs = _list_output_logs(pid)
     for link in procfs.list_entries(pid, "fd"):
-        descriptor = link.rpartition("/")[2]
         path = procfs.read_link(link)
-        is_log = path == error_log or (descriptor == "1" and _OUTPUT_NAME.fullmatch(path))
-        if is_log or not _may_be_data(path):
-            continue
-        about = re.search(r"flags:\s*(\d+)\nmnt_id:\s*(\d+)", procfs.read_text(f"/proc/{pid}/fdinfo/{descriptor}"))
-        if about and int(about[1], 8) & os.O_ACCMODE != os.O_RDONLY:
-            yield path, int(about[2])
+        if _may_be_data(path) and path not in logs:
+            flags, mount_id = _read_descriptor(pid, link.rpartition("/")[2])
+            if flags & os.O_ACCMODE != os.O_RDONLY:
+                yield path, mount_id
+
+
+def _list_output_logs(pid: int) -> set[str]:
+    """Return the file of the standard error, and that of the standard output unless it may be a dump or the like."""
+    logs = {procfs.read_link(f"/proc/{pid}/fd/2")}
+    output = procfs.read_link(f"/proc/{pid}/fd/1")
+    flags, _ = _read_descriptor(pid, "1")
+    if flags & os.O_APPEND or _OUTPUT_NAME.fullmatch(output):
+        logs.add(output)
+    return logs
+
+
+def _read_descriptor(pid: int, descriptor: str) -> tuple[int, int]:
+    """Return its flags and the id of its mount. One that was closed meanwhile counts as read-only."""
+    about = re.search(r"flags:\s*(\d+)\nmnt_id:\s*(\d+)", procfs.read_text(f"/proc/{pid}/fdinfo/{descriptor}"))
+    return (int(about[1], 8), int(about[2])) if about else (os.O_RDONLY, 0)
 
 
 def _translate(path: str, mount: Mount, own_mounts: Sequence[Mount]) -> str:

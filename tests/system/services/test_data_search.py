@@ -87,6 +87,18 @@ def test_other_uses_of_files_are_no_data(tmp_path: Path, script: str) -> None:
 
 
 @in_own_namespaces
+def test_appended_output_is_a_log(tmp_path: Path) -> None:
+    script = "descriptor = os.open('/srv/app/runs', os.O_WRONLY | os.O_CREAT | os.O_APPEND); os.dup2(descriptor, 1)"
+    assert search(tmp_path, script) == []
+
+
+@in_own_namespaces
+def test_other_appended_file_is_data(tmp_path: Path) -> None:
+    script = "os.open('/srv/app/journal', os.O_WRONLY | os.O_CREAT | os.O_APPEND)"
+    assert search(tmp_path, script) == ["/srv/app/journal"]
+
+
+@in_own_namespaces
 def test_file_whose_name_is_no_utf8_is_data(tmp_path: Path) -> None:
     assert search(tmp_path, r"create(b'/srv/app/k\xe4se')") == [r"/srv/app/k\xe4se"]
 
