@@ -86,7 +86,7 @@ class _Coverage:
 
         The kernel has resolved the ``open_files`` already, and they may be too many for a command line.
         """
-        suspects = [path for path in set(paths) if self._is_local(path, self._points)]
+        suspects = {path for path in paths if self._is_local(path, self._points)}
         found = {path for path in open_files if self._is_local(path, self._points)}
         if not (suspects or found):
             return set()

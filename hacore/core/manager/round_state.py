@@ -407,8 +407,10 @@ class RoundState(Struct, dict=True):
         """Remove the failed starts whose cause their node has since reported as a lack, such as a replaced disk."""
         for sid, failures in self.status.failed_starts.items():
             for node, failure in failures.items():
+                if failure is None:
+                    continue
                 standby = self.placement.standbys.judge(sid, node)
-                if failure and standby.prospect >= Prospect.LIKELY_LACK and standby.reason.text == failure.text:
+                if standby.prospect >= Prospect.LIKELY_LACK and standby.reason.text == failure.text:
                     self.forget_failed_start(sid, node)
 
     def _add_failed_start(self, sid: str, node: str, reason: Reason) -> None:

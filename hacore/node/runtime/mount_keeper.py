@@ -26,6 +26,8 @@ from hacore.services.local_host import LocalHost
 INTERVAL_S = 20.0
 SOURCES_INTERVAL_S = 300.0
 """How often the drivers of a service are asked again where it keeps its data."""
+OVERDUE_S = 120.0
+"""After this time, a search counts as hanging. A stalled disk can block its reading of the maps of processes."""
 
 
 class _Watched(Struct, frozen=True):
@@ -63,6 +65,7 @@ class MountKeeper:
     def observe(self, duties: NodeDuties) -> None:
         """Begin a search if one is due. Does not wait."""
         self._duties = duties
+        self._task.report_if_overdue(OVERDUE_S)
         if _list_running(duties) != self._examined:
             self._task.start()
         elif self._examined:
