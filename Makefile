@@ -4,7 +4,7 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults-short faults test lint types test-quick test-models test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults-short faults test lint types test-quick test-models test-safety test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -80,6 +80,24 @@ test-quick: setup
 
 test-models: setup
 	@$(PYTEST) $(QUICK) $(MODEL_TESTS)
+
+# tools.safety_check records which functions these tests call. That makes simulations three times slower.
+SAFETY_TESTS := $(addprefix tests/unit/,core linux node services test_plugins.py admin/cli/test_data_checks.py admin/cli/test_holds.py) \
+	$(addprefix tests/system/,services linux watchdogs test_fence_agents.py) \
+	$(patsubst %,tests/system/runtime/test_%.py,copy_finder fencing_workers peer_devices peers reboot replicas safety_tasks service_killer watchdog_mux workers) \
+	$(patsubst %,tests/system/proxmox/test_proxmox_%.py,locks_and_disks resource) \
+	$(patsubst %,tests/system/etcd/test_%.py,admin departure forced_member) \
+	$(patsubst %,tests/simulation/daemons/test_%.py,evacuation power_on timer_waits)
+# `make test` runs the first two, which are slow with the tracer. The others test nothing that safety rests on.
+NO_SAFETY_TESTS := $(patsubst %,tests/unit/core/protocol/test_%.py,stepper tables) \
+	$(patsubst %,tests/system/services/test_%.py,checks documented_agents plugin_example secret_bytes unit_secrets)
+# These files have no quick test. The one that is left out takes long, and is about how long a stop may last.
+THOROUGH_SIMULATIONS = $(filter-out %/test_extended_stops.py,$(shell grep -l '^pytestmark.*mark.thorough' tests/simulation/daemons/*.py))
+TRACED := -n 4 -m "(safety or not thorough) and $(SHORT) and not timed" --no-trace-check
+
+test-safety: setup
+	@$(BIN)/python -m tools.safety_check $(PYTEST) $(TRACED) $(SAFETY_TESTS) $(addprefix --ignore ,$(NO_SAFETY_TESTS)); traced=$$?; \
+	$(PYTEST) -n 2 -m "$(SHORT) and not timed" --no-trace-check $(TLC_TESTS)/test_core_spec.py $(THOROUGH_SIMULATIONS) && exit $$traced
 
 test-membership: setup
 	@$(PYTEST) -n 2 -m "$(SHORT)" tests/simulation/membership

@@ -11,6 +11,8 @@ import gc
 import os
 import signal
 import subprocess
+import sys
+import threading
 import uuid
 from collections import Counter
 from collections.abc import Iterator
@@ -52,6 +54,8 @@ def pytest_configure() -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     check_needs(*item.iter_markers("needs"))
+    if sys.gettrace() is None:  # an exception within tools/safety_check's tracer, as from a signal, has ended it
+        sys.settrace(threading.gettrace())
 
 
 @pytest.fixture(autouse=True)

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs the Debian packages that tests use, each with its purpose; tests that lack one are skipped with a message.
-# As root, for `make test` and `make test-basic`: tools/test-packages.sh basic
+# As root, for `make test`, `make test-safety` and `make test-basic`: tools/test-packages.sh basic
 # For `make test-system`: tools/test-packages.sh system, or no argument. With Go, that also builds the current etcd,
 # which the tests then prefer to Debian's. `make test-etcd` builds older ones.
 # For `make test-vm`: tools/test-packages.sh vm
@@ -27,21 +27,22 @@ systemd         # services of type unit: systemd in its own namespaces
 fuse3           # fake pmxcfs and watchdog drivers
 procps          # pgrep, which finds what a stop has left
 fence-agents    # power fencing: which agents can be used, and how they fail
+psmisc kmod     # used by the agent Filesystem
+e2fsprogs       # the type disk, and the shared disk of the guides
+xfsprogs        # the type disk with other file systems
+btrfs-progs     # the same
+dbus-daemon     # queries to systemd by other users than root
+strace          # a slow disk for etcd and the multiplexer
 "
 system="$basic
 curl            # docs/howto/upgrade-etcd.md
-dbus-daemon     # queries to systemd by other users than root
-strace          # a slow disk for etcd
 corosync        # its timeouts, and docs/howto/proxmox.md
 python3-venv    # the Debian package
 debhelper       # builds it
 build-essential # dpkg-buildpackage insists
 man-db          # shows its manual page
 postgresql      # docs/howto/postgresql.md
-psmisc kmod     # used by the agent Filesystem
-e2fsprogs       # the shared disk of the guides
-xfsprogs        # the type disk with other file systems
-btrfs-progs     # the same
+lvm2            # the identity of volume groups, and thin pools
 nginx           # docs/howto/web-server.md
 nfs-ganesha-vfs # docs/howto/nfs.md: the server
 libnfs-utils    # and a client

@@ -3,6 +3,8 @@
 They are the modules that a node's programs import, without those that the simulator imports, and without those of
 :data:`NOT_NEEDED_FOR_SAFETY`. So a new module counts until it is listed there. Lines include comments and blank lines.
 Exits with 1 if a node uses a module of :data:`VERDICT_PACKAGES` that the simulator does not.
+
+`make test-safety` demands tests for more: see :func:`find_safety_modules`.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ import grimp
 
 NODE_PACKAGES = ("hacore.node.runtime", "hacore.services", "hacore.proxmox")
 """All their modules run on nodes, including those that are loaded by name or run as scripts."""
+OPERATORS_PACKAGE = "hacore.admin"
 SIMULATOR = "hacore_lab.sim.faults.campaign"
 VERDICT_PACKAGES = ("hacore.core.evidence.", "hacore.core.operations.")
 
@@ -55,6 +58,14 @@ NOT_NEEDED_FOR_SAFETY = {
 }
 """Patterns of modules below ``hacore``, by the reason."""
 
+NOT_TRACED_ON_EACH_CHANGE = {
+    "test_pending_writes.py and test_disks.py run them as programs, with options of Python that exclude the tracer": (
+        "linux.disk_flush",
+        "linux.disk_probe",
+    ),
+}
+"""The modules below ``hacore`` that safety rests on, but of which `make test-safety` sees no calls, by the reason."""
+
 
 def find_node_modules(graph: grimp.ImportGraph) -> set[str]:
     """Return the modules that nodes import, also inside functions."""
@@ -74,12 +85,27 @@ def is_needed_for_safety(module: str) -> bool:
     return not any(fnmatchcase(module, f"hacore.{pattern}") for pattern in patterns)
 
 
+def find_safety_modules(graph: grimp.ImportGraph) -> set[str]:
+    """Return all modules of hacore, simulated or not, except for operators' tools and those not needed for safety."""
+    tools = {OPERATORS_PACKAGE, *graph.find_descendants(OPERATORS_PACKAGE)}
+    return set(filter(is_needed_for_safety, graph.find_descendants("hacore") - tools))
+
+
+def list_untraced() -> set[str]:
+    return {f"hacore.{module}" for modules in NOT_TRACED_ON_EACH_CHANGE.values() for module in modules}
+
+
+def locate_source(module: str) -> Path:
+    """Return the module's file, relative to the checkout."""
+    path = Path(*module.split("."))
+    return path.with_suffix(".py") if path.with_suffix(".py").exists() else path / "__init__.py"
+
+
 def count_lines(modules: Iterable[str]) -> Counter[str]:
     """Return the lines of these modules by package."""
     lines = Counter[str]()
     for module in modules:
-        path = Path(*module.split("."))
-        source = path.with_suffix(".py") if path.with_suffix(".py").exists() else path / "__init__.py"
+        source = locate_source(module)
         part = "/".join(source.parent.parts[1:3]) or "hacore"
         lines[part] += len(source.read_text().splitlines())
     return lines

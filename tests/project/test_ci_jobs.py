@@ -4,6 +4,7 @@ import argparse
 import re
 import shlex
 import subprocess
+import sys
 import tomllib
 from collections.abc import Iterator
 from itertools import combinations
@@ -82,6 +83,34 @@ def test_only_slow_tests_wait_for_the_weekly_job() -> None:
 def test_each_change_runs_all_quick_tests() -> None:
     lost = find_lost_tests(list_selections(*JOBS["change"]))
     assert [file for file, marks in lost if not (marks or file.is_relative_to("tests/system"))] == []
+
+
+def test_each_change_runs_the_drivers_and_checks_the_core_with_tlc() -> None:
+    selections = [selection for selection in list_selections(*JOBS["change"]) if selection.has_marks(("needs",))]
+    files = ["services/test_disks.py", "services/test_ip_addresses.py", "services/test_new.py"]
+    for file in (*files, "model_check/test_core_spec.py"):
+        assert any(selection.has_file(Path("tests/system", file)) for selection in selections), file
+
+
+def test_each_change_runs_the_tests_that_catch_the_mutants() -> None:
+    selections = [selection for selection in list_selections(*JOBS["change"]) if selection.has_marks(())]
+    for entry in tomllib.loads((ROOT / "tests/code_mutants.toml").read_text()).values():
+        for test in entry["tests"]:
+            assert any(selection.has_file(Path(test.partition("::")[0])) for selection in selections), test
+
+
+def test_each_test_with_the_mark_safety_is_traced() -> None:
+    traced, _ = list_selections("test-safety")
+    marked = [file for file in TEST_FILES if re.search(r"\bmark\.safety\b", (ROOT / file).read_text())]
+    assert traced.has_marks(("safety", "thorough"))
+    assert [file for file in marked if not traced.has_file(file)] == []
+
+
+def test_ruff_checks_all_python_code() -> None:
+    packages = [path for path in ROOT.iterdir() if not path.name.startswith(".") and path.name not in {"build", "dist"}]
+    files = {file for package in packages for file in package.rglob("*.py")} | {ROOT / "packaging/debian/launcher"}
+    checked = subprocess.check_output([sys.executable, "-m", "ruff", "check", "--show-files"], cwd=ROOT, text=True)
+    assert files - set(map(Path, checked.splitlines())) == set()
 
 
 @pytest.mark.parametrize("stage", ["test-thorough", "test-system", "long-models", "long-system", "test-vm", "sites"])

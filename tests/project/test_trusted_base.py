@@ -7,7 +7,14 @@ import pytest
 
 from tests.support.repository import ROOT
 from tools import trusted_base
-from tools.trusted_base import NOT_NEEDED_FOR_SAFETY, SIMULATOR, build_graph, find_unsimulated, is_needed_for_safety
+from tools.trusted_base import (
+    NOT_NEEDED_FOR_SAFETY,
+    SIMULATOR,
+    build_graph,
+    find_safety_modules,
+    find_unsimulated,
+    is_needed_for_safety,
+)
 
 
 @pytest.fixture
@@ -36,3 +43,14 @@ def test_verdict_that_only_nodes_use_is_an_error(graph: grimp.ImportGraph, monke
     monkeypatch.setattr(trusted_base, "build_graph", lambda: graph)
     with pytest.raises(SystemExit, match=module):
         trusted_base.main()
+
+
+def test_new_module_needs_tests_unless_it_is_a_tool_of_operators(graph: grimp.ImportGraph) -> None:
+    new = {"hacore.core.manager.new", "hacore.services.holds.new", "hacore.admin.cli.new"}
+    for module in new:
+        graph.add_module(module)
+    assert new - find_safety_modules(graph) == {"hacore.admin.cli.new"}
+
+
+def test_each_module_without_traced_tests_is_one_that_safety_rests_on(graph: grimp.ImportGraph) -> None:
+    assert trusted_base.list_untraced() <= find_safety_modules(graph)

@@ -1,6 +1,6 @@
 """The operator of all test clusters. It runs the real commands, and decodes their JSON into hacore's own types.
 
-So mypy finds a test that names a field or a code which is gone, and new wording breaks no test.
+So a test fails if it names a field or a code which is gone, and new wording breaks no test.
 tests/unit/admin/cli/test_cluster_operator.py runs each method on a cluster without processes.
 """
 

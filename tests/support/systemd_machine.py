@@ -23,7 +23,8 @@ from tests.support.waiting import wait_for
 ROOT = Path(__file__).parents[2]
 SYSTEMD = "/lib/systemd/systemd"
 UNITS = "/run/units"
-PYTHON = ("env", f"PYTHONPATH={ROOT}", sys.executable, "-B")
+PYTHON_PATH = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
+PYTHON = ("env", f"PYTHONPATH={PYTHON_PATH}", sys.executable, "-B")
 MAX_WAIT_S = 20.0
 MAX_BOOT_S = 120.0
 

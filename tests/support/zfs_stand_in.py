@@ -23,7 +23,8 @@ def main(directory: Path, words: list[str]) -> None:
     datasets: dict[str, Properties] = pool["datasets"]
     mounted: list[str] = pool["mounted"]
     match words:
-        case ["import", *_]:
+        case ["import", *options, _]:
+            pool["import_options"] = options
             (directory / "kstat/tank").mkdir(parents=True)
             (directory / "kstat/tank/state").write_text("ONLINE")
             mounted += [name for name in datasets if can_mount(datasets[name]) and "canmount" not in datasets[name]]

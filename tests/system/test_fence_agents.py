@@ -374,6 +374,11 @@ def test_every_plug_of_a_list_is_switched_off(tmp_path: Path) -> None:
     assert "nothing to switch off" in power_off_error([pdu])
 
 
+def test_device_is_on_while_any_of_its_outlets_is(log: Path) -> None:
+    status = f'if [ "$plug" = 1 ]; then {STATUS_OFF}; else {STATUS_ON}; fi'
+    assert read_power(device(log, before=status, plug="1,2")) == "on"
+
+
 @needs("fence_virsh")
 @pytest.mark.parametrize(
     ("before", "after", "outcome"),
@@ -438,6 +443,7 @@ def test_fence_ipmilan_switches_a_node_off(node: subprocess.Popen[bytes]) -> Non
 
 
 @needs("fence_ipmilan")
+@pytest.mark.thorough
 def test_documentation_lists_the_agents_that_can_be_used() -> None:
     rows = re.findall(
         r"^\| (`fence_.*`) \| (?:yes|no: (.*?))(?: \(\[source\].*)? \|$", FENCING_PAGE.read_text(), re.MULTILINE

@@ -79,6 +79,7 @@ def test_services_that_require_it_are_stopped_first_and_return_with_it() -> None
     cluster.wait_for_return()
 
 
+@pytest.mark.safety
 def test_healthy_companion_leaves_first_and_is_followed() -> None:
     cluster = StuckCluster(near=together(NEIGHBOR, DB))
     cluster.get_stuck()

@@ -59,6 +59,7 @@ class FencedCluster(SimulatedCluster):
         return warning.reason
 
 
+@pytest.mark.safety
 def test_machine_is_switched_on_once_its_service_runs_elsewhere() -> None:
     cluster = FencedCluster()
     has_moved = list[bool]()

@@ -91,6 +91,7 @@ def test_job_alone_is_no_warning_and_delays_no_other_service() -> None:
     assert not cluster.list_advice()
 
 
+@pytest.mark.safety
 def test_drain_is_planned_and_awaited_as_usual() -> None:
     cluster = DumpingCluster()
     assert Planner(cluster.snapshot).drain("n1").is_possible

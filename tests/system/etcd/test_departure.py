@@ -112,6 +112,7 @@ def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
         yield pair
 
 
+@pytest.mark.safety
 def test_either_member_can_continue_alone_after_the_departure_of_the_leader(pair: Pair) -> None:
     staying, leaving = sorted(ADDRESSES, key=pair.is_leader)
     assert pair.leave(leaving)

@@ -7,7 +7,7 @@ import pytest
 
 from hacore.core.daemons.takeover import QueryPeerPower
 from hacore.core.documents.schema import FenceDevice
-from hacore.core.membership.machine_requests import MonitorDevices, SwitchOff
+from hacore.core.membership.machine_requests import MonitorDevices, QueryDevices, SwitchOff
 from hacore.linux.clock import now_s
 from hacore.node.fence_agents import PowerError
 from hacore.node.runtime import crm_host
@@ -55,3 +55,13 @@ def test_device_that_returns_late_counts_by_its_earlier_reports(
     else:
         with pytest.raises(PowerError, match="nothing to switch off"):
             devices.handlers[SwitchOff](SwitchOff(levels, 60.0))
+
+
+@pytest.mark.parametrize(("script", "state"), [(ON, "on"), (OFF, "off"), (DEAD, "")])
+def test_device_that_fails_is_neither_on_nor_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, state: str
+) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    write_fence_agent(tmp_path / "fence_ipmilan", script)
+    query = PeerDevices(tmp_path, tmp_path / "history").handlers[QueryDevices]
+    assert query(QueryDevices([FenceDevice("fence_ipmilan")])) == [state]

@@ -104,6 +104,7 @@ def test_file_whose_name_is_no_utf8_is_data(tmp_path: Path) -> None:
 
 
 @in_own_namespaces
+@pytest.mark.thorough
 def test_more_files_than_a_command_line_can_name(tmp_path: Path) -> None:
     script = """
 os.makedirs(directory := '/srv/app/' + '/'.join(['x' * 250] * 14))

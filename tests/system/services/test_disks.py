@@ -313,6 +313,19 @@ def test_blocks_that_a_standby_has_cached_are_dropped(make_node: Callable[[], No
         assert standby.run(f"cat {POINT}/file").strip() == "new"
 
 
+@needs("mkswap")
+def test_mount_finds_the_file_system_that_another_node_has_made(node: Node, image: Path) -> None:
+    """Some kernels drop cached blocks during a mount, but the program mount reads the disk's type before that."""
+    content = image.read_bytes()
+    run_command("mkswap", "--quiet", image)
+    device = node.connect(image)
+    with node.keep_running(f"exec 3< {device}; cat <&3 > /dev/null"):
+        with image.open("r+b") as disk:
+            disk.write(content)
+        node.open(LINK).start()
+    assert node.list_points(device) == [POINT]
+
+
 # --------------------------------------------------------------------------------------------------------- starters
 
 ENABLE_UNIT = f"""

@@ -336,3 +336,47 @@ def test_cleanup_frees_a_unit_that_an_enabled_member_requires(machine: Condition
     machine.run_shell("systemctl enable it-web; systemctl start multi-user.target")
     machine.run(*PYTHON, "-m", "hacore", "daemon", "cleanup")
     assert machine.can_start("it-db.service")
+
+
+# ------------------------------------------------------------------------------------------------------- the keeper
+
+RUN_KEEPER = """
+import sys
+from pathlib import Path
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.linux.clock import now_s
+from hacore.node.runtime.condition_keeper import ConditionKeeper
+from hacore.node.runtime.workers import Workers
+resources = {"unit:it": Resource(node) for node in sys.argv[1:]}
+status = Status(services={"unit:it": ServiceRecord("started", node, "1") for node in sys.argv[1:]})
+duties = NodeDuties("node1", status, resources, LrmStatus("active", 0), Settings())
+keeper = ConditionKeeper(Workers("node1", Path("/run/hacore"), None), lambda: duties)
+for task in keeper.safety_tasks.values():
+    assert task.finish(now_s() + 600)
+"""
+
+
+def run_keeper(machine: ConditionMachine, *node: str) -> None:
+    """Let the keeper of node1 follow a service that is on this node, or without one, has been removed."""
+    machine.run(*PYTHON, "-c", RUN_KEEPER, *node)
+
+
+def test_keeper_lets_a_unit_start_only_on_its_node(machine: ConditionMachine) -> None:
+    machine.write_unit("it.service", SLEEP)
+    run_keeper(machine, "node2")
+    assert not machine.can_start()
+    machine.start_service()
+    run_keeper(machine, "node1")
+    assert machine.can_start()
+    run_keeper(machine, "node2")
+    assert not machine.can_start()
+
+
+def test_keeper_disables_the_unit_of_a_removed_service_before_it_frees_it(machine: ConditionMachine) -> None:
+    machine.write_unit("it.service", SLEEP, INSTALL)
+    run_keeper(machine, "node2")
+    machine.run("systemctl", "enable", "it.service")
+    run_keeper(machine)
+    assert machine.run("systemctl", "is-enabled", "it.service", check=False).stdout == "disabled\n"
+    assert machine.can_start()

@@ -285,6 +285,7 @@ def test_copy_of_a_disk_may_belong_to_another_service(tmp_path: Path) -> None:
         assert site.list_identities() == [OWN_UUID]
 
 
+@pytest.mark.thorough
 @needs("lvm")
 @in_own_namespaces
 def test_another_volume_group_with_the_same_name_is_not_activated(tmp_path: Path) -> None:

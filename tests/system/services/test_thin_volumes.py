@@ -29,6 +29,7 @@ def describe_volumes() -> str:
     return "\n".join([*lines, "}"])
 
 
+@pytest.mark.thorough
 @needs("lvm", "losetup", "/dev/loop-control")
 def test_disk_below_a_thin_volume_is_searched(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run_command("truncate", "--size", "64M", tmp_path / "disk")

@@ -257,3 +257,34 @@ def test_timer_of_debian_runs_after_the_printed_commands_and_catches_up(machine:
     machine.wait_for_state("dpkg-db-backup", "inactive")
     assert backup.probe()
     backup.stop()
+
+
+RUN_KEEPER = """
+import sys
+from pathlib import Path
+from hacore.core.operations.driver import Part
+from hacore.core.protocol.requests import Job
+from hacore.node.runtime.timer_keeper import TimerKeeper
+from hacore_lab.local.sqlite import SqliteStore
+path, (node, step) = Path("/run/units/it-store"), sys.argv[1:]
+if not path.exists():
+    SqliteStore.create(path)
+keeper = TimerKeeper(node, 1, lambda: SqliteStore(path, 60))
+if step == "before start":
+    keeper.require_current([Part("unit:it.timer", {})])
+else:
+    keeper.finish_job(Job("1", "unit:it.timer", "request_stop", {}))
+"""
+
+
+def test_next_node_gets_the_stamp_of_the_last_run(machine: UnitMachine) -> None:
+    """One machine is both nodes. With its own, old stamp, the second would repeat the run."""
+    write_timer(machine, LATER, LONG_JOB)
+    machine.run(*PYTHON, "-c", RUN_KEEPER, "node1", "before start")
+    machine.start_service()
+    last_run_s = machine.run_shell(f"sleep 1; touch {STAMP}; stat -c %Y {STAMP}")
+    machine.stop_service()
+    machine.run(*PYTHON, "-c", RUN_KEEPER, "node1", "after stop")
+    machine.run_shell(f"touch -d 2000-01-01 {STAMP}")
+    machine.run(*PYTHON, "-c", RUN_KEEPER, "node2", "before start")
+    assert machine.run_shell(f"stat -c %Y {STAMP}") == last_run_s

@@ -1,13 +1,19 @@
-"""The refusal of unsafe DRBD configurations. The text is output of drbd-utils 9.22 for DRBD 8.4.11."""
+"""The type ``drbd``, with stand-ins for its programs. FILES is output of drbd-utils 9.22 for DRBD 8.4.11."""
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from hacore.core.operations.driver import ServiceError, StartRefusedError
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.core.operations.driver import Part, ServiceError, StartRefusedError
+from hacore.node.runtime.replica_keeper import ReplicaKeeper
 from hacore.services import drbd
 from hacore.services.drbd import DrbdDriver
+from hacore_lab.local.sqlite import SqliteStore
 from hacore_lab.testing import ServiceCalls
+from tests.support.service_handle import ServiceHandle, open_local
 
 SID = "drbd:shop"
 FILES = """\
@@ -113,3 +119,51 @@ def test_without_the_module_nothing_runs_or_starts(files: Path) -> None:
     driver.stop(SID, {}, None)
     with pytest.raises(StartRefusedError, match="modprobe drbd"):
         driver.start(SID, {})
+
+
+DRBDSETUP = """#!/bin/sh
+cd "$(dirname "$0")"
+case $1 in
+    events2) echo "exists resource role:$(cat role) suspended:no"; echo "exists device minor:0 disk:$(cat disk)" ;;
+    show) cat files ;;
+    secondary) [ ! -e busy ] && echo Secondary > role ;;
+esac
+"""
+
+
+@pytest.fixture
+def primary(files: Path) -> ServiceHandle:
+    """A resource that is primary here. It stays so while the file ``busy`` exists."""
+    files.with_name("drbdsetup").write_text(DRBDSETUP)
+    files.with_name("role").write_text("Primary")
+    files.with_name("disk").write_text("UpToDate")
+    return open_local(files.parent, SID)
+
+
+def test_stop_demotes_the_resource(files: Path, primary: ServiceHandle) -> None:
+    assert (primary.probe(), primary("probe_copy")) == (True, True)
+    primary.stop()
+    assert files.with_name("role").read_text().strip() == "Secondary"
+
+
+def test_resource_that_stays_primary_fails_the_stop(
+    files: Path, primary: ServiceHandle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(drbd, "MIN_STOP_S", 0.0)
+    files.with_name("busy").touch()
+    with pytest.raises(ServiceError, match="drbdsetup secondary 0"):
+        primary("stop", 0)
+
+
+@pytest.mark.usefixtures("primary")
+def test_primary_without_its_peer_keeps_the_peer_from_starting(files: Path) -> None:
+    SqliteStore.create(files.with_name("store"))
+    status = Status(replicas={SID: [SID]})
+    duties = NodeDuties("alpha", status, {SID: Resource("alpha")}, LrmStatus("active", 0), Settings())
+    with closing(SqliteStore(files.with_name("store"), 60)) as store:
+        alpha, beta = (ReplicaKeeper(files.parent, node, 1, lambda: store, print) for node in ("alpha", "beta"))
+        beta.require_current([Part(SID, {})])
+        assert list(alpha.collect(duties)) == [SID]
+        alpha.require_current([Part(SID, {})])
+        with pytest.raises(StartRefusedError):
+            beta.require_current([Part(SID, {})])

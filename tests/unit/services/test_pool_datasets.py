@@ -15,10 +15,11 @@ from hacore.core.documents.pool_protection import explain_unprotected
 from hacore.core.operations.driver import Part, ServiceError
 from hacore.node.reports.pools import read_pool_report
 from hacore.services import data_mounts
-from hacore.services.disk import DiskDriver
-from hacore.services.holds import zfs_pool
+from hacore.services.disk import DiskDriver, layer
+from hacore.services.holds import find_held, zfs_pool
 from hacore.services.local_host import open_service
 from tests.support import zfs_stand_in
+from tests.support.service_handle import fails, open_local
 
 PART = Part("disk:tank", {"disk": "zfs:tank"})
 NEW = NeededMounts(needs_all=True)
@@ -110,3 +111,29 @@ def test_parameter_of_the_module_overrides_the_host_id(pool: Pool) -> None:
 def test_reports_of_all_nodes_count(reports: list[PoolReport], text: str) -> None:
     reason = explain_unprotected("tank", "a", dict(zip("abc", reports, strict=True)))
     assert (reason.text if reason else "") == text
+
+
+def test_pool_is_held_until_it_is_exported(pool: Pool) -> None:
+    service = open_local(pool.path, PART.sid, PART.config)
+    pool.start()
+    assert service("probe_copy")
+    assert list(find_held(["pool:tank", "pool:other"])) == ["pool:tank"]
+    service.stop(0)
+    assert zfs_pool.list_imported_pools() == []
+
+
+def test_suspended_pool_is_a_failure_and_cannot_be_stopped(pool: Pool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(layer, "KILL_WAIT_S", 0.0)
+    service = open_local(pool.path, PART.sid, PART.config)
+    pool.start()
+    (zfs_pool.STATISTICS / "tank/state").write_text("SUSPENDED")
+    with fails("is SUSPENDED"):
+        service.probe()
+    with fails("cannot export the suspended pool"):
+        service("stop", 0)
+
+
+def test_import_keeps_the_pool_out_of_the_cache_file(pool: Pool) -> None:
+    """ZFS imports the pools of that file at each boot."""
+    pool.start()
+    assert "cachefile=none" in json.loads((pool.path / "pool.json").read_text())["import_options"]

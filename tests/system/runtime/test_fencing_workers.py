@@ -1,0 +1,107 @@
+"""What a CRM reports about the fence devices of other nodes. The agent is a script, whose outlet is a file."""
+
+import os
+import threading
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+import pytest
+
+from hacore.core.documents.schema import SETTINGS, FenceDevice, dump
+from hacore.core.protocol import requests
+from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.requests import Document, PowerOutcome, PowerReport, Snapshot
+from hacore.linux.clock import now_s
+from hacore.node.runtime.crm_host import FencingWorkers
+from tests.support.fence_agent import write_fence_agent
+from tests.support.waiting import wait_for, wait_for_threads
+
+A = TypeVar("A")
+
+DEVICE = dump(FenceDevice("fence_ipmilan"))
+PATIENCE_S = 100.0
+AGENT = """
+outlet=$(dirname "$0")/outlet
+case "$action $(cat "$outlet")" in
+    *broken) exit 1 ;;
+    "status on" | "status stuck") echo Status: ON ;;
+    "status off") echo Status: OFF; exit 2 ;;
+    "off off") echo Success: Already OFF ;;
+    "off on" | "on off") echo "$action" > "$outlet" ;;
+esac
+"""
+
+
+def collect_one(collect: Callable[[], Sequence[A]]) -> A:
+    [answer] = wait_for("the agent", collect, PATIENCE_S)
+    return answer
+
+
+class Fencing:
+    """The workers of alpha, which can switch beta. The outlet is ``on``, ``off``, ``stuck`` or ``broken``."""
+
+    def __init__(self, home: Path) -> None:
+        self.outlet = home / "outlet"
+        self.workers = FencingWorkers(threading.Event(), home)
+
+    def watch_living_node(self) -> None:
+        """Let beta write two heartbeats, and query its device after each."""
+        for revision in (1, 2):
+            documents = {
+                SETTINGS: Document({"fencing": {"beta": [[DEVICE]]}}, 1),
+                heartbeat_key("beta"): Document({}, revision),
+            }
+            self.workers.monitor_devices("alpha", Snapshot(documents, revision))
+            wait_for_threads("monitor beta")
+            self.query()
+
+    def query(self) -> PowerReport:
+        self.workers.query_power(requests.QueryPower("beta", [DEVICE]))
+        return collect_one(lambda: self.workers.collect_reports(requests.CollectPowerReports()))
+
+    def power_off(self) -> PowerOutcome:
+        self.workers.power_off(requests.PowerOff("beta", 7, now_s() + PATIENCE_S, [[DEVICE]]))
+        return collect_one(lambda: self.workers.collect_outcomes(requests.CollectPowerOutcomes()))
+
+    def power_on(self) -> str:
+        """Return why that has failed; "" if it has not."""
+        self.workers.power_on(requests.PowerOn("beta", now_s() + PATIENCE_S, [[DEVICE]], 1))
+        return collect_one(lambda: self.workers.collect_power_ons(requests.CollectPowerOnOutcomes())).reason
+
+
+@pytest.fixture
+def fencing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Fencing:
+    write_fence_agent(tmp_path / DEVICE["agent"], AGENT)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    return Fencing(tmp_path)
+
+
+def test_node_is_switched_off_and_on(fencing: Fencing) -> None:
+    fencing.outlet.write_text("on")
+    assert fencing.power_off() == PowerOutcome("beta", 7, off=True, level=1)
+    assert fencing.query().states == ("off",)
+    assert fencing.power_on() == ""
+    assert fencing.query().states == ("on",)
+
+
+@pytest.mark.parametrize("outlet", ["stuck", "broken"])
+def test_failed_power_off_is_no_evidence(fencing: Fencing, outlet: str) -> None:
+    fencing.outlet.write_text(outlet)
+    assert not fencing.power_off().off
+    assert "off" not in fencing.query().states
+
+
+def test_failed_power_on_is_reported(fencing: Fencing) -> None:
+    fencing.outlet.write_text("broken")
+    assert fencing.power_on()
+
+
+@pytest.mark.parametrize(("while_alive", "counts"), [("on", True), ("off", False), ("broken", False)])
+def test_off_counts_only_after_an_on_while_the_node_was_alive(fencing: Fencing, while_alive: str, counts: bool) -> None:
+    fencing.outlet.write_text(while_alive)
+    fencing.watch_living_node()
+    assert ("beta" in fencing.workers.list_powered(0.0)) == counts
+    fencing.outlet.write_text("off")
+    assert fencing.query().were_on == (counts,)
+    assert fencing.power_off().off == counts
