@@ -236,6 +236,7 @@ def test_metadata_is_cached_until_the_agent_changes(log: Path) -> None:
     assert list(read_metadata("fence_test", now_s() + MAX_WAIT_S).parameters) == ["other"]
 
 
+@pytest.mark.thorough
 def test_hanging_agent_is_killed_with_its_children(log: Path) -> None:
     with ends_within(MAX_WAIT_S / 2):
         assert power_off_error([device(log, HANG_SCRIPT)], within_s=1.0) == "level 1: fence_test off timed out"

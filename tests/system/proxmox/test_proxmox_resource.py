@@ -133,6 +133,7 @@ def quick_proxmox(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> FakeProx
     return pve
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("hangs", ["status", "config", "start"])
 def test_hanging_start_times_out(quick_proxmox: FakeProxmox, hangs: str) -> None:
     quick_proxmox.write(f"{hangs}.does", "exec sleep 1000")

@@ -51,6 +51,7 @@ def test_last_part_of_long_output_is_kept(monkeypatch: pytest.MonkeyPatch) -> No
     assert answer.output[-8:] == answer.errors[-8:] == "1000000\n"
 
 
+@pytest.mark.thorough
 def test_run_does_not_wait_for_a_daemon_left_behind() -> None:
     began_s = time.monotonic()
     answer = sh("sleep 1000 & echo $!")
@@ -62,6 +63,7 @@ def test_run_does_not_wait_for_a_daemon_left_behind() -> None:
         os.kill(pid, signal.SIGKILL)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "script",
     [

@@ -234,6 +234,7 @@ def test_script_gets_sigterm_before_its_children(service: ProcService, monkeypat
     assert service.log.read_text().endswith("bye\n")
 
 
+@pytest.mark.thorough
 def test_frozen_service_can_stop_in_order(service: ProcService) -> None:
     service.start(python_command("import os, signal; print('ready', flush=True); os.kill(os.getpid(), signal.SIGSTOP)"))
     wait_until(service.log.read_text)

@@ -169,6 +169,7 @@ def test_processes_left_by_systemd_are_found_and_killed(machine: UnitMachine, na
     assert not machine.has_process("sleep .*")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "service",
     [

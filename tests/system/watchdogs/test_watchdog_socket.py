@@ -133,6 +133,7 @@ def test_no_multiplexer(client: WatchdogClient) -> None:
     assert answer.reason.startswith("no multiplexer")
 
 
+@pytest.mark.thorough
 def test_multiplexer_that_does_not_answer(path: Path, mux: WatchdogServer) -> None:
     client = WatchdogClient(path, 0.05)
     before = now_s()
