@@ -91,8 +91,8 @@ SAFETY_TESTS := $(addprefix tests/unit/,core linux node services test_plugins.py
 # `make test` runs the first two, which are slow with the tracer. The others test nothing that safety rests on.
 NO_SAFETY_TESTS := $(patsubst %,tests/unit/core/protocol/test_%.py,stepper tables) \
 	$(patsubst %,tests/system/services/test_%.py,checks documented_agents plugin_example secret_bytes unit_secrets)
-# These files have no quick test. The one that is left out takes long, and is about how long a stop may last.
-THOROUGH_SIMULATIONS = $(filter-out %/test_extended_stops.py,$(shell grep -l '^pytestmark.*mark.thorough' tests/simulation/daemons/*.py))
+# These files have no quick test. The two that are left out take long, and are about availability.
+THOROUGH_SIMULATIONS = $(filter-out %/test_extended_stops.py %/test_remedies.py,$(shell grep -l '^pytestmark.*mark.thorough' tests/simulation/daemons/*.py))
 TRACED := -n 4 -m "(safety or not thorough) and $(SHORT) and not timed" --no-trace-check
 
 test-safety: setup
