@@ -142,7 +142,7 @@ def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Condit
         if state in {NodeState.DRAINING, NodeState.DRAINED}:
             problem = f"{name} is {state}, and gets no services"
         yield WarningCode.NODE_MAINTENANCE(name, problem, f"when done, run `hacore node resume {name}`")
-    elif node.state == "maintenance" and view.can_work(name):
+    elif node.state == "maintenance" and view.can_work(name) and not view.lrms[name].is_leaving:
         yield WarningCode.NODE_MAINTENANCE(name, f"{name} is returning to service")
 
 
@@ -305,7 +305,8 @@ def check_networks(view: ClusterView) -> Conditions:
                 losses[path.network][frozenset({node, path.peer})] = path.lost_at_s
     for network, lost_at_s in sorted(losses.items()):
         ends = sorted(frozenset[str]().union(*lost_at_s))
-        common = sorted(frozenset.intersection(*lost_at_s))
+        judged = [node for node in ends if network in view.manager.lost_networks.get(node, ())]
+        common = judged or sorted(frozenset.intersection(*lost_at_s))
         cause = f"{join_names(ends)} reach each other only in another network"
         remedy = "check its switch and its cables"
         if len(common) == 1:

@@ -271,7 +271,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
             timeout_s=record.timeout_s,
             # The refusal of a repeated live move would hide that the service has arrived on its target.
             here=resource.node == self.node or record.state == "migrate",
-            retries_left=resource.max_restart - tries,
+            # After a cycle in which all nodes have failed, each further attempt here would delay the next node.
+            retries_left=0 if record.failed_cycles else resource.max_restart - tries,
             tries=tries,
             version=resource.version,
             restart=restart,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import cache
+from functools import cache, partial
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -97,28 +97,33 @@ class GateTurn(Struct):
         if service.crashed_s is not None and service.report.is_restart_requested(self.duties):
             return None  # an operator waits for this start
         loop = service.report.get_crash_loop(self.duties)
+        delay_s = self.duties.resource_or_default(service.sid).restart_delay_s
         if loop.is_down:
             crashes = loop.crashes
-            # After a crash on another node, or under an earlier LRM, the pause begins here.
-            began_s = service.due_since_s if service.crashed_s is None else service.crashed_s
+            crashed_s = service.crashed_s
         elif service.is_exit_new(loop) and not self.is_unanswered():
             crashes = loop.crashes + 1
-            began_s = self.now_s
+            crashed_s = self.now_s
         else:
             return None
-        delay_s = self.duties.resource_or_default(service.sid).restart_delay_s
-        pause_s = max(delay_s, find_restart_pause_s(crashes, service.timing))
-        return self._find_pause(Cause.CRASH_PAUSE, "it has crashed", began_s, pause_s)
+        pause_s = find_restart_pause_s(crashes, service.timing)
+        find_pause = partial(self._find_pause, Cause.CRASH_PAUSE, "it has crashed")
+        if crashed_s is None and not self.record.has_moved:
+            crashed_s = service.due_since_s  # an earlier LRM has found the crash
+        if crashed_s is None:  # it has crashed on another node, which says nothing about a start on this one
+            return find_pause(service.due_since_s, delay_s) or find_pause(service.failed_s, pause_s)
+        return find_pause(crashed_s, max(delay_s, pause_s))
 
     def find_retry_pause(self) -> JobWait | None:
         service = self.service
         tries = service.failed_starts.count_for(self.record.request_id)
         failures = tries + self.record.failed_stops
+        began_s = service.failed_starts.last_s if tries else service.due_since_s
         if self.job.state == "started":
             failures += self.record.failed_cycles
+            began_s = service.failed_s  # so the failures on other nodes delay no start on this one
         if not failures:
             return None
-        began_s = service.failed_starts.last_s if tries else service.due_since_s
         pause_s = start_pause_s(service.timing, failures)
         return self._find_pause(Cause.RETRY_PAUSE, "the last attempt has failed", began_s, pause_s)
 

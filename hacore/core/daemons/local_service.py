@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.service_report import ServiceReport, list_reported, merge_reports
-from hacore.core.documents.checks import is_ready
+from hacore.core.documents.checks import STUCK, is_ready
 from hacore.core.documents.schema import CrashLoop, LrmStatus
 from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing
@@ -55,11 +55,19 @@ class ShutdownStop(Struct):
     """The stop of one service for the shutdown of its node."""
 
     is_attempted: bool = False
+    began_s: float = inf
+    """When the first attempt began."""
     has_failed: bool = False
+    is_hanging: bool = False
+    """Whether a job of the service has been hanging for ``hang_limit_s``, so that no stop will end."""
     is_done: bool = False
     """Whether the stop has succeeded, and no worker has begun since. The proof calls this ``stopped_for_shutdown``."""
     is_arriving: bool = False
     """Whether the service was seen moving here during the shutdown."""
+
+    def keeps_failing(self, now_s: float) -> bool:
+        """Whether an attempt has failed, and the first one began long ago. A mount may just have been busy."""
+        return self.is_attempted and self.has_failed and now_s - self.began_s >= remedies.STUCK_AFTER_S
 
 
 class LocalService(Struct):
@@ -111,10 +119,14 @@ class LocalService(Struct):
     """When it was last started here, or found to have crashed."""
     crashed_s: float | None = None
     """When its last crash was found here, until it is started again or stopped."""
+    failed_s: float = -inf
+    """When it has last crashed or failed to start here. The service may have tried other nodes since."""
     failed_starts: FailedAttempts = NO_FAILURES
     """Since the last answer for the master. They include the other jobs that :func:`is_retried` repeats."""
     failed_stops: FailedAttempts = NO_FAILURES
     """Set only if its last job could not stop it."""
+    has_stuck_part: bool = False
+    """Whether that is because the stop of one of its parts has failed, and not a flush or a live move."""
     locked_request: str | None = None
     """The request id of its last job, if that has found it locked outside hacore."""
     shutdown_stop: ShutdownStop = field(default_factory=ShutdownStop)
@@ -158,6 +170,7 @@ class LocalService(Struct):
         self.shutdown_stop.is_done = False
         if job.purpose is Purpose.SHUTDOWN:
             self.shutdown_stop.is_attempted = True
+            self.shutdown_stop.began_s = min(self.shutdown_stop.began_s, round_start_s)
 
     def forget_job(self) -> None:
         """Forget a job that will have no outcome. It is selected again at once."""
@@ -223,6 +236,7 @@ class LocalService(Struct):
         """Record whether the job could not stop the service, or found it locked."""
         is_stuck = outcome.code == "stuck" or (outcome.problem and outcome.problem.is_cleanup)
         self.failed_stops = self.failed_stops.add(outcome.request_id, now_s) if is_stuck else NO_FAILURES
+        self.has_stuck_part = bool(is_stuck) and any(part.state == STUCK for part in outcome.health.values())
         is_locked = outcome.code == "busy" and outcome.busy
         self.locked_request = outcome.request_id if is_locked else None
 
@@ -233,6 +247,8 @@ class LocalService(Struct):
         has_crashed = is_new and _has_found_exit(job, outcome)
         if has_crashed:
             self.report.count_exit(outcome.failed_member)
+        if has_crashed or (job.wants_running and outcome.code in {"retry", "failed"}):
+            self.failed_s = now_s
         is_own_stop = job.state in {"relocate", "request_stop"}  # even a stop that fails may end a part
         # A backup removes its lock before it starts the service again.
         self.is_watched = not (is_own_stop or outcome.busy)

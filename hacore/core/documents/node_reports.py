@@ -182,6 +182,8 @@ class Lack(Struct, frozen=True):
     """Whether a part of its group starts first that could provide it."""
     detail: Reason | None = None
     """The parts of ``reason``. Release 0.3.0 reads and writes only that text."""
+    is_network: bool = False
+    """Whether it is the network of the service's address, so that even a running service serves no client there."""
 
     def __str__(self) -> str:
         return self.reason
@@ -236,6 +238,22 @@ class LostPath(Struct, frozen=True):
     """The time of day."""
 
 
+class NetworkReach(Struct, frozen=True):
+    """What a node's pings show of one of its networks."""
+
+    reached: list[str]
+    """The other nodes that answer there."""
+    cut_off: list[str]
+    """Those that have answered only in other networks for ``outage_s``, while another node has answered there."""
+
+
+class PinnedDisk(Struct, frozen=True):
+    """A mount point whose disk is also mounted in the namespace of a process, such as ``812 (node_exporter)``."""
+
+    point: str
+    process: str
+
+
 class LateMountReport(Struct, frozen=True):
     """A disk that was mounted after the start of the services ``sids``."""
 
@@ -267,6 +285,8 @@ MOUNTS_REPORT = NodeReport[list[str] | None]("mounts/", list[str], Lifetime.BOOT
 """The mount points whose servers do not answer. That is only a warning: no node is fenced for it."""
 SPACE_REPORT = NodeReport("space/", dict[str, list[FullFileSystem]], Lifetime.BOOT)
 """By service of the node: its file systems that are nearly full."""
+PINS_REPORT = NodeReport("pins/", dict[str, list[PinnedDisk]], Lifetime.BOOT)
+"""By service of the node: its disks that another mount namespace would keep mounted after its stop."""
 LOCAL_DATA_REPORT = NodeReport("localdata/", dict[str, list[str]])
 """By service: the places with its data on the node's own disks. See hacore.core.documents.local_data."""
 LATE_MOUNTS_REPORT = NodeReport("latemounts/", dict[str, LateMountReport], Lifetime.BOOT)
@@ -275,6 +295,8 @@ SEEN_DISKS_REPORT = NodeReport("seendisks/", dict[str, bool], Lifetime.BOOT)
 """By UUID in those reports of the other nodes: whether a disk of this node has it."""
 NETWORKS_REPORT = NodeReport[list[LostPath] | None]("networks/", list[LostPath])
 """The networks in which the node no longer reaches other nodes."""
+REACH_REPORT = NodeReport("reach/", dict[str, NetworkReach], Lifetime.BOOT)
+"""By network, if the node has several. See hacore.core.manager.networks."""
 DEVICES_REPORT = NodeReport("devices/", dict[str, list[str]])
 """By other node with a fence device that fails this node's queries: the errors of each level; "" if it has none."""
 SOFTDOG_REPORT = NodeReport[bool | None]("softdog/", bool, Lifetime.BOOT)

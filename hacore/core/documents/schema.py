@@ -363,8 +363,6 @@ class ServiceRecord(Struct, omit_defaults=True):
     """Whether the service may have been stopped or paused for that move, so that each further attempt is an outage."""
     is_move_held: bool = False
     """Whether the stop for that move has failed, so that only an operator's command tries another one."""
-    has_failed_command: bool = False
-    """Whether an operator has requested the move whose stop has failed, and the service has not run since."""
     cancellation: str = ""
     """In migrate: why the LRM must abort the move. Afterwards: why the failed move was aborted."""
     is_commanded: bool = False
@@ -531,6 +529,8 @@ class Status(Struct, omit_defaults=True):
     """By the key of the report."""
     failed_starts: dict[str, dict[str, Reason | None]] = {}
     """By service and node: why its last start there has failed. See hacore.core.manager.standbys."""
+    lost_networks: dict[str, list[str]] = {}
+    """By node: the networks in which only the other nodes reach each other. See hacore.core.manager.networks."""
     left_running: dict[str, dict[str, LeftService]] = {}
     """By node and service."""
     declared_holds: dict[str, list[str]] = {}

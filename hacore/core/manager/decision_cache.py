@@ -75,6 +75,7 @@ class NodeCondition(Struct, frozen=True):
     lrm: LrmStatus
     is_evacuated: bool = False
     """Its healthy services are moved away for its fencing."""
+    has_lost_network: bool = False
 
 
 VersionFunction: TypeAlias = Callable[[Placement, str], object]

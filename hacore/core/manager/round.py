@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.instructions import MigrateService, RelocateService
+from hacore.core.documents.node_reports import REACH_REPORT
 from hacore.core.documents.schema import (
     ADMITTED,
     COMMANDS,
@@ -36,6 +37,7 @@ from hacore.core.manager.commands import find_due_stops
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dependencies import note_dependent_stops
 from hacore.core.manager.evacuation import judge_stuck_nodes
+from hacore.core.manager.networks import judge_networks
 from hacore.core.manager.placement.selection import rebalance
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.manager.round_state import OWN_COMMAND_ID, Event, NodeObservations, RoundState
@@ -148,6 +150,7 @@ def run_round(round_state: RoundState) -> Decision:
     removals.note_declared_holds(round_state)
     removals.mark_obsolete_entries(round_state)
     _note_replicas(round_state)
+    _note_lost_networks(round_state)
     round_state.status.crash_loops = collect_crash_loops(round_state.status, round_state.resources, round_state.lrms)
     commands.drain(round_state)
     removals.forget_left_running(round_state)
@@ -193,6 +196,13 @@ def _update_records(round_state: RoundState) -> None:
         round_state.add_event(
             "service_removed", sid=sid, reason="ignored" if sid in round_state.resources else "unconfigured"
         )
+
+
+def _note_lost_networks(round_state: RoundState) -> None:
+    status = round_state.status
+    earlier = {node: networks for node, networks in status.lost_networks.items() if node in round_state.node_names}
+    reports = {node: REACH_REPORT.read(round_state.snapshot, node) for node in round_state.observations.online}
+    status.lost_networks = judge_networks(earlier, reports)
 
 
 def _note_replicas(round_state: RoundState) -> None:

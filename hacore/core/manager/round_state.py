@@ -282,6 +282,7 @@ class RoundState(Struct, dict=True):
                 powered_off=node in self.powered_off,
                 lrm=self.lrm(node),
                 is_evacuated=node in self.status.list_evacuated(),
+                has_lost_network=node in self.status.lost_networks,
             )
             self._conditions[node] = self.cache.intern(f"condition of {node}", condition)
         return self._conditions[node]

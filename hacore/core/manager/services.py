@@ -12,10 +12,12 @@ from hacore.core.documents.instructions import MigrateService, MoveInstruction, 
 from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, ServiceRecord
 from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
-from hacore.core.manager.placement.selection import choose_node
+from hacore.core.manager.placement.selection import choose_node, keep_without_outage
 from hacore.core.manager.remedies import FAILED_STOP, FAILED_STOP_ANSWERS, may_fence_for_stop
 from hacore.core.manager.round_state import OWN_COMMAND_ID, RoundState
+from hacore.core.manager.standbys import Prospect
 from hacore.core.manager.timer_waits import find_awaited_job
+from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import Problem
 from hacore.core.protocol.table import Action, Fact, Row
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
@@ -30,6 +32,7 @@ _UNPLACED_STATES = frozenset({"new", "request_start", "recovery"})
 """States in which a service gets the best node, because it does not run on its own."""
 _BALANCED_STATES = frozenset({"new", "request_start"})
 """Those of them in which it could also start on its own."""
+_PAUSES = frozenset({Cause.RETRY_PAUSE, Cause.CRASH_PAUSE})
 
 
 class ServiceStep:
@@ -55,6 +58,8 @@ class ServiceStep:
         self.instruction = round_state.pending[sid].instruction if sid in round_state.pending else None
         self.chosen_node: str | None = None
         """The node that placement has chosen, if that was needed."""
+        self.has_refuge = False
+        """Whether that node was chosen because the service cannot work on its own."""
         self.version_of: VersionFunction | None = None
         """How far the result depends on the placement of other services."""
         self._reports: dict[str, str] | None = None
@@ -107,6 +112,11 @@ class ServiceStep:
         if self.answer in {"failed", "wrong_node"}:
             strategy = "next"
             record = replace(record, failed_nodes=[*record.failed_nodes, record.node])
+        elif refuges := self._find_refuges():
+            self.has_refuge = True
+            self.version_of = Placement.overall_version
+            placement = self.round_state.placement
+            return choose("next", self.sid, replace(record, failed_nodes=[*placement.online - refuges]), placement)
         is_unbound = not record.maintenance_node and self.sid not in self.round_state.rules.affected_services
         if strategy == "stay" and self.condition.online and is_unbound and not self.condition.is_evacuated:
             return record.node  # a shortcut for most services in most rounds
@@ -128,6 +138,26 @@ class ServiceStep:
         is_settled = stays_alone and can_start and not placement.depends_on_all_services(self.sid)
         self.version_of = Placement.related_version if is_settled else Placement.overall_version
         return node
+
+    @property
+    def is_pausing(self) -> bool:
+        """Whether the service is down, and its LRM waits before the next start."""
+        wait = self.lrm.waits.get(self.old.request_id)
+        return self.old.state == "started" and wait is not None and wait.reason.code in _PAUSES
+
+    def _find_refuges(self) -> frozenset[str]:
+        """Return the ready nodes, if the service cannot work on its own one."""
+        if self.old.state != "started" or not (self.is_pausing or self.condition.has_lost_network):
+            return frozenset()
+        placement = self.round_state.placement
+        # Within the first cycle, max_restart asks for further attempts, unless the node reports a lack.
+        hopeless = Prospect.START_FAILED if self.old.failed_cycles else Prospect.LIKELY_LACK
+        if self.is_pausing and placement.standbys.judge(self.sid, self.old.node).prospect >= hopeless:
+            return placement.keep_ready(self.sid, placement.candidates(self.sid))
+        if placement.standbys.lacks_network(self.sid, self.old.node):
+            ready = placement.keep_ready(self.sid, placement.candidates(self.sid))
+            return keep_without_outage(self.sid, ready, placement)
+        return frozenset()
 
     @property
     def reports(self) -> dict[str, str]:
@@ -305,7 +335,6 @@ def _record_running(case: ServiceStep) -> None:
     case.round_state.forget_failed_start(case.sid, case.old.node)
     case.new.running = True
     case.new.has_moved = False
-    case.new.has_failed_command = False
     case.new.released_by = []
     _clear_failures(case)
 
@@ -314,7 +343,7 @@ def _record_failed_cycle(case: ServiceStep) -> None:
     case.new.failed_nodes = []
     case.new.failed_cycles += 1
     state = case.round_state
-    if state.placement.would_move_companions(case.sid, case.old):  # so these nodes stay avoided while it keeps failing
+    if state.placement.would_move_companions(case.sid):  # so these nodes stay avoided while it keeps failing
         for node in [node for node, counts in state.status.failures.items() if case.sid in counts]:
             state.add_failure(node, case.sid)
 
@@ -345,7 +374,6 @@ def _record_failed_move(case: ServiceStep) -> None:
         failed_targets |= {*case.round_state.status.online_nodes()} - {case.old.node}
     for node in sorted(failed_targets):
         case.round_state.add_failure(node, case.sid)
-    case.new.has_failed_command = case.old.is_commanded and case.answer in FAILED_STOP_ANSWERS
     if case.old.node in case.old.failed_nodes:  # otherwise its cycle of failed starts would never end in a pause
         case.new.failed_nodes.append(case.old.target)
     elif case.old.state == "relocate":  # a busy mount used to stop the healthy members of its group again and again
@@ -360,6 +388,11 @@ def _record_failure(case: ServiceStep) -> None:
 def _set_target(case: ServiceStep) -> None:
     case.new.target = case.find_node()
     is_forced = case.answer in {"failed", "wrong_node"} or case.lacks_room()
+    if case.has_refuge:
+        case.round_state.add_failure(case.old.node, case.sid)  # otherwise it would soon return to a node it prefers
+    if case.has_refuge and case.is_pausing:
+        case.new.failed_nodes.append(case.old.node)
+        is_forced = True
     if not is_forced and case.round_state.placement.can_move_wait(case.sid):
         _guard_against_late_mounts(case)
     if case.new.target == case.new.maintenance_node and case.old.state != "request_start":
@@ -420,7 +453,7 @@ def _fire(round_state: RoundState, sid: str) -> Row:
     match = compiled.find(old.state, case)
     row = match.row
     if row.target == old.state and not row.do:
-        is_waiting = case.is_move_paused() or case.awaits_job()
+        is_waiting = case.is_pausing or case.condition.has_lost_network or case.is_move_paused() or case.awaits_job()
         if not (case.instruction or case.depends_on_other_nodes or case.may_fence or is_waiting):
             round_state.add_skipped_step(sid, case.version_of)
         return row
@@ -461,7 +494,6 @@ def _begin_request(kept: ServiceRecord, old_state: str, request_id: str) -> Serv
         move_problem=kept.move_problem if is_move_held else "",
         move_advice=kept.move_advice if is_move_held else "",
         is_move_held=is_move_held,
-        has_failed_command=kept.has_failed_command and is_move_held,
         is_cold_move=(old_state, kept.state) == ("stopped", "migrate"),
         maintenance_node=kept.maintenance_node,
         has_moved=kept.has_moved,

@@ -5,7 +5,8 @@ the master records where the last start of a service has failed. Without a check
 node's present boot, the answer is unknown.
 
 The status, the metrics, plans and placement all ask :meth:`Standbys.judge`. The answer only ranks and excludes the
-targets of a move. So it stops no service, and a service that is down is tried on any node, as the last choice.
+targets of a move, and a service that is down is tried on any node, as the last choice. A running service is stopped
+only if its node has lost the network of its address, and another node is ready.
 """
 
 from __future__ import annotations
@@ -105,6 +106,11 @@ class Standbys(Struct, frozen=True):
         if node not in failures or checked.prospect > Prospect.START_FAILED:
             return checked
         return Standby(Prospect.START_FAILED, _explain_failed_start(sid, failures[node]))
+
+    def lacks_network(self, sid: str, node: str) -> bool:
+        """Whether the node reports that it has lost the network of the service's address."""
+        lack = self.reports.get(node, {}).get(sid)
+        return isinstance(lack, Lack) and lack.is_network and node not in self.booted
 
     def _judge_report(self, sid: str, node: str) -> Standby:
         report = self.reports.get(node, {})

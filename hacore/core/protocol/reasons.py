@@ -44,6 +44,8 @@ class Cause(StrEnum):
     """The subject is a node that is about to be fenced, because a failed service cannot be stopped there."""
     NODE_RESUMED = "node_resumed"
     """The subject is a node whose drain has ended."""
+    NODE_NOT_READY = "node_not_ready"
+    """The subject is the service's node, which has reported that it lacks something that the service needs."""
     NODE_CHECK_FAILED = "node_check_failed"
     """The subject is a check that the service's node has failed."""
     RULE = "rule"

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.instructions import FenceNode, MoveInstruction, list_instructions
-from hacore.core.documents.node_reports import find_last_reason
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, find_last_reason
 from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_effect, rules_of
 from hacore.core.documents.schema import (
     RESOURCES,
@@ -187,15 +187,26 @@ def _explain_move(change: SubjectChange, snapshot: Snapshot, status: JSON) -> li
         return []
     if "MIGRATE_REQUESTED" in facts or "RELOCATE_REQUESTED" in facts:
         return [_explain_command(sid, target, snapshot)]
-    if "START_FAILED" in facts:
-        reason = find_last_reason(snapshot, sid, source)
-        text = f"its start failed on {source}: {reason}" if reason else f"its start failed on {source}"
-        return [Reason(Cause.START_FAILED, source, text)]
+    has_failed = source in record.get("failed_nodes", ())
+    if failure := _explain_failure(sid, source, snapshot, has_failed=has_failed, has_given_up="START_FAILED" in facts):
+        return [failure]
     if "IN_MAINTENANCE" in facts:
         return [Reason(Cause.NODE_DRAINED, source, f"{source} was drained")]
     if stuck := _name_stuck(source, status):
         return [Reason(Cause.NODE_EVACUATED, source, f"{source} was to be fenced, where {stuck} could not be stopped")]
     return list(_list_placement_reasons(sid, source, target, snapshot))
+
+
+def _explain_failure(sid: str, node: str, snapshot: Snapshot, *, has_failed: bool, has_given_up: bool) -> Reason | None:
+    """Return why the service does not work on the node; None if it does. ``has_given_up``: its LRM tries no more."""
+    lack = PREREQUISITES_REPORT.read(snapshot, node).get(sid)
+    if isinstance(lack, Lack) and not has_given_up and (has_failed or lack.is_network):
+        return Reason(Cause.NODE_NOT_READY, node, f"it could not work on {node}: {lack.explain().describe(sid)}")
+    if not (has_failed or has_given_up):
+        return None
+    reason = find_last_reason(snapshot, sid, node)
+    text = f"its start failed on {node}: {reason}" if reason else f"its start failed on {node}"
+    return Reason(Cause.START_FAILED, node, text)
 
 
 def _explain_command(sid: str, target: str, snapshot: Snapshot) -> Reason:

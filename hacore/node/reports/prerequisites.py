@@ -9,6 +9,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from ipaddress import ip_address, ip_network
 from math import inf
 from pathlib import Path
 from typing import TypeAlias
@@ -26,6 +27,7 @@ from hacore.core.operations.driver import (
     ServiceError,
 )
 from hacore.core.operations.service import Service, is_upgrading
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Job
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import Task
@@ -33,6 +35,7 @@ from hacore.node.reports.collectors import Collector, make_problem
 from hacore.services.disk_identity import DiskGuard, ForeignDiskError
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost
+from hacore.services.registry import describe_service
 
 Lacks: TypeAlias = dict[str, Lack | str]
 """The content of :data:`PREREQUISITES_REPORT`."""
@@ -152,6 +155,9 @@ class _ServiceCheck:
     def has_just_begun(self) -> bool:
         return self._turn.locked() and now_s() - self._began_s < PATIENCE_S
 
+    def make_due(self) -> None:
+        self._due_s = min(self._due_s, now_s())
+
     def run_if_due(self, service_count: int) -> None:
         if not (self.is_due and self._turn.acquire(blocking=False)):
             return
@@ -209,8 +215,28 @@ def _find_upgrades(host: LocalHost, resources: Mapping[str, Resource]) -> dict[s
     }
 
 
+def _find_lost_networks(duties: NodeDuties) -> dict[str, Lack]:
+    """Return a lack for each service with an address in a network that this node has lost."""
+    lacks = {}
+    for network in duties.status.lost_networks.get(duties.node, ()):
+        for sid, resource in duties.resources.items():
+            holds = (*describe_service(sid, resource.config).holds, *resource.holds)
+            if any(_is_address_in(name, network) for name in holds):
+                text = f"this node has lost the network {network}, in which other nodes reach each other"
+                reason = Reason(Cause.OTHER, sid, text, advice="check its interface, and the port of its switch")
+                lacks[sid] = Lack(str(reason), is_per_node=True, detail=reason, is_network=True)
+    return lacks
+
+
+def _is_address_in(hold: str, network: str) -> bool:
+    kind, _, address = hold.partition(":")
+    with suppress(ValueError):  # an agent's parameter may be any text
+        return kind == "address" and ip_address(address) in ip_network(network)
+    return False
+
+
 class PrerequisiteCollector(Collector[Lacks]):
-    """Checks the prerequisites of all services: regularly, and when a configuration changes.
+    """Checks the prerequisites of all services: regularly, after a failure, and when a configuration changes.
 
     Package upgrades are short, so each collection searches for them. That is cheap unless one is in progress.
     """
@@ -222,18 +248,28 @@ class PrerequisiteCollector(Collector[Lacks]):
         self._home = home
         self._disk_guard = disk_guard
         self._checks: dict[str, _ServiceCheck] = {}
+        self._failing: set[str] = set()
+        """The services whose last operation here had failed at the last collection."""
 
     def is_needed(self, duties: NodeDuties, _published: Lacks | None) -> bool:
         return bool(duties.resources)
 
     def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
-        return duties is not collected and _list_definitions(collected) != _list_definitions(duties)
+        if duties is collected:
+            return False
+        has_new_failure = not duties.lrm_status.problems.keys() <= collected.lrm_status.problems.keys()
+        has_new_verdict = collected.status.lost_networks != duties.status.lost_networks
+        return has_new_failure or has_new_verdict or _list_definitions(collected) != _list_definitions(duties)
 
     def collect(self, duties: NodeDuties) -> Lacks:
         began_s = now_s()
         host = LocalHost(self._home, duties.node)
         host.disk_guard = self._disk_guard
         self._follow_configurations(host, duties.resources)
+        # If a lack explains a failure, the master moves the service before its next attempt here.
+        for sid in self._checks.keys() & duties.lrm_status.problems.keys() - self._failing:
+            self._checks[sid].make_due()
+        self._failing = {*duties.lrm_status.problems}
         checks = list(self._checks.values())
         if any(check.is_due for check in checks) and not any(check.has_just_begun for check in checks):
             task = Task("checks of prerequisites", partial(_run_due, checks))
@@ -243,6 +279,7 @@ class PrerequisiteCollector(Collector[Lacks]):
         for sid, check in self._checks.items():
             check.add_to(report, duties.resources[sid].version)
         report |= _find_upgrades(host, duties.resources)
+        report |= _find_lost_networks(duties)
         self.interval_s = now_s() - began_s + COLLECTION_PAUSE_S
         return report
 

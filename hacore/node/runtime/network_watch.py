@@ -1,13 +1,15 @@
-"""Reports the networks in which this node no longer reaches the others. That is only a warning.
+"""Reports the networks in which this node reaches the others, and those in which it no longer does.
 
 A second network lets the nodes keep their services while the first one fails, so its own failure shows nowhere. Not
 every subnet that two nodes have is such a network: a firewall may block it, or each node may have its own bridge. So a
 network counts only if a peer has answered there before, and is lost only while that peer answers in another one.
+
+That is only a warning. For placement, :mod:`hacore.core.manager.networks` needs to know which node is cut off.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_interface, ip_network
 from pathlib import Path
@@ -16,21 +18,26 @@ from typing import TypeAlias
 import msgspec
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.node_reports import NETWORKS_REPORT, LostPath
+from hacore.core.documents.node_reports import NETWORKS_REPORT, REACH_REPORT, LostPath, NetworkReach
 from hacore.linux import netlink
-from hacore.linux.clock import time_of_day_s
+from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import replace_private
 from hacore.node.reports.collectors import Collector
 from hacore.node.runtime.lease_messages import PeerDirectory, ping_peers
 
 PINGS = 3
 """How often a peer is pinged before a network counts as lost."""
+PING_INTERVAL_S = 10.0
+SUSPECT_INTERVAL_S = 2.0
 
+Addresses: TypeAlias = Mapping[str, Collection[str]]
+"""By peer."""
+Reach: TypeAlias = dict[str, NetworkReach]
 Paths: TypeAlias = dict[str, dict[str, float]]
 """By peer, and by network in which it has ever answered: since when it no longer does, as a time of day; else 0."""
 
 
-def update_paths(known: Paths, networks: Collection[str], answers: Mapping[str, Collection[str]], at_s: float) -> Paths:
+def update_paths(known: Paths, networks: Collection[str], answers: Addresses, at_s: float) -> Paths:
     """Return the paths after the peers have answered at these addresses. ``networks`` are this node's subnets."""
     paths = {}
     for peer, addresses in answers.items():
@@ -39,18 +46,73 @@ def update_paths(known: Paths, networks: Collection[str], answers: Mapping[str, 
         if not addresses:  # the peer may be off, which shows nothing about a network
             continue
         for network in sorted({*networks, *earlier}):
-            if any(ip_address(address) in ip_network(network) for address in addresses):
+            if _select_peers({peer: addresses}, network):
                 paths[peer][network] = 0.0
             elif network in earlier:
                 paths[peer][network] = earlier[network] or at_s
     return paths
 
 
+class CutOffWatch:
+    """Measures for how long each peer has been cut off from a network in which another peer answers."""
+
+    def __init__(self, outage_s: float) -> None:
+        self._outage_s = outage_s
+        self._since_s: dict[tuple[str, str], float] = {}
+        """By network and peer."""
+        self.has_suspects = False
+        """Whether a peer is cut off, but not for long enough yet."""
+
+    def observe(self, networks: Collection[str], listed: Addresses, answers: Addresses, at_s: float) -> Reach:
+        """Return the report after the peers have answered at these of their ``listed`` addresses."""
+        earlier = self._since_s
+        self._since_s = {}
+        self.has_suspects = False
+        report = {}
+        for network in sorted(networks):
+            reached = _select_peers(answers, network)
+            silent = (peer for peer in _select_peers(listed, network) if peer not in reached)
+            cut_off = []
+            for peer in silent:
+                if not (reached and answers[peer]):  # the switch may have failed, or the peer may be off
+                    continue
+                since_s = self._since_s[network, peer] = earlier.get((network, peer), at_s)
+                if at_s - since_s >= self._outage_s:
+                    cut_off.append(peer)
+                else:
+                    self.has_suspects = True
+            report[network] = NetworkReach(reached, cut_off)
+        return report
+
+
+class ReachCollector(Collector[Reach]):
+    """Pings the other nodes at all their addresses, if this node is in several networks."""
+
+    report = REACH_REPORT
+    interval_s = PING_INTERVAL_S
+
+    def __init__(self, home: Path, outage_s: float) -> None:
+        self._home = home
+        self._watch = CutOffWatch(outage_s)
+
+    def collect(self, duties: NodeDuties) -> Reach:
+        directory = PeerDirectory.load(self._home)
+        networks = _list_networks()
+        listed = {peer: listener.addresses for peer, listener in directory.listeners.items() if peer != duties.node}
+        if len(networks) <= 1:
+            networks = set()
+            listed = {}
+        answers = _ping(directory, duties.node, lambda answers: _have_answered(listed, answers)) if listed else {}
+        report = self._watch.observe(networks, listed, answers, now_s())
+        self.interval_s = SUSPECT_INTERVAL_S if self._watch.has_suspects else PING_INTERVAL_S
+        return report
+
+
 class NetworkCollector(Collector[list[LostPath]]):
     """Pings the other nodes at all their addresses. The paths are kept in a file, so that a boot hides no loss."""
 
     report = NETWORKS_REPORT
-    interval_s = 10.0
+    interval_s = PING_INTERVAL_S
 
     def __init__(self, home: Path) -> None:
         self._home = home
@@ -64,13 +126,11 @@ class NetworkCollector(Collector[list[LostPath]]):
         networks = _list_networks()
         if len(set(networks).union(*known.values())) <= 1:
             return []
-        answers: dict[str, set[str]] = {peer: set() for peer in directory.listeners if peer != duties.node}
-        for _ in range(PINGS):
-            for peer, report in ping_peers(directory, duties.node).items():
-                answers.get(peer, set()).update(report.addresses)
-            paths = update_paths(known, networks, answers, time_of_day_s())
-            if not _list_lost(paths):
-                break
+
+        def update(answers: Addresses) -> Paths:
+            return update_paths(known, networks, answers, time_of_day_s())
+
+        paths = update(_ping(directory, duties.node, lambda answers: not _list_lost(update(answers))))
         if paths != known:
             replace_private(self._file, msgspec.json.encode(paths))
         return _list_lost(paths)
@@ -79,6 +139,27 @@ class NetworkCollector(Collector[list[LostPath]]):
         with suppress(FileNotFoundError, msgspec.DecodeError):
             return msgspec.json.decode(self._file.read_bytes(), type=Paths)
         return {}
+
+
+def _ping(directory: PeerDirectory, node: str, is_complete: Callable[[Addresses], bool]) -> Addresses:
+    """Return the addresses at which the other nodes answer. One lost packet must not count as a lost network."""
+    answers: dict[str, set[str]] = {peer: set() for peer in directory.listeners if peer != node}
+    for _ in range(PINGS):
+        for peer, report in ping_peers(directory, node).items():
+            answers.get(peer, set()).update(report.addresses)
+        if is_complete(answers):
+            break
+    return answers
+
+
+def _have_answered(listed: Addresses, answers: Addresses) -> bool:
+    return all({*addresses}.issubset(answers[peer]) for peer, addresses in listed.items())
+
+
+def _select_peers(addresses: Addresses, network: str) -> list[str]:
+    """Return the peers that have one of these addresses in the network."""
+    subnet = ip_network(network)
+    return sorted(peer for peer, own in addresses.items() if any(ip_address(address) in subnet for address in own))
 
 
 def _list_networks() -> set[str]:

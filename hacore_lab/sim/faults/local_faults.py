@@ -11,6 +11,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, compile_rules, rules_of
 from hacore.core.documents.schema import RULES, Resource, dump, settings_of
 from hacore.core.protocol.durations import PRESETS, Timing
@@ -42,10 +43,14 @@ LAST_MINUTE_S, MAX_LATE_STARTS = 60.0, 5
 """How often a service that keeps failing may still be started at the end of the long time."""
 BLOCKED_WORKER_S = 60.0
 """The longest silence of a worker that does not count as a hang."""
+TRIAL_S = 20.0
+"""How soon a service that is down must run on a node that is ready for it, whatever has failed before."""
+EARLIER_OUTAGES_S = (5.0, 20.0, 150.0)
 CROWD = 5
 """So many sick services on one node are more than it has workers, by default."""
 NEIGHBOR = "ct:neighbor"
 PINNED = "ct:pinned"
+COMPANION = "ct:companion"
 ENDING_SYMPTOMS: Sequence[Symptom] = ("fails", "times_out")
 FAILING_REQUESTS = (("lrm", Spawn), ("lrm", CollectOutcomes), ("lrm", Read), ("crm", Read))
 
@@ -59,6 +64,8 @@ class LocalFaults(FaultInjector):
     """Whether the part fails on each node, again and again."""
     must_return = False
     """Whether the service must run again without an operator, unless rules or sizes restrict its placement."""
+    trial_s = 0.0
+    """Within what time the service must run on another node, unless no node could run it; 0 if there is no limit."""
     sick: set[str]
     """The services that hacore may disturb."""
 
@@ -69,6 +76,8 @@ class LocalFaults(FaultInjector):
             "dependent_stop": partial(self._relate, lambda sids: StartOrder(sids[:1], sids[1:2], restart=True)),
             "failback": partial(self._relate, lambda sids: NodeAffinity(sids[:1], {self.home: 1})),
             "companion": self._add_companion,
+            "second_fault": self._bind_companion,
+            "late_standby": self._bind_companion,
             "crowd": self._add_crowd,
             "stuck_beside_others": self._add_neighbor,
             "stuck_beside_pinned": self._add_pinned_neighbor,
@@ -80,6 +89,8 @@ class LocalFaults(FaultInjector):
             "start_here": lambda: self._fail_start(self.home),
             "start_everywhere": partial(self._fail_start, ANY),
             "refusing_standby": self._refuse_on_standby,
+            "second_fault": self._fail_again,
+            "late_standby": self._repair_one_standby,
             "failback": self._fail_preferred_node,
             "monitor": self._fail_monitor,
             "stop": self._fail_stop,
@@ -137,6 +148,14 @@ class LocalFaults(FaultInjector):
         self.configure(self.sid, Resource(self.home))
         self._write(RULES, dump({"local": ResourceAffinity([self.sid, GROUP_SID], "positive")}))
 
+    def _bind_companion(self) -> None:
+        """Add a service that must share the subject's node. Either of the two may require the other."""
+        rules: dict[str, Rule] = {"local": ResourceAffinity([self.sid, COMPANION], "positive")}
+        if order := self.rng.choice([(), (COMPANION, self.sid), (self.sid, COMPANION)]):
+            rules["local-order"] = StartOrder([order[0]], [order[1]], restart=True)
+        self.configure(COMPANION, Resource(self.home))
+        self._write(RULES, dump(rules))
+
     def _add_neighbor(self) -> None:
         self.configure(NEIGHBOR, Resource(self.home))
 
@@ -175,6 +194,46 @@ class LocalFaults(FaultInjector):
         self.must_return = True
         self.services.faults.refusals.add((standby, self.sid, self.part))
         return f"{standby} refuses {self.part}; {self._give_command(f'relocate {self.sid} {standby}')}"
+
+    def _take_disk(self, *names: str) -> None:
+        """Let the nodes lose what the service needs, and report that. The service ends where it runs."""
+        for name in names:
+            self.services.missing_images.add((name, self.sid))
+            self.services.lacks[name, self.sid] = Lack("its disk is missing")
+            if self.sid in self.nodes[name].running:
+                self.crash(self.sid, list_parts(self.sid)[0])
+
+    def _return_disk(self, *names: str) -> None:
+        for name in names:
+            self.services.missing_images.discard((name, self.sid))
+            self.services.lacks.pop((name, self.sid), None)
+
+    def _lose_disk_everywhere(self) -> float:
+        """Let the service fail on all nodes for a while, and return for how long."""
+        outage_s = self.rng.choice(EARLIER_OUTAGES_S)
+        self.sick.add(COMPANION)
+        self._take_disk(*self.nodes)
+        self.sim.run(outage_s)
+        return outage_s
+
+    def _fail_again(self) -> str:
+        """Let the service's node lose the disk, after the service has failed on all other nodes, too."""
+        outage_s = self._lose_disk_everywhere()
+        self._return_disk(*self.nodes)
+        self.sim.run(LONG_WATCH_S, lambda: self.is_up(self.sid))
+        self.sim.run(self.rng.uniform(0, SHORT_WATCH_S))
+        self.home = self.resources[self.sid].node
+        self._take_disk(self.home)
+        self.trial_s = TRIAL_S
+        return f"all nodes lack the disk of {self.sid} for {outage_s:g} s; later {self.home} lacks it for good"
+
+    def _repair_one_standby(self) -> str:
+        """Give the disk back to one node, while the service pauses between its attempts on another."""
+        outage_s = self._lose_disk_everywhere()
+        standby = self.rng.choice(sorted(self.nodes.keys() - {self.resources[self.sid].node}) or [self.home])
+        self._return_disk(standby)
+        self.trial_s = TRIAL_S
+        return f"all nodes lack the disk of {self.sid}; after {outage_s:g} s, it returns to {standby}"
 
     def _fail_preferred_node(self) -> str:
         self.watch_s = LONG_WATCH_S
@@ -360,6 +419,13 @@ class LocalFaults(FaultInjector):
             self.fail(AVAILABILITY, f"{sid} has crashed, and is still down after {limit_s:g} s")
         return sid
 
+    def check_trial(self, checker: OperationChecker) -> None:
+        """Check that the service is soon tried on a node that could run it."""
+        if not self.trial_s or self.sim.run(self.trial_s, lambda: self.is_up(self.sid)):
+            return
+        if checker.is_needlessly_down(self.read_view(), self.sid):
+            self.fail(AVAILABILITY, f"{self.sid} is down, and was not tried on a ready node within {self.trial_s:g} s")
+
     def check_return(self) -> None:
         """Check that the service runs again, if nothing excuses hacore from bringing it back by itself."""
         # Exemption "Restricted return"
@@ -413,6 +479,7 @@ class LocalFaultRun(FaultRun):
         end_s = sim.now + faults.watch_s
         stops = faults.count_needless_stops()
         boots = {node: (node.boot_id, {*node.running}) for node in sim.nodes.values()}
+        faults.check_trial(checker)
         sim.run(rng.uniform(0, 2 * sim.timing.monitor_s) + sim.timing.monitor_s)
         crashed = faults.check_restart(checker, rng)
         if faults.is_looping:

@@ -30,7 +30,7 @@ from hacore.core.documents.instructions import (
     StopService,
     list_instructions,
 )
-from hacore.core.documents.node_reports import HANGS_REPORT, PREREQUISITES_REPORT, read_current
+from hacore.core.documents.node_reports import HANGS_REPORT, PREREQUISITES_REPORT, Lack, read_current
 from hacore.core.documents.rules import (
     NodeAffinity,
     NodeAvoidance,
@@ -709,9 +709,7 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[tuple[
         yield Cause.NODE_DRAINED, source
     if settings_of(before).recover_stuck and _has_sick_service(before, source):
         yield Cause.NODE_EVACUATED, source
-    if lrm.results.get(old.request_id) in {"failed", "wrong_node"}:
-        yield Cause.START_FAILED, source
-    yield from ((Cause.NODE_CHECK_FAILED, name) for name in read_checks(before).find_failed(sid, source))
+    yield from _find_failures(before, sid, old)
     rule_ids = list(rules.find_broken(sid, source, previous, status))
     can_resume = all(it in resources and resources[it].state == "started" for it in rules.list_prerequisites(sid))
     if can_resume and sid not in PREREQUISITES_REPORT.read(before, target):  # only then may it seek a better place
@@ -724,6 +722,18 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[tuple[
             rule_ids += rules.find_preferring(sid, source, target)
             rule_ids += rules.find_separating(sid, source, previous, status)
     yield from ((Cause.RULE, id_) for id_ in rule_ids)
+
+
+def _find_failures(before: Snapshot, sid: str, record: ServiceRecord) -> Iterator[tuple[Cause, str]]:
+    """Yield each report by which the service cannot work on its node."""
+    node = record.node
+    lrm = lrm_of(before, node)
+    if lrm.results.get(record.request_id) in {"failed", "wrong_node"}:
+        yield Cause.START_FAILED, node
+    lack = PREREQUISITES_REPORT.read(before, node).get(sid)
+    if isinstance(lack, Lack) and (lack.is_network or record.request_id in lrm.waits):
+        yield Cause.NODE_NOT_READY, node
+    yield from ((Cause.NODE_CHECK_FAILED, name) for name in read_checks(before).find_failed(sid, node))
 
 
 def _has_sick_service(snapshot: Snapshot, node: str) -> bool:

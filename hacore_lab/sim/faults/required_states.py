@@ -325,6 +325,8 @@ LOCAL_KINDS: Mapping[str, RequiredState] = {
     "start_here": _fires("service.started.start_elsewhere"),
     "start_everywhere": _fires("service.started.retry"),
     "refusing_standby": _warns(WarningCode.STANDBY_NOT_READY),
+    "second_fault": _fires("service.started.start_elsewhere"),
+    "late_standby": _fires("service.started.retry"),
     "failback": _warns(WarningCode.RETURN_DELAYED),
     "monitor": _for_a_service("a monitor fails", lambda service: service.unmonitored == "monitor fails"),
     "stop": _fires("worker.cleaning.stuck"),

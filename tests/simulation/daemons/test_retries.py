@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.rules import Rule, StartOrder
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Migrate, Start, Stop
@@ -113,14 +114,6 @@ def test_cleanup_backs_off() -> None:
     cluster.wait_for_running(APP, within_s=70)
 
 
-def test_stop_for_a_shutdown_backs_off() -> None:
-    cluster = ObservedCluster(APP)
-    cluster.block_stops(APP)
-    cluster.sim.send_signal(cluster.nodes["n1"], "lrm", "shutdown")
-    cluster.run(150)
-    cluster.assert_backed_off(Stop, APP)
-
-
 def make_pair(**rules: Rule) -> ObservedCluster:
     return ObservedCluster(APP, DB, pair=together(APP, DB), **rules)
 
@@ -172,6 +165,48 @@ def test_needed_companion_of_a_crash_loop_comes_along_once_per_node() -> None:
             cluster.stop_by_hand(APP, node)
         cluster.run(8)
     assert cluster.list_nodes(Start, DB) == ["n2", "n3"]
+
+
+def lose_disk(cluster: ObservedCluster, node: str) -> None:
+    cluster.services.missing_images.add((node, APP))
+    cluster.services.lacks[node, APP] = Lack("its disk is missing")
+    cluster.stop_by_hand(APP, node)
+
+
+def return_disk(cluster: ObservedCluster, node: str) -> None:
+    cluster.services.missing_images.remove((node, APP))
+    del cluster.services.lacks[node, APP]
+
+
+@pytest.mark.parametrize("order", [{}, {"order": StartOrder([DB], [APP], restart=True)}], ids=["together", "requires"])
+def test_service_returns_to_a_repaired_node_when_each_loses_the_disk_in_turn(order: dict[str, Rule]) -> None:
+    cluster = make_pair(**order)
+    for _ in range(5):
+        [node] = cluster.find_nodes(APP)
+        lose_disk(cluster, node)
+        cluster.wait_for_recovery(APP, node, 20)
+        return_disk(cluster, node)
+        cluster.run(5)
+
+
+def test_node_with_a_lack_gets_no_second_attempt_while_another_is_ready() -> None:
+    cluster = ObservedCluster(APP)
+    cluster.change(APP, max_restart=5)
+    cluster.run(5)
+    lose_disk(cluster, "n1")
+    cluster.wait_for_recovery(APP, "n1", 20)
+    assert cluster.list_nodes(Start, APP).count("n1") <= 1
+
+
+def test_pause_after_failures_on_one_node_ends_when_another_one_returns() -> None:
+    cluster = ObservedCluster(APP)
+    cluster.power_off("n2", "n3")
+    cluster.services.missing_images.add(("n1", APP))
+    cluster.crash(APP)
+    cluster.wait_until(300, lambda: cluster.read_record(APP).get("failed_cycles", 0) > 6)
+    cluster.boot("n2")
+    cluster.wait_until(60, lambda: cluster.status["nodes"]["n2"] == "online")
+    cluster.wait_for_start(APP, "n2", 10)
 
 
 @pytest.mark.thorough

@@ -522,6 +522,10 @@ class Placement(Struct, dict=True):
         """Keep those of the nodes on which a start has the best prospect, or one that is good enough."""
         return _keep_lowest(nodes, lambda node: max(self.judge_standby(sid, node).prospect, good_enough))
 
+    def keep_ready(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        """Keep those of the nodes that are known to be ready for the service itself."""
+        return frozenset(node for node in nodes if self.standbys.judge(sid, node).prospect is Prospect.CHECKED)
+
     def find_failed_nodes(self, sid: str, record: ServiceRecord) -> set[str]:
         """Return the nodes on which the service itself has failed recently, or in its present cycle of starts."""
         return {failure.node for failure in self.recent_failures if failure.sid == sid}.union(record.failed_nodes)
@@ -653,10 +657,10 @@ class Placement(Struct, dict=True):
         )
         return Counter(node for companion in counted if companion != sid for node in self.nodes_of(companion)[-1:])
 
-    def would_move_companions(self, sid: str, record: ServiceRecord) -> bool:
-        """Whether companions would follow a failing service: because it runs for a while, or starts after them."""
-        is_later = any(sid in self.rules.needed_by.get(other, ()) for other in self.rules.companions(sid))
-        return bool(self.companion_counts(sid)) and (record.running or is_later)
+    def would_move_companions(self, sid: str) -> bool:
+        """Whether a healthy companion follows the service to each node that it tries, because that starts first."""
+        earlier = (other for other in self.rules.companions(sid) if sid in self.rules.needed_by.get(other, ()))
+        return any(map(self.is_running, earlier))
 
     def choose_best(self, strategy: Strategy, sid: str, current: str, nodes: Collection[str]) -> str:
         """Return the best node to start the service; with ``next`` the one after its current node, if there is one."""

@@ -4,7 +4,7 @@ A service that may stay on its node moves only to a better one; any other servic
 online nodes that pass all filters: see :mod:`hacore.core.manager.placement.filters`. They are narrowed down in this
 order, and a step that would leave no candidate is skipped, so a preference never costs a failover:
 
-1. With ``next``, nodes on which the service has failed are excluded, even if no candidate is left.
+1. With ``next``, nodes on which the service has failed in this cycle are excluded, even if no candidate is left.
 2. With ``stay``, nodes that have failed recently are avoided: see :meth:`Placement.avoided_nodes`.
 3. Of the remaining nodes, those with the fewest services from which this one is kept apart if possible are kept. Of
    these, those that no rule avoids are kept, and of these the ones of the highest priority.
@@ -14,9 +14,9 @@ order, and a step that would leave no candidate is skipped, so a preference neve
 7. Otherwise the best candidate by (score, name) is chosen; with ``next`` the one after the current node in this order.
 
 A service that has failed to start or to move tries other nodes alone. Its companions follow when it runs there, unless
-it starts after them. If it has failed on all nodes recently, it returns to its companions, and is retried there.
-A crash loop counts as such a failure until the service has had a stable run. A failback to a node on which a service
-has failed begins with that service alone, too.
+it starts after them. Then each attempt interrupts them, so a node on which it has failed recently gets one only if it
+is known to be ready. After each cycle through the nodes, the service returns to its companions, and pauses there.
+A failback to a node on which a service has failed begins with that service alone, too.
 
 Without ``failback``, a service that may stay moves only to join its companions. The same holds while a strict start
 order would keep it from starting again, and while a move would leave data behind.
@@ -42,7 +42,7 @@ from operator import add
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import NodeFailure, ServiceRecord
+from hacore.core.documents.schema import ServiceRecord
 from hacore.core.manager.placement.capacity import Loads, topsis_scores
 from hacore.core.manager.placement.filters import APART, LATE_MOUNT, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
 from hacore.core.manager.remedies import select_faults
@@ -60,14 +60,14 @@ def choose_node(
     companions = placement.companion_counts(sid)
     candidates = placement.candidates(sid)
     if strategy == "next":
-        untried = candidates.difference(record.failed_nodes)
-        if companions:
-            untried = frozenset(node for node in untried if NodeFailure(node, sid) not in placement.recent_failures)
-            if not untried and current not in companions:
-                return most_frequent(companions, candidates)
-        # Each start in a crash loop clears the failed nodes, so the service would alternate between the two best ones.
-        candidates = placement.keep_least_failed(sid, untried) if sid in placement.crashing else untried
+        untried = _keep_worth_trying(sid, current, candidates.difference(record.failed_nodes), placement)
+        if not untried and current not in companions:
+            return most_frequent(companions, candidates)
+        candidates = untried
     candidates = _keep_equipped(strategy, sid, current, candidates, placement)
+    if strategy == "next" and sid in placement.crashing:
+        # Each start in a crash loop clears the failed nodes, so the service would alternate between the two best ones.
+        candidates = placement.keep_least_failed(sid, candidates)
     if strategy == "stay":
         # The failback delay may end before the service has had its try on this node.
         avoided = placement.avoided_nodes(sid).union(record.failed_nodes)
@@ -96,6 +96,18 @@ def choose_node(
     return placement.choose_best(strategy, sid, current, candidates)
 
 
+def _keep_worth_trying(sid: str, current: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
+    """Keep the nodes on which a failed service is tried: all, unless each attempt interrupts a healthy companion."""
+    if not placement.would_move_companions(sid):
+        return nodes
+    failed = {failure.node for failure in placement.recent_failures if failure.sid == sid}
+    # No check shows why a service keeps crashing, so a node that passes its checks promises nothing.
+    is_unexplained = placement.standbys.judge(sid, current).prospect < Prospect.LIKELY_LACK
+    if sid in placement.crashing and is_unexplained:
+        return nodes - failed
+    return (nodes - failed) | placement.keep_ready(sid, nodes)
+
+
 def _awaits_neighbor(sid: str, node: str, targets: frozenset[str], placement: Placement) -> bool:
     """Whether the service stays for now, because an unwanted neighbor is in transit, or should leave instead."""
     own_rank = _rank_for_leaving(sid, node, targets, placement)
@@ -105,7 +117,7 @@ def _awaits_neighbor(sid: str, node: str, targets: frozenset[str], placement: Pl
         for other in placement.rules.companions(leader):
             if not (placement.get_occupancy(other).state == "started" and placement.wants_failback(other)):
                 continue
-            usable = _keep_without_outage(other, placement.candidates(other), placement)
+            usable = keep_without_outage(other, placement.candidates(other), placement)
             better = placement.keep_least_shared(other, usable - placement.avoided_nodes(other) | {node})
             can_leave = node not in better and placement.can_start_again(other)
             if can_leave and _rank_for_leaving(other, node, better, placement) > own_rank:
@@ -138,7 +150,7 @@ def _keep_equipped(
 ) -> frozenset[str]:
     """Keep the nodes on which a start is least likely to fail. Only a healthy service may be left without any."""
     if strategy == "stay" and not placement.checks.find_failed(sid, current):
-        nodes = _keep_without_outage(sid, nodes, placement)
+        nodes = keep_without_outage(sid, nodes, placement)
         if placement.can_stay(sid, current):
             return nodes
     if strategy != "next" and not nodes.isdisjoint(placement.companion_counts(sid)):
@@ -146,7 +158,7 @@ def _keep_equipped(
     return placement.keep_readiest(sid, nodes, Prospect.UNDECIDED)
 
 
-def _keep_without_outage(sid: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
+def keep_without_outage(sid: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
     """Keep the nodes on which a healthy service and its companions are expected to run safely after a move."""
     for node_filter in LATE_MOUNT, LIKELY_LACK, UPGRADE:
         nodes = node_filter.keep(placement, sid, nodes)
@@ -249,7 +261,7 @@ def _list_moves(placement: Placement, pinned: Set[str], cpu: Loads, mem: Loads) 
         )
         if not (is_settled and source in indices and placement.can_start_again(sid) and pinned.isdisjoint(bundle)):
             continue
-        equipped = _keep_without_outage(sid, placement.allowed_nodes(sid), placement)
+        equipped = keep_without_outage(sid, placement.allowed_nodes(sid), placement)
         preferred = placement.keep_preferred(sid, placement.keep_least_shared(sid, equipped | {source}))
         preferred = APART.keep(placement, sid, ROOM.keep(placement, sid, preferred))
         shares = placement.load.shares(placement.load.demand(bundle))

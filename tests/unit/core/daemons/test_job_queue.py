@@ -414,9 +414,15 @@ def test_pause_grows_with_each_failed_start(node: QueueHarness) -> None:
     assert pauses == [1, 2, 4, 8, 16, 32, 60, 60, 60]
 
 
-def test_start_pauses_after_cycles_in_which_every_node_has_failed() -> None:
-    node = make_node("started", failed_cycles=3)
-    assert node.wait_for_job() == 4
+def test_start_pauses_after_failed_cycles_only_since_its_last_failure_on_this_node() -> None:
+    node = make_node("started", failed_cycles=2)
+    assert node.wait_for_job() == 0
+    node.spawn()
+    assert node.job.retries_left == 0
+    node.end("failed")
+    node.wait(1)
+    node.request("started", failed_cycles=3)
+    assert node.wait_for_job() == 3
     node.run(started=True)
     node.wait()
     assert node.is_due, "checks do not pause"

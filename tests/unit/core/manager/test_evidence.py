@@ -450,12 +450,11 @@ def test_start_is_recorded_when_nothing_of_earlier_attempts_is_left(rest: dict[s
     assert FACTS[START_RECORDED](begin_step(ClusterState(), **fields)) == (not rest)
 
 
-def test_successful_start_ends_the_failure_of_a_command_and_that_on_its_node() -> None:
+def test_successful_start_ends_the_failure_on_its_node() -> None:
     reason = Reason(Cause.OTHER, WEB, "it has exited")
-    step = begin_step(ClusterState(), has_failed_command=True)
+    step = begin_step(ClusterState())
     step.round_state.status.failed_starts = {WEB: {"n1": reason, "n2": reason}}
     ACTIONS[RECORD_RUNNING](step)
-    assert not step.new.has_failed_command
     assert step.round_state.status.failed_starts == {WEB: {"n2": reason}}
 
 

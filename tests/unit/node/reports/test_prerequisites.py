@@ -197,3 +197,19 @@ def test_check_that_hangs_is_no_evidence_and_hinders_no_other(
         may_end.set()
     wait_for_threads("checks of prerequisites")
     assert "ocf:hanging" not in standby.collect(configs)
+
+
+def test_lost_network_is_a_lack_of_the_services_with_an_address_in_it(tmp_path: Path) -> None:
+    agent = {"agent": "heartbeat:IPaddr2", "parameters": {"ip": "198.51.100.52"}}
+    resources = {
+        "ip:public": Resource("n1", config={"ip": "198.51.100.50/24"}),
+        "proc:web": Resource("n1", config={"command": "true", "+ip": ["198.51.100.51/24"]}),
+        "ocf:public": Resource("n1", config=agent),
+        "proc:script": Resource("n1", config={"command": "true"}, holds=["address:198.51.100.53"]),
+        "ip:internal": Resource("n1", config={"ip": "192.0.2.50/24"}),
+        "ip:v6": Resource("n1", config={"ip": "2001:db8::50/64"}),
+    }
+    status = Status(lost_networks={"n2": ["198.51.100.0/24"], "n3": ["192.0.2.0/24"]})
+    report = PrerequisiteCollector(tmp_path).collect(NodeDuties("n2", status, resources, LrmStatus(), Settings()))
+    lacking = [sid for sid in resources if getattr(report.get(sid), "is_network", False)]
+    assert lacking == ["ip:public", "proc:web", "ocf:public", "proc:script"]

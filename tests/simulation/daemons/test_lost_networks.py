@@ -1,0 +1,65 @@
+"""A node that has lost the network of an address gives the address up, and is no standby for it."""
+
+from hacore.core.documents.node_reports import REACH_REPORT, Lack
+from hacore.core.documents.schema import Resource
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
+
+SID = "ip:public"
+SERVER = "ct:server"
+CLIENTS = "198.51.100.0/24"
+LOST = Lack("this node has lost the network", is_per_node=True, is_network=True)
+
+
+def report_reach(cluster: SimulatedCluster, node: str, reached: list[str], cut_off: list[str]) -> None:
+    cluster.sim.write(REACH_REPORT.key(node), {CLIENTS: {"reached": reached, "cut_off": cut_off}})
+
+
+def test_verdict_outlasts_the_third_node_and_the_master_and_ends_with_evidence() -> None:
+    cluster = SimulatedCluster(SID)
+    report_reach(cluster, "n1", ["n2"], ["n3"])
+    report_reach(cluster, "n3", [], [])
+    cluster.wait_until(10, lambda: cluster.status.get("lost_networks") == {"n3": [CLIENTS]})
+    cluster.power_off("n1")
+    report_reach(cluster, "n2", [], [])
+    cluster.kill("n2", "crm")
+    cluster.assert_never(60, lambda: not cluster.status.get("lost_networks"))
+    report_reach(cluster, "n2", ["n3"], [])
+    cluster.wait_until(10, lambda: not cluster.status.get("lost_networks"))
+
+
+def cut_off(cluster: SimulatedCluster, node: str) -> None:
+    observer, other = sorted(cluster.nodes.keys() - {node})
+    report_reach(cluster, observer, [other], [node])
+    cluster.services.lacks[node, SID] = LOST
+
+
+def test_address_leaves_with_its_companion_and_does_not_return_to_its_preferred_node() -> None:
+    cluster = SimulatedCluster(SID)
+    cluster.add(SERVER)
+    cluster.set_rules(near=together(SID, SERVER), home=prefer(SID, "n1"))
+    cut_off(cluster, "n1")
+    cluster.wait_for_recovery(SID, "n1")
+    cluster.wait_for_recovery(SERVER, "n1")
+    cluster.assert_running(200, SID, SERVER)
+
+
+def test_address_stays_until_another_node_is_ready() -> None:
+    cluster = SimulatedCluster(SID)
+    cluster.add(SERVER)
+    for node in ("n2", "n3"):
+        cluster.services.lacks[node, SID] = Lack("the program ip is missing")
+    cluster.run(5)
+    cut_off(cluster, "n1")
+    cluster.assert_uninterrupted(60)
+    del cluster.services.lacks["n3", SID]
+    cluster.wait_for_start(SID, "n3")
+    assert cluster.find_nodes(SERVER) == ["n1"]
+
+
+def test_other_lacks_move_no_running_service() -> None:
+    cluster = SimulatedCluster(SID)
+    cluster.configure(SERVER, Resource("n1"))
+    cluster.wait_for_running(SERVER)
+    cluster.services.lacks["n1", SERVER] = Lack("its image is missing", is_per_node=True)
+    cut_off(cluster, "n1")
+    cluster.assert_running(60, SERVER)
