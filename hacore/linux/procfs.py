@@ -129,6 +129,10 @@ class Mount(NamedTuple):
     """Whether it is such a mount without the option allow_other."""
     id: int = 0
     parent_id: int = 0
+    peer_group: int = 0
+    """Mounts and unmounts below it propagate among the mounts of this group; 0 if it is not shared."""
+    master_group: int = 0
+    """The group from which they propagate to it; 0 if it is no slave."""
 
 
 def read_mounts(pid: int | str) -> list[Mount]:
@@ -149,14 +153,15 @@ def _parse_mounts(table: str) -> list[Mount]:
     mounts = []
     for line in filter(None, table.split("\n")):
         fields, _, options = line.partition(" - ")
-        own_id, parent_id, device, root, point, *_ = fields.split(" ")
+        own_id, parent_id, device, root, point, *options_and_tags = fields.split(" ")
+        tags = dict(tag.partition(":")[::2] for tag in options_and_tags[1:])
         filesystem, source, flag_list, *_ = options.split(" ")
         flags = flag_list.split(",")
         root, point, source = map(unescape_mount_field, (root, point, source))
         is_of_user = filesystem.startswith("fuse") and "user_id=0" not in flags
         refuses_root = is_of_user and "allow_other" not in flags
         is_read_only = flags[0] == "ro" or "emergency_ro" in flags  # the latter is ext4's since Linux 6.15
-        ids = (int(own_id), int(parent_id))
+        ids = (int(own_id), int(parent_id), int(tags.get("shared", 0)), int(tags.get("master", 0)))
         mounts.append(Mount(device, root, point, filesystem, source, is_read_only, is_of_user, refuses_root, *ids))
     return mounts
 

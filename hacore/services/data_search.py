@@ -15,6 +15,7 @@ from hacore.core.operations.service import Service
 from hacore.linux import procfs
 from hacore.linux.procfs import Mount
 from hacore.linux.shared_storage import LOCAL_FILESYSTEMS, MEMORY_FILESYSTEMS
+from hacore.services import engines
 from hacore.services.data_paths import is_expendable, list_written_files, resolve_paths
 from hacore.services.holds.boot_mounts import list_boot_mounts
 from hacore.services.holds.mount import NETWORK_FILESYSTEMS
@@ -37,10 +38,22 @@ class DataSearch:
             with suppress(ServiceError, OSError):  # a part may be missing here, or its files be on a disk of the group
                 self._sources.append(driver.read_data_sources(part.sid, part.config))
                 containers.update(self._sources[-1].containers, service.footprints.host.read(part).managed)
-        if names := [name for name in containers if name.startswith("container:")]:
+        names = self._containers = [name for name in containers if name.startswith("container:")]
+        if names:
             from hacore.services.container import container_layout  # noqa: PLC0415 - most nodes need no containers
 
             self._sources.append(DataSources(container_layout.list_data_of_containers(service.sid, names)))
+
+    def select_own(self, pids: Collection[int]) -> set[int]:
+        """Return those of the processes that belong to the service or its containers. Raises ServiceError, OSError."""
+        own = {pid for source in self._sources for pid in source.list_pids()}.intersection(pids)
+        if self._containers and len(own) < len(pids):
+            ids = [found.id for found in engines.list_containers() if not {*found.names}.isdisjoint(self._containers)]
+            for pid in pids:
+                groups = procfs.read_text(f"/proc/{pid}/cgroup")
+                if any(container_id in groups for container_id in ids):
+                    own.add(pid)
+        return own
 
     def find_local(self, holds: Collection[str], earlier: Iterable[str] = ()) -> list[str]:
         """Return the places with data that neither these holds nor a shared mount cover. Raises ServiceError.

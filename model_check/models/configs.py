@@ -68,7 +68,7 @@ EVENT_BY_FACT = {
     lrm_table.KILL_DUE: "time_passes",
     **dict.fromkeys((service_table.HELD_ELSEWHERE, service_table.FOLLOWED, service_table.REGISTERED), "outside_move"),
     **dict.fromkeys((SERVICES_MAY_HAVE_MOVED, service_table.HANDED_OVER), "moves_by_hand"),
-    **dict.fromkeys((lrm_table.STOP_DUE, lrm_table.STOPS_DONE), "shutdown"),
+    **dict.fromkeys((lrm_table.STOP_DUE, lrm_table.STOPS_DONE, lrm_table.STOPS_FAILED), "shutdown"),
     **dict.fromkeys(
         (lrm_table.PEERS_KNOWN, lrm_table.PEERS_AGREED, lrm_table.UPKEEP_READY, crm_table.LEASE_REQUESTED),
         "lease_extension",
@@ -347,6 +347,7 @@ DEFAULT_CONFIGS = (
         new_rows=(
             *("lrm.active.exit_stopped", "lrm.active.set_mode_shutdown", "lrm.active.stop"),
             *("lrm.lost.stop", "lrm.lost.spawn_stop", "lrm.lost.stopped"),
+            *("lrm.active.stops_failed", "lrm.lost.stops_failed"),
         ),
     ),
     one_faulty_config(

@@ -161,6 +161,7 @@ def _list_facts(c: Cluster, n: Expr) -> dict[Fact, Truth]:
         protocol.STOPS_UNREPORTED: unknown_if(shuts_down & c.some(partial(_is_stop_unreported, c, n))),
         protocol.STOP_DUE: unknown_if(shuts_down & has_stop_ready),
         protocol.STOPS_DONE: unknown_if(shuts_down & has_stopped_all),
+        protocol.STOPS_FAILED: unknown_if(shuts_down & ~has_stopped_all),
         **{fact: c.mode[n] == mode for mode, (fact, _) in NAMES_BY_MODE.items()},
         protocol.LOCK_AVAILABLE: c.lock[n].isin("free", "lrm"),
         protocol.LOCK_OWNED: c.lock_unchanged[n]

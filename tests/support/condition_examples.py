@@ -235,6 +235,7 @@ EXAMPLES = {
     WarningCode.DISK_NEARLY_FULL: Example(
         {"space/node1": {WEB: [{"point": "/srv/web", "resource": "space", "percent": 93}]}}
     ),
+    WarningCode.DISK_PINNED: Example({"pins/node1": {WEB: [{"point": "/srv/web", "process": "812 (exporter)"}]}}),
     WarningCode.NEED_UNMET: Example(FAILING_CHECK),
     WarningCode.NETWORK_LOST: Example(lose_network(("node1", "node2"), ("node3", "node1"))),
     WarningCode.STORE_IMPAIRED: Example(view={"extenders": dict.fromkeys(NODES, NODES)}),

@@ -814,7 +814,9 @@ class ClusterView(Struct, frozen=True, dict=True):
         problem = lrm.problems.get(sid)
         if not (problem and problem.is_for_shutdown and self.has_current_report(record.node)) or lrm.mode == "active":
             return None
-        return self.describe_stuck(sid, f"{sid} cannot be stopped for the shutdown of {record.node}", problem.explain())
+        text = f"{sid} cannot be stopped for the shutdown of {record.node}"
+        outlook = f"the stop is retried, and {record.node} is reset if it keeps failing"
+        return replace(self.describe_stuck(sid, text, problem.explain()), outlook=outlook)
 
     def find_last_failure(self, sid: str) -> Reason | None:
         """Return why the last operation on the service has failed on its node; None if it has not."""

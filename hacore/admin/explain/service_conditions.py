@@ -40,6 +40,7 @@ from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.documents.node_reports import (
     COPY_WARNING_S,
     HANGS_REPORT,
+    PINS_REPORT,
     SPACE_REPORT,
     describe_defects,
     read_stable_names,
@@ -85,6 +86,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
     yield from _check_boot_starters(view, sid)
     yield from check_pools(view, sid, service.node)
     yield from _check_space(view, sid, service)
+    yield from _check_pins(view, sid, service)
     yield from _check_needs(view, sid, service)
 
 
@@ -98,6 +100,19 @@ def _check_space(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
             f"a disk of {sid} is nearly full",
             f"on {service.node}, delete files in {full.point}, or enlarge that file system",
             cause=f"{full.point} has used {full.percent} % of its {full.resource}",
+        )
+
+
+def _check_pins(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+    """Yield the disks of a running service that its stop could not release."""
+    if not (service.running and view.is_online(service.node)):
+        return
+    for pinned in PINS_REPORT.read(view.snapshot, service.node).get(sid, ()):
+        yield WarningCode.DISK_PINNED(
+            sid,
+            f"{sid} could not leave {service.node} without a reset, because its disk would stay mounted",
+            f"on {service.node}, stop that container, or give it its directories with the option rslave",
+            cause=f"{pinned.point} is also mounted in the mount namespace of process {pinned.process}",
         )
 
 

@@ -262,6 +262,8 @@ def _describe_event(entry: Entry) -> str:
 def _explain_kill(entry: Entry) -> str:
     if entry.about.get("marked") == "True":
         return "it was being fenced"
+    if entry.about.get("failed_stops") == "True":
+        return "their stops for its shutdown kept failing"
     peers = join_names((entry.about.get("missing_peers") or "the other nodes").split(", "))
     return f"it had lost contact with the store, and got no agreement from {peers}"
 

@@ -112,15 +112,20 @@ class DefectReporter:
         self.hang_times = {subject: self.hang_times.get(subject) or Stopwatch(self._timing) for subject in hanging}
         return tuple(news for news in collected if not isinstance(news, HangNotice))
 
+    def find_overdue(self, duties: NodeDuties) -> set[HangSubject]:
+        """Return what has been hanging for ``hang_limit_s``."""
+        limit_s = duties.settings.hang_limit_s
+        return {subject for subject, time in self.hang_times.items() if 0 < limit_s <= time.elapsed_s}
+
     def make_reports(
         self, snapshot: Snapshot, duties: NodeDuties, now_s: float, *, can_open_watchdog: bool | None
     ) -> dict[str, JSON]:
         """Return the reports that differ from those just read. ``can_open_watchdog`` is None if that is unknown."""
         node = duties.node
-        hangs = {}
-        for subject, time in self.hang_times.items():
+        for time in self.hang_times.values():
             time.observe(now_s, holds=True)
-            hangs[str(subject)] = 0 < duties.settings.hang_limit_s <= time.elapsed_s
+        overdue = self.find_overdue(duties)
+        hangs = {str(subject): subject in overdue for subject in self.hang_times}
         published = DEFECTS_REPORT.read(snapshot, node)
         defects = dict(published)
         if can_open_watchdog:

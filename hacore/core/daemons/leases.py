@@ -284,6 +284,8 @@ class KillOrder(Struct, frozen=True):
     """The peers that have not agreed to extend the lease."""
     has_documents: bool
     is_shutting_down: bool
+    have_stops_failed: bool = False
+    """Whether the LRM gives up, because its stops for the shutdown have failed."""
 
 
 class FinalKill:
@@ -328,5 +330,10 @@ class FinalKill:
 def _describe_kill(order: KillOrder, jobs: tuple[Job, ...]) -> dict[str, JSON]:
     """Return the fields of an event about a kill."""
     is_marked = order.duties.is_fence_requested()
-    missing_peers = [] if is_marked else list(order.missing_peers)
-    return {"services": [job.sid for job in jobs], "marked": is_marked, "missing_peers": missing_peers}
+    missing_peers = [] if is_marked or order.have_stops_failed else list(order.missing_peers)
+    return {
+        "services": [job.sid for job in jobs],
+        "marked": is_marked,
+        "missing_peers": missing_peers,
+        "failed_stops": order.have_stops_failed,
+    }

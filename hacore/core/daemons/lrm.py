@@ -191,6 +191,7 @@ class Lrm(Daemon):
     def _plan_shutdown(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if self._has_documents:
             self.shutdown.record_request(self.duties, self.now_s)
+            self.jobs.stops.note_failures(self.defects.find_overdue(self.duties), self.shutdown.requested_s)
             if self.quorate:
                 self.shutdown.observe_requests(self.duties, self.now_s)
             # Services that are frozen for the shutdown wait for this node anyway, so a slow stop is no reason to move.
@@ -453,6 +454,7 @@ class Lrm(Daemon):
         protocol.STOPS_UNREPORTED: lambda lrm: lrm.is_shutting_down and lrm._can_report_stops(),
         protocol.STOP_DUE: lambda lrm: lrm._must_stop() and lrm.jobs.stops.next_job and not lrm.round.is_recovering,
         protocol.STOPS_DONE: lambda lrm: lrm.is_shutting_down and lrm._has_ended_stops(),
+        protocol.STOPS_FAILED: lambda lrm: lrm._must_stop() and lrm.jobs.stops.have_failed(lrm.duties, lrm.now_s),
     }
 
     def _is_renewal_due(self, now_s: float) -> bool:
@@ -600,6 +602,7 @@ class Lrm(Daemon):
             self.lease.extension.missing,
             has_documents=self._has_documents,
             is_shutting_down=self.is_shutting_down,
+            have_stops_failed=self.is_shutting_down and self.jobs.stops.have_failed(self.duties, self.now_s),
         )
         yield from self.kill.kill_services(order)
 

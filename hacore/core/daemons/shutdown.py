@@ -12,7 +12,7 @@ from hacore.core.daemons.local_service import LocalServices
 from hacore.core.documents.schema import PAIR_KEY, lrm_of, status_summary_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed
-from hacore.core.protocol.requests import Job, Snapshot
+from hacore.core.protocol.requests import HangingJob, HangSubject, Job, Snapshot
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 
 MAX_GUARD_ATTEMPTS = 3
@@ -44,7 +44,8 @@ class LrmShutdown:
         """When a move was last in progress, or else when the shutdown began."""
         self._expected_s = inf
         """When the master was last seen to have a move in hand, or else when the shutdown was requested."""
-        self._requested_s = inf
+        self.requested_s = inf
+        """When the LRM has learned of the shutdown."""
         self._guard_attempts = 0
         """How many rounds have ended without a watchdog since the shutdown was requested."""
         self._report_attempts = 0
@@ -68,7 +69,7 @@ class LrmShutdown:
 
     def record_request(self, duties: NodeDuties, now_s: float) -> None:
         """Note that the shutdown is requested, in each round from then on."""
-        self._requested_s = min(self._requested_s, now_s)
+        self.requested_s = min(self.requested_s, now_s)
         self._expected_s = min(self._expected_s, now_s)
         if duties.shutdown_policy == "migrate":
             self.is_leaving = True
@@ -78,7 +79,7 @@ class LrmShutdown:
 
         Otherwise a patch run that reboots all nodes would start a database on each of them in turn.
         """
-        is_early = self.is_leaving and now_s - self._requested_s < PEER_DELAY_S
+        is_early = self.is_leaving and now_s - self.requested_s < PEER_DELAY_S
         return is_early and duties.has_active_services() and self._has_target(snapshot)
 
     def awaits_arrival(self, duties: NodeDuties, now_s: float) -> bool:
@@ -89,7 +90,7 @@ class LrmShutdown:
         is_arriving = any(
             record.arrived or (record.state, record.target) == ("migrate", self._node) for _, record in duties.records
         )
-        return is_arriving and now_s - self._requested_s < self._timing.lock_ttl_s
+        return is_arriving and now_s - self.requested_s < self._timing.lock_ttl_s
 
     def observe_stops(self, now_s: float, *, is_delaying: bool) -> None:
         """Begin a drain if a stop has been delaying other services for at least as long as a failover would take."""
@@ -163,9 +164,12 @@ class ShutdownStops(Struct):
     def _is_attempted(self, job: Job) -> bool:
         return self._services[job.sid].shutdown_stop.is_attempted
 
-    def select(self, duties: NodeDuties, can_begin: Callable[[Job], bool]) -> None:
+    def select(self, duties: NodeDuties, can_begin: Callable[[Job], bool], now_s: float) -> None:
         """Select the next stop: in the reverse of the start order, and failed stops last."""
         self._forget_early_stops(duties)
+        if self._is_hopeless(duties, now_s):  # the attempts of two services could overlap for ever
+            self.next_job = None
+            return
         untried = self.find_untried(duties, self._services.running)
         stopped = self.stopped
         stops = [
@@ -203,7 +207,31 @@ class ShutdownStops(Struct):
 
     def find_untried(self, duties: NodeDuties, running: Collection[str]) -> set[str]:
         """Return the services for which no attempt to stop them has ended."""
-        return {job.sid for job in duties.shutdown_jobs if not self._is_attempted(job) or job.sid in running}
+        untried = (job.sid for job in duties.shutdown_jobs if not self._is_attempted(job) or job.sid in running)
+        return {sid for sid in untried if not self._services[sid].shutdown_stop.is_hanging}
+
+    def note_failures(self, overdue: Collection[HangSubject], since_s: float) -> None:
+        """Record whose jobs have been hanging for ``hang_limit_s``, and whose stops have failed since that time.
+
+        A stop for a move counts, too. Otherwise the node would start the service again, only to fail once more.
+        """
+        for sid, service in self._services.items():
+            stop = service.shutdown_stop
+            stop.is_hanging = HangingJob(sid) in overdue
+            if service.has_stuck_part and service.job is None and service.job_began_s >= since_s:
+                stop.is_attempted = True
+                stop.has_failed = True
+                stop.began_s = min(stop.began_s, service.job_began_s)
+
+    def have_failed(self, duties: NodeDuties, now_s: float) -> bool:
+        """Whether a stop keeps failing or hangs, and no other one is still to come or at work."""
+        return self._is_hopeless(duties, now_s) and not self.find_untried(duties, self._services.running)
+
+    def _is_hopeless(self, duties: NodeDuties, now_s: float) -> bool:
+        """Whether some stops have not succeeded, and each of these has had its time."""
+        stops = (self._services[job.sid].shutdown_stop for job in duties.shutdown_jobs)
+        left = [stop for stop in stops if not stop.is_done]
+        return bool(left) and all(stop.is_hanging or stop.keeps_failing(now_s) for stop in left)
 
     def is_delaying(self, duties: NodeDuties, excused: Collection[str]) -> bool:
         """Whether each stop has begun, and one that is slow or has failed keeps a service from starting elsewhere.

@@ -300,7 +300,10 @@ def record_lost_hold(unit: Unit) -> UnitMemory:
 
 def record_lost_disk(unit: Unit) -> UnitMemory:
     """Return the memory of a unit that is about to be stopped, after a disk of its service has failed."""
-    return replace(update_memory(unit), has_lost_disk=True)
+    memory = update_memory(unit)
+    # The disk may have gone during an earlier stop, whose command has failed for that reason.
+    stop_failure = memory.stop_failure if _is_command_only_evidence(unit) else ""
+    return replace(memory, has_lost_disk=True, stop_failure=stop_failure)
 
 
 def record_stop_progress(unit: Unit) -> UnitMemory:
@@ -329,6 +332,11 @@ def outlives_processes(unit: Unit) -> bool:
     return unit.type == "oneshot" or unit.remains_after_exit
 
 
+def _is_command_only_evidence(unit: Unit) -> bool:
+    """Whether only the success of its stop command can show that the unit has ended."""
+    return outlives_processes(unit) and not get_memory(unit).had_processes
+
+
 def explain_failed_stop(unit: Unit) -> str:
     """Return which stop command has failed, and what to do; "" if none has, or if the operator has reset the unit.
 
@@ -340,7 +348,7 @@ def explain_failed_stop(unit: Unit) -> str:
     memory = get_memory(unit)
     if unit.state != "failed" or memory.has_lost_hold:
         return ""
-    is_only_evidence = outlives_processes(unit) and not memory.had_processes
+    is_only_evidence = _is_command_only_evidence(unit)
     for command in unit.failed_stop_commands:
         has_timed_out = command.was_killed or (memory.was_slow and command.setting == "ExecStop")
         if is_only_evidence or (memory.is_stopping and not (has_timed_out or memory.has_lost_disk)):

@@ -69,7 +69,7 @@ def _judge(state: RoundState, node: str, sids: list[str], earlier: StuckNode | N
     leaving = {sid for sid in {*local} - unstoppable - dependents if _may_serve(state, sid)}
     if earlier:
         leaving.update(sid for sid in earlier.leaving if sid in state.records and sid not in unstoppable)
-    obstacle = _explain_policy(state, node, sids, has_begun=has_begun)
+    obstacle = _explain_policy(state, node, has_begun=has_begun)
     if not obstacle:
         state.status.stuck[node] = StuckNode(sids, leaving=sorted(leaving))
         obstacle = _try_placement(state, node, [sid for sid in local if sid not in unstoppable])
@@ -133,12 +133,13 @@ def _is_awaited(state: RoundState, sid: str, node: str) -> bool:
 # ----------------------------------------------------------------------------------------------------------- obstacles
 
 
-def _explain_policy(state: RoundState, node: str, sids: Collection[str], *, has_begun: bool) -> str:
-    """Return why an operator's command, or the rule for remedies, forbids the fencing; "" if nothing does."""
-    if node in state.status.maintenance or state.lrm(node).mode != "active":
-        return "it is being drained, shut down or updated"
-    if all(state.records[sid].has_failed_command for sid in sids):
-        return f"an operator has requested the move for which {join_names(sids)} could not be stopped"
+def _explain_policy(state: RoundState, node: str, *, has_begun: bool) -> str:
+    """Return why the node's own steps, or the rule for remedies, forbid the fencing; "" if nothing does."""
+    lrm = state.lrm(node)
+    if lrm.is_leaving or lrm.mode == "shutdown":
+        return "it is shutting down, and lets its watchdog reset it if the stop keeps failing"
+    if lrm.mode not in {"active", "maintenance"}:
+        return "it is being updated"
     if other := _find_other_stuck_node(state, node):
         return f"a failed service cannot be stopped on {other} either, so the cause may be one that the nodes share"
     observations = state.observations

@@ -154,7 +154,7 @@ def find_stuck(
 def _is_stuck(sid: str, record: ServiceRecord, lrm: LrmStatus, *, was_stuck: bool) -> bool:
     answer = lrm.results.get(record.request_id, "")
     if record.state == "relocate":  # only a stop for a move includes the flush, which a lost file server blocks
-        return record.node in record.failed_nodes and not record.is_commanded and answer in FAILED_STOP_ANSWERS
+        return record.node in record.failed_nodes and answer in FAILED_STOP_ANSWERS
     if record.state == "request_stop":  # a service that it requires has ended, perhaps for the evacuation
         return was_stuck and answer != "success"
     return has_failed_cleanup(sid, record, lrm) and (was_stuck or lrm.problems[sid].is_lasting)

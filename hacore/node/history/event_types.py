@@ -42,17 +42,17 @@ class EventType(Enum):
     )
     services_killed = (
         "The lease ends: the LRM killed its services, which are declared safe to kill, and the machine stays up.",
-        "services marked missing_peers",
+        "services marked missing_peers failed_stops",
         ERROR,
     )
     reset_needed = (
         "The LRM must give up its services, and a kill may not be enough, so the watchdog will reset the machine.",
-        "services marked missing_peers reasons",
+        "services marked missing_peers failed_stops reasons",
         ERROR,
     )
     kill_failed = (
         "The LRM could not verify the end of its services, so the watchdog will reset the machine.",
-        "services marked missing_peers",
+        "services marked missing_peers failed_stops",
         ERROR,
     )
     lrm_resumed = "The LRM was killed, and a new one took over its deadline in time.", "", WARNING

@@ -45,7 +45,7 @@ class SpaceCollector(Collector[FullFileSystems]):
             resource = duties.resources[sid]
             holds = [*describe_service(sid, resource.config).holds, *resource.holds]
             try:
-                full = [found for mount in _list_mounts(holds) for found in self._measure(sid, mount)]
+                full = [found for mount in list_disk_mounts(holds) for found in self._measure(sid, mount)]
             except ServiceError:  # no answer shows no free space, and the service's monitor reports a failed disk
                 full = self._last.get(sid, [])
             if full:
@@ -75,7 +75,7 @@ def _list_started(duties: NodeDuties) -> list[tuple[str, bool]]:
     return [(sid, record.running) for sid, record in started if sid in duties.resources]
 
 
-def _list_mounts(holds: Collection[str]) -> list[Mount]:
+def list_disk_mounts(holds: Collection[str]) -> list[Mount]:
     """Return the writable mounts of disks that belong to these holds."""
     points = {os.path.realpath(name.removeprefix("mount:")) for name in holds if name.startswith("mount:")}
     pools = {name.removeprefix("pool:") for name in holds if name.startswith("pool:")}

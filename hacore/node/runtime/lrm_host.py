@@ -10,6 +10,7 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.schema import MEMBERS
 from hacore.core.operations.driver import Part
+from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     CloseWatchdog,
     CollectCheckResults,
@@ -54,6 +55,7 @@ from hacore.node.reports.data_watch import LocalDataCollector
 from hacore.node.reports.disk_space import SpaceCollector
 from hacore.node.reports.monitoring import CheckRunner
 from hacore.node.reports.mount_watch import LateMountCollector, SeenDiskCollector
+from hacore.node.reports.pinned_disks import PinCollector
 from hacore.node.reports.pools import PoolCollector
 from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.runtime.condition_keeper import ConditionKeeper
@@ -61,7 +63,7 @@ from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.identity_keeper import IdentityKeeper
 from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.mount_keeper import MountKeeper
-from hacore.node.runtime.network_watch import NetworkCollector
+from hacore.node.runtime.network_watch import NetworkCollector, ReachCollector
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
@@ -99,6 +101,7 @@ class LrmHost(DaemonHost[Lrm]):
             finish_job=self.timers.finish_job,
             mounts=self.mounts,
         )
+        self.workers.supervision.outage_s = timing.outage_s
         self.identities = IdentityKeeper(lrm, self.workers, self.instance, self.connect_as_node)
         self.workers.disk_guard = self.identities
         killer = self.killer = ServiceKiller(self.workers)
@@ -112,7 +115,7 @@ class LrmHost(DaemonHost[Lrm]):
         checks = self.checks = CheckRunner(node, self.sleeper.check_news)
         self.cleanup = BackgroundTask(self._delete_old_logs, "cleanup")
         self.disk = DiskCollector(home)
-        collectors = self._list_collectors(directory, timing.monitor_s)
+        collectors = self._list_collectors(directory, timing)
         self.publishers = [ReportPublisher(collector, self.connect_as_node) for collector in collectors]
         self._nodes_revision = 0
         self.handlers |= self.peers.handlers
@@ -135,7 +138,7 @@ class LrmHost(DaemonHost[Lrm]):
             CollectCheckResults: checks.collect_results,
         }
 
-    def _list_collectors(self, directory: Path, monitor_s: float) -> list[Collector[Any]]:
+    def _list_collectors(self, directory: Path, timing: Timing) -> list[Collector[Any]]:
         home = self.home
         collectors: list[Collector[Any]] = [
             self.disk,
@@ -144,8 +147,9 @@ class LrmHost(DaemonHost[Lrm]):
             DiskNameCollector(),
             LateMountCollector(home),
             LocalDataCollector(home),
-            LoadCollector(home, monitor_s, shares_machine=self.config.is_local),
+            LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             self.replicas,
+            PinCollector(home),
             PoolCollector(shares_machine=self.config.is_local),
             SeenDiskCollector(home),
             PrerequisiteCollector(home, self.identities),
@@ -153,7 +157,7 @@ class LrmHost(DaemonHost[Lrm]):
             *list_plain_collectors(directory, home, self.config),
         ]
         if not self.config.is_local:  # the nodes of a local cluster never boot, and have no network
-            collectors += AutostartCollector(home), NetworkCollector(home)
+            collectors += AutostartCollector(home), NetworkCollector(home), ReachCollector(home, timing.outage_s)
         return collectors
 
     def _require_current(self, parts: Iterable[Part]) -> None:

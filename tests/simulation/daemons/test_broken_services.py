@@ -91,6 +91,7 @@ def test_failed_stop_in_a_shutdown_keeps_the_lock() -> None:
     cluster = SimulatedCluster(GROUP)
     cluster.set_settings(shutdown_policy="failover")
     cluster.services.hidden.add(GROUP)
+    cluster.nodes["n1"].is_defective = True  # otherwise it would have its lock again right after the reset
     cluster.shut_down("n1")
     cluster.wait_until(300, lambda: cluster.read(agent_lock_key("n1"))["owner"] != "n1")
     assert list_running(cluster) == ()

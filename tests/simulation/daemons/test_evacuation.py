@@ -142,14 +142,32 @@ def test_stop_that_succeeds_during_the_evacuation_ends_it() -> None:
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
-@pytest.mark.parametrize("command", [f"stop {DB} 0", f"relocate {DB} n3"])
-def test_stop_that_an_operator_has_requested_fences_nothing(command: str, has_failed: bool) -> None:
+def test_service_that_is_meant_to_be_stopped_fences_nothing(has_failed: bool) -> None:
     cluster = StuckCluster("group:db")
     cluster.inject("n1", cluster.sid, "stop", "fails", list_parts(cluster.sid)[0])
     if has_failed:
         cluster.crash(cluster.sid, list_parts(cluster.sid)[0])
-    cluster.give_command(command.replace(DB, cluster.sid))
+    cluster.give_command(f"stop {cluster.sid} 0")
     cluster.check_left_alone()
+
+
+@pytest.mark.parametrize("command", ["relocate group:db n3", "enable-node-maintenance n1"])
+def test_service_that_a_failed_move_has_left_down_is_recovered(command: str) -> None:
+    cluster = StuckCluster("group:db")
+    cluster.inject("n1", cluster.sid, "stop", "fails", list_parts(cluster.sid)[0])
+    cluster.give_command(command)
+    cluster.wait_for_state(cluster.sid, "relocate")
+    cluster.crash(cluster.sid, list_parts(cluster.sid)[0])
+    cluster.wait_for_return()
+
+
+@pytest.mark.parametrize("command", ["relocate group:db n3", "enable-node-maintenance n1"])
+def test_service_that_can_run_in_place_after_a_failed_move_fences_nothing(command: str) -> None:
+    cluster = StuckCluster("group:db")
+    cluster.inject("n1", cluster.sid, "stop", "fails", list_parts(cluster.sid)[0])
+    cluster.give(command, WATCH_S)
+    assert (cluster.count_resets(), cluster.find_nodes(cluster.sid)) == (0, ["n1"])
+    assert cluster.is_running(cluster.sid, NEIGHBOR)
 
 
 @pytest.mark.parametrize("rule", [pin(NEIGHBOR, "n1"), StartOrder([NEIGHBOR], [DB], strict=True)])

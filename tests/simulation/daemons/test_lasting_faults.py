@@ -20,7 +20,7 @@ from hacore.core.documents.schema import Resource, admitted_of, lrm_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Facility
-from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE
+from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE, STOPS_FAILED
 from hacore.core.protocol.tables.part_table import HAS_FAILED, PART, SEEN_RUNNING
 from hacore.core.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED
 from hacore_lab.sim.faults.fault_injection import TIMING
@@ -245,6 +245,7 @@ def test_unchanged_result_is_reported_again_after_a_registration() -> None:
 def shut_down_with_stuck_service(cluster: CheckedCluster, how: str = "shutdown", sid: str = APP) -> None:
     cluster.add("ct:stuck")
     cluster.block_stops("ct:stuck")
+    cluster.nodes["n1"].is_defective = True  # so that no service returns after the reset
     cluster.shut_down("n1", how)
     cluster.wait_for_end(sid, 10)
 
@@ -257,8 +258,7 @@ def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(how: str, sid: s
     cluster.assert_never(60, lambda: cluster.find_nodes(sid) == ["n1"])
     cluster.checker.check_truth()
     assert cluster.is_running_elsewhere(sid, "n1")
-    cluster.services.stuck.clear()
-    cluster.wait_for_power_off("n1", LIMIT_S)
+    assert not cluster.nodes["n1"].powered
 
 
 @pytest.mark.thorough
@@ -317,6 +317,7 @@ def test_node_gets_services_again_after_a_reset_in_a_stuck_reboot() -> None:
     cluster = CheckedCluster()
     shut_down_with_stuck_service(cluster, "reboot")
     cluster.wait_until(30, lambda: lrm_of(cluster.snapshot, "n1").is_leaving)
+    cluster.nodes["n1"].is_defective = False
     cluster.reset("n1")
     cluster.wait_for_all(LIMIT_S)
     cluster.give(f"relocate {OTHER} n1")
@@ -559,8 +560,8 @@ def test_failing_stop_in_a_shutdown_has_the_node_fenced_if_requested(how: str, f
     cluster.change(APP, fence_if_stuck=fence_if_stuck)
     cluster.block_stops(APP)
     cluster.shut_down("n1", how)
-    cluster.run(30)
-    assert cluster.count_resets() == int(fence_if_stuck)
+    cluster.wait_for_reboot("n1", 60)
+    assert ("n1" in cluster.list_event_nodes("fence_started")) == fence_if_stuck
 
 
 def test_warning_names_the_error_that_keeps_a_restarting_lrm_from_thawing() -> None:
@@ -618,7 +619,11 @@ class MuteCrm(Crm):
 class WaitingLrm(Lrm):
     """Moves no service away when a stop for its shutdown fails."""
 
-    evaluators: ClassVar[Evaluators[Any]] = {**Lrm.evaluators, POLICY_MIGRATE: lambda _: False}
+    evaluators: ClassVar[Evaluators[Any]] = {
+        **Lrm.evaluators,
+        POLICY_MIGRATE: lambda _: False,
+        STOPS_FAILED: lambda _: False,
+    }
 
 
 def test_unreported_defect_violates_truth() -> None:

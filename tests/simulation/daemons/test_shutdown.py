@@ -8,10 +8,12 @@ import pytest
 
 from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.schema import SHUTDOWN_POLICIES, Resource, lrm_key
+from hacore.core.manager.remedies import STUCK_AFTER_S
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import EmitEvent, Request, Start, Stop
 from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, Symptom
 from tests.simulation.daemons.invariant_checker import InvariantChecker
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -341,3 +343,58 @@ def test_shutdown_that_no_master_has_processed_ends_with_the_next_boot() -> None
     cluster.boot("n1", "n2", "n3")
     cluster.wait_for_running(DB, WEB, within_s=60)
     cluster.assert_running(10, DB, WEB)
+
+
+# ---------------------------------------------------------------------------------------------------- stops that fail
+
+
+@pytest.mark.parametrize("symptom", ["fails", *(pytest.param(it, marks=SLOW) for it in ("times_out", "hangs"))])
+@pytest.mark.parametrize("policy", SHUTDOWN_POLICIES)
+def test_node_whose_stop_keeps_failing_is_reset_after_the_other_stops(policy: str, symptom: Symptom) -> None:
+    cluster = ShutdownCluster(policy=policy)
+    cluster.add_application("n1")
+    cluster.services.hanging.clear()
+    cluster.power_off("n3")  # so the master would not fence the node, which would cost the quorum
+    cluster.inject("n1", APP, "stop", symptom)
+    cluster.sim.ends_slow_shutdowns = False
+    cluster.shut_down("n1", "reboot")
+    cluster.wait_for_reboot("n1", 400)
+    assert "n1 off: watchdog" in cluster.log
+    assert f"abort {DB} on n1" not in cluster.log
+    cluster.services.faults.operations.clear()
+    cluster.wait_for_running(DB, APP, within_s=90)
+
+
+def test_stop_that_fails_briefly_costs_no_reset() -> None:
+    cluster = ShutdownCluster()
+    cluster.services.hanging.clear()
+    cluster.inject("n1", DB, "stop", "fails")
+    cluster.sim.schedule(STUCK_AFTER_S / 2, cluster.services.faults.operations.clear)
+    cluster.turn_off("n1")
+    assert {*cluster.log} - {f"start {DB} on n3"} == {f"stop {DB} on n1"}
+
+
+def test_node_without_the_store_gives_up_its_failed_stop_although_its_lease_is_extended() -> None:
+    cluster = ShutdownCluster()
+    cluster.services.hanging.clear()
+    cluster.lose_store()
+    cluster.inject("n1", DB, "stop", "fails")
+    cluster.shut_down("n1", "reboot")
+    cluster.wait_for_reboot("n1", 90)
+    assert "n1 off: watchdog" in cluster.log
+
+
+def test_stops_whose_attempts_overlap_end_in_a_reset_without_another_start() -> None:
+    cluster = ShutdownCluster(policy="migrate")
+    cluster.services.hanging.clear()
+    cluster.configure(APP, Resource("n1"))
+    cluster.wait_for_running(APP)
+    cluster.run(1)
+    cluster.sim.ends_slow_shutdowns = False
+    for sid in (DB, APP):
+        cluster.inject("n1", sid, "stop", "times_out")
+    cluster.log.clear()
+    cluster.shut_down("n1", "reboot")
+    cluster.wait_for_reboot("n1", 2 * AGENT_TIMEOUT_S + 30)
+    assert [line for line in cluster.log if line.startswith("start") and line.endswith("n1")] == []
+    assert cluster.log.count(f"stop {DB} on n1") == cluster.log.count(f"stop {APP} on n1") == 1

@@ -65,7 +65,8 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
     kill then verifies that nothing is left. Frozen services are guarded again first, so that the master learns of their
     stop. If that is impossible, as during a disarm, they are stopped without lock and watchdog. Such a stop starts
     nothing, and is reported only for a frozen service, which nothing but a thaw starts again. If a stop is overdue,
-    the LRM drains its node instead, so that the master can move the other services.
+    the LRM drains its node instead, so that the master can move the other services. If the remaining stops keep
+    failing, the LRM gives up as at the end of its lease: a node that shuts down has nothing to spare.
 11. An LRM that cannot open its watchdog reports that defect, and keeps trying. The master treats its node as lost. The
     same holds if the node's disk or a job hangs.
 """
@@ -179,6 +180,10 @@ STOP_DUE = device_fact(
 STOPS_DONE = device_fact(
     "STOPS_DONE",
     "The node shuts down, all services that it had when the documents were last read are stopped, and no worker runs.",
+)
+STOPS_FAILED = device_fact(
+    "STOPS_FAILED",
+    "The node shuts down, its services will not move away, and all stops that have not succeeded keep failing or hang.",
 )
 
 LOCK_AVAILABLE = store_fact("LOCK_AVAILABLE", "The node's lock is as it was read: free, or this node's own.")
@@ -570,6 +575,13 @@ ACTIVE_ROWS = (
     phase_row("lrm.active.stop", "active.working", EXIT_STOPS_SERVICES & STOP_READY, "active.spawning", CHOOSE_STOP),
     *work_rows("active", ~EXIT_STOPS_SERVICES & JOB_READY),
     phase_row(
+        "lrm.active.stops_failed",
+        "active.working",
+        EXIT_STOPS_SERVICES & STOPS_FAILED,
+        "lost.killing",
+        why="otherwise neither the shutdown nor the services that it has ended would go on",
+    ),
+    phase_row(
         "lrm.active.exit_frozen",
         "active.working",
         RESTART_REQUESTED & RELEASABLE & ~WORKER_RUNNING,
@@ -683,6 +695,7 @@ OUTAGE_ROWS = (
     phase_row(
         "lrm.lost.stopped", "lost.extending", STOPS_DONE, "lost.killing", why="the kill verifies that nothing is left"
     ),
+    phase_row("lrm.lost.stops_failed", "lost.extending", STOPS_FAILED, "lost.killing"),
     phase_row("lrm.lost.stop", "lost.extending", STOP_DUE, "lost.stopping", CHOOSE_STOP),
     phase_row("lrm.lost.spawn_stop", "lost.stopping", ALWAYS, "lost.extending", SPAWN_WORKER),
     phase_row("lrm.lost.ask_peers", "lost.extending", PEERS_KNOWN, "lost.round_done", ASK_PEERS),

@@ -298,7 +298,8 @@ def test_marked_node_is_reset() -> None:
     duties.status.nodes["a"] = "fence"
     host.answers[FindResetReasons] = lambda request: request.known
     host.serve(FinalKill().kill_services(replace(ORDER, duties=duties)))
-    fields = {"services": ["proc:x"], "marked": True, "missing_peers": [], "reasons": [*duties.list_reset_reasons()]}
+    fields = {"services": ["proc:x"], "marked": True, "missing_peers": [], "failed_stops": False}
+    fields["reasons"] = [*duties.list_reset_reasons()]
     assert host.list_asked(EmitEvent) == [EmitEvent("reset_needed", fields)]
 
 

@@ -286,6 +286,14 @@ def test_kernel_decides_about_a_daemon_whose_stop_command_has_failed_without_its
     assert find_state(after_failed_stop(replace(SCRIPT, memory=record_lost_disk(SCRIPT)))) == "broken"
 
 
+@pytest.mark.parametrize(("unit", "state"), [(DAEMON, "stopped"), (SCRIPT, "broken")])
+def test_loss_of_the_disk_also_explains_a_stop_command_that_has_failed_before(unit: Unit, state: str) -> None:
+    failed = after_failed_stop(unit)
+    failed = replace(failed, memory=record_stop_failure(failed))
+    assert find_state(failed) == "broken"
+    assert find_state(replace(failed, memory=record_lost_disk(failed))) == state
+
+
 def test_failed_stop_command_does_not_count_after_the_loss_of_a_hold() -> None:
     assert find_state(after_failed_stop(SCRIPT)) == "broken"
     assert find_state(after_failed_stop(replace(SCRIPT, memory=record_lost_hold(SCRIPT)))) == "stopped"
