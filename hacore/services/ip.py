@@ -21,7 +21,7 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from hacore.core.evidence.observations import HeldResource, Observations, Report
+from hacore.core.evidence.observations import HeldResource, LinkDown, Observations, Report
 from hacore.core.operations.driver import (
     Config,
     Containment,
@@ -45,8 +45,8 @@ VirtualAddress: TypeAlias = IPv4Interface | IPv6Interface
 
 CALL_TIMEOUT_S = 10.0
 LINK_WAIT_S = 3.0
-"""How long a start waits for an interface in the subnet, with a link. The virtual address may have been lost because a
-network manager is just renewing the node's own, or because the carrier is gone for a moment."""
+"""How long a start waits for an interface in the subnet, with a link. A network manager may just be renewing the
+node's own address."""
 DETECTION_WAIT_S = 10.0
 """How long a start waits for IPv6's duplicate address detection, which takes up to 2 s by default."""
 POLL_INTERVAL_S = 0.05
@@ -127,7 +127,10 @@ class IpDriver(Inspectable, Killable):
         address = _parse_address(sid, config)
         held = _find_instances(address)
         Announcements(self.home, sid).repeat(address.ip, held.values())
-        return _observe_instances(address, held)
+        found = _observe_instances(address, held)
+        # A network manager may remove all addresses of an interface that has lost its carrier.
+        has_link = all(link.has_carrier for link in held.values()) if held else _has_subnet_carrier(address)
+        return found if has_link else [*found, LinkDown()]
 
     def observe_unstarted(self, sid: str, config: Config) -> Observations:
         """Return the same without an announcement, because the address may belong on another node."""

@@ -31,6 +31,7 @@ from msgspec import Meta, field
 from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.evidence.observations import (
     HeldResource,
+    LinkDown,
     Observations,
     PendingStart,
     Report,
@@ -398,7 +399,11 @@ class _Resource:
             return [Report("missing", lack), self.processes.observe()]
         report = self.monitor(is_probe=is_probe)
         if report.state == "running":
-            observations = [report, *self.observe_pinged_address(), *self.observe_link(), *self.observe_fault()]
+            link = self.observe_link()
+            faults = self.observe_fault()
+            observations = [report, *self.observe_pinged_address(), *link, *faults]
+            if link and not faults:
+                observations.append(LinkDown())
             if judge_end(observations).answer is NO:
                 return observations
         try:

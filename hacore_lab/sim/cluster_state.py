@@ -107,6 +107,8 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """Services that currently take long to start, stop or move."""
     stalling: set[str] = set()
     """Services whose next live move makes no progress."""
+    unplugged: set[str] = set()
+    """The nodes whose link to the clients is down."""
     missing_images: set[Place] = set()
     """Nodes, each with a service that can neither start nor arrive there."""
     lacks: dict[Place, Lack | str] = {}

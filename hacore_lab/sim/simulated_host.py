@@ -21,6 +21,7 @@ from hacore.core.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.core.errors import RefusedError
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import (
+    LinkDown,
     MainProcess,
     Observations,
     PackageActivity,
@@ -325,6 +326,9 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         if symptom := self._services.faults.find_symptom(self.node, service, sid, "monitor"):
             processes = Processes("1" if sid in self._services.running_parts(self.node, service) else "")
             return Report("error" if symptom == "fails" else "silent", "its monitor has no result"), processes
+        if sid == RESTORABLE_ADDRESS and self.node in self._services.unplugged:
+            is_configured = sid in self._services.running_parts(self.node, service)
+            return Report("failed" if is_configured else "stopped", "eth1 has no link"), LinkDown()
         return self._observe_processes(service, sid)
 
     def _is_hidden(self, service: str) -> bool:

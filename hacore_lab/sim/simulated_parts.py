@@ -55,6 +55,7 @@ class SimulatedSupervision(Supervision):
         self._lrm = lrm
         self._node = lrm.node
         self.tables = sim.tables
+        self.outage_s = sim.timing.outage_s
         self.tasks: dict[int, PartTask] = {}
         """Those that have not ended, by their number among the node's operations."""
 

@@ -80,6 +80,10 @@ class Unmonitored(Struct, frozen=True):
     """The service is up without any process, so only a health check can notice its failure."""
 
 
+class LinkDown(Struct, frozen=True):
+    """The failure that the other observations show is one of the node's network link, which may be back soon."""
+
+
 class Unknown(Struct, frozen=True):
     """Stands for any observation that could not be made."""
 
@@ -140,7 +144,7 @@ class UnitMemory(Struct, frozen=True):
     has_lost_hold: bool = False
     """Whether a declared hold has ended while the unit was active."""
     has_lost_disk: bool = False
-    """Whether a disk of its service had failed when its stop began."""
+    """Whether a disk of its service had failed when an attempt to stop it began."""
 
 
 class Unit(Struct, frozen=True):
@@ -189,7 +193,16 @@ class Units(Struct, frozen=True):
 
 
 Evidence: TypeAlias = (
-    Report | PendingStart | MainProcess | Processes | HeldResource | Leftover | PendingWrites | Unmonitored | Unknown
+    Report
+    | PendingStart
+    | MainProcess
+    | Processes
+    | HeldResource
+    | Leftover
+    | PendingWrites
+    | Unmonitored
+    | LinkDown
+    | Unknown
 )
 Observations: TypeAlias = Sequence[Evidence | Units]
 

@@ -25,6 +25,7 @@ from hacore.core.evidence.observations import (
     Evidence,
     HeldResource,
     Leftover,
+    LinkDown,
     MainProcess,
     Observations,
     PackageActivity,
@@ -172,7 +173,7 @@ def weigh(observation: Evidence) -> Weight:
             weight = Weight(None, NO, f"its processes run: {found}", is_presence=True)
         case HeldResource(text) | Leftover(text) | PendingWrites(text):
             weight = Weight(None, NO, text)
-        case Unmonitored():
+        case Unmonitored() | LinkDown():
             weight = Weight(None, None)
         case Unknown(text):
             weight = Weight(UNKNOWN, UNKNOWN, text)

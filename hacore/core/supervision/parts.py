@@ -31,7 +31,7 @@ from hacore.core.daemons.assignments import NodeDuties, is_check
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents import checks
 from hacore.core.evidence.health import HealthTracker
-from hacore.core.evidence.observations import Observations, PendingStart, Unknown, Unmonitored
+from hacore.core.evidence.observations import LinkDown, Observations, PendingStart, Report, Unknown, Unmonitored
 from hacore.core.evidence.verdicts import NO, Context, Judgement, judge
 from hacore.core.operations.driver import (
     Config,
@@ -133,6 +133,8 @@ class PartMachine(StateMachine):
         self.is_answered = False
         """Whether the current job has evidence: a monitor's answer, or the end of a stop or of a failed start."""
         self.may_have_exited = False
+        self._link_down_s: float | None = None
+        """Since when its monitor has been finding the link down, while the part still counts as running."""
         self.was_tried: bool = False
         """See the fact TRIED."""
         self.own_check: Config = {}
@@ -169,8 +171,9 @@ class PartMachine(StateMachine):
 
     @property
     def is_lost_address(self) -> bool:
-        """Whether it is restorable, and its monitor has found that it has failed."""
-        return self.is_restorable and self.state == "failed" and self.last_seen.state != "running"
+        """Whether it is restorable, and its monitor has found that it has failed, or that its link is down."""
+        has_failed = self.state == "failed" and self.last_seen.state != "running"
+        return self.is_restorable and (has_failed or self._link_down_s is not None)
 
     @property
     def slow_action(self) -> RunningAction | None:
@@ -348,6 +351,8 @@ class PartMachine(StateMachine):
     def record_answer(self, observations: Observations) -> None:
         """Make a monitor's observations the event of the next step."""
         supervisor = self.supervisor
+        if self._is_outage_tolerated(observations):
+            observations = [Report("running")]
         # An agent may seem to be missing for a moment. In a group, that is no reason to retry each later member.
         is_in_doubt = self.name == WHOLE and (len(self.unclear) < MONITOR_TRIES - 1 or supervisor.job.state == "watch")
         lacks_earlier = any(part.has_ended or part.last_seen.state == "stopped" for part in self.earlier)
@@ -363,6 +368,15 @@ class PartMachine(StateMachine):
         elif self.is_recorded and self._is_monitor_failing() and all(seen.is_silent for seen in self.unclear):
             self.event = "broken"
         self.is_answered = self._is_monitor_failing() or not self.unclear
+
+    def _is_outage_tolerated(self, observations: Observations) -> bool:
+        """Whether the link of a running part is down, but not for ``outage_s`` yet. No restart would bring it back."""
+        supervisor = self.supervisor
+        since_s = supervisor.now_s if self._link_down_s is None else self._link_down_s
+        is_brief = supervisor.now_s - since_s < supervisor.supervision.outage_s
+        is_tolerated = is_brief and self.is_up and supervisor.job.wants_running and LinkDown() in observations
+        self._link_down_s = since_s if is_tolerated else None
+        return is_tolerated
 
     def monitor_if_due(self) -> None:
         """Begin a monitor if the job needs evidence, or if that has aged while the job waits for another part."""
@@ -390,6 +404,8 @@ class PartMachine(StateMachine):
             reason = self.last_seen.explain() if self.unclear else Reason(Cause.OTHER, sid, "its monitor is overdue")
         elif self.state == "running" and self.may_have_exited:
             reason = Reason(Cause.OTHER, sid, "a main process has exited")
+        elif self.state == "running" and self._link_down_s is not None:
+            reason = Reason(Cause.OTHER, sid, "its network link is down")
         elif problem := self.problem:
             state = checks.STUCK if self.state == "stuck" else checks.FAILED
             reason = problem.reason
@@ -724,6 +740,8 @@ class Supervision:
         self.begin = begin
         self.health = health
         self.notify = notify
+        self.outage_s = 0.0
+        """For how long the link of a running address may be down until that is a failure."""
         self.services: dict[str, Supervisor] = {}
         """By service, unless all its parts had ended when its last worker did."""
         self.aborted_requests: Collection[str] = ()

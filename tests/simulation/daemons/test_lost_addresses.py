@@ -1,12 +1,14 @@
 """An address that a network manager has removed is put back through the gate, while its service keeps running."""
 
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
 from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.schema import Resource
 from hacore_lab.sim.cluster_state import RESTORABLE_ADDRESS
+from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 SID = "ct:db-with-ip"
@@ -16,8 +18,8 @@ APPLICATION = "ct:app"
 class AddressCluster(SimulatedCluster):
     """Runs a service with an address on n2, and an application that requires it."""
 
-    def __init__(self) -> None:
-        super().__init__(APPLICATION)
+    def __init__(self, **options: Any) -> None:
+        super().__init__(APPLICATION, **options)
         self.configure(SID, Resource("n2", config={"+ip": ["address/24"]}))
         self.wait_for_running(SID, APPLICATION)
         self.set_rules(needs=StartOrder([APPLICATION], [SID], restart=True))
@@ -48,6 +50,32 @@ def test_only_the_address_is_started_however_often_it_is_removed(has_store: bool
     cluster.run(20)
     assert cluster.list_touched_parts("stop") == cluster.list_touched_parts("start") == {RESTORABLE_ADDRESS}
     assert cluster.show(SID).running
+
+
+@pytest.mark.parametrize("is_address_removed", [False, True])
+@pytest.mark.parametrize("delay_s", [0, 2, 4])
+def test_link_that_is_down_for_less_than_the_outage_restarts_nothing(delay_s: int, is_address_removed: bool) -> None:
+    cluster = AddressCluster(timing=DEFAULT_TIMING)
+    cluster.run(delay_s)
+    cluster.services.unplugged.add("n2")
+    cluster.inject("n2", SID, "start", "fails", RESTORABLE_ADDRESS)
+    if is_address_removed:
+        cluster.remove_address()
+    cluster.run(cluster.timing.outage_s - 0.1)
+    cluster.services.unplugged.clear()
+    cluster.services.faults.operations.clear()
+    cluster.run(30)
+    assert cluster.list_touched_parts("stop") == ({RESTORABLE_ADDRESS} if is_address_removed else set())
+    assert cluster.has_address()
+    assert cluster.show(SID).running
+
+
+def test_link_that_stays_down_is_shown_and_moves_the_service() -> None:
+    cluster = AddressCluster(timing=DEFAULT_TIMING)
+    cluster.services.unplugged.add("n2")
+    cluster.inject("n2", SID, "start", "fails", RESTORABLE_ADDRESS)
+    cluster.wait_until(cluster.timing.outage_s, lambda: "its network link is down" in str(cluster.read_status()))
+    cluster.wait_for_recovery(SID, "n2", 40)
 
 
 def test_address_waits_for_the_restart_delay_and_status_shows_that() -> None:

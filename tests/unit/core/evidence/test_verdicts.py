@@ -10,6 +10,7 @@ from hacore.core.evidence.observations import (
     Evidence,
     HeldResource,
     Leftover,
+    LinkDown,
     MainProcess,
     Observations,
     PackageActivity,
@@ -33,7 +34,7 @@ RUNNING, STOPPED, FAILED, ERROR, SILENT, MISSING = REPORTS = (
 ALIVE, DEAD, CHILD, EMPTY = MainProcess(True), MainProcess(False), Processes("7 (sleep)"), Processes("")
 NO_ADDRESS, NO_MOUNT, UNKNOWN = HeldResource("", is_exact=True), HeldResource(""), Unknown("no answer")
 REMAINS = (ALIVE, CHILD, PendingStart(), HeldResource("mounted"), Leftover("a container"), PendingWrites("a disk"))
-EXAMPLES = (*REPORTS, *REMAINS, DEAD, EMPTY, NO_ADDRESS, NO_MOUNT, UNKNOWN, Unmonitored())
+EXAMPLES = (*REPORTS, *REMAINS, DEAD, EMPTY, NO_ADDRESS, NO_MOUNT, UNKNOWN, Unmonitored(), LinkDown())
 CONTEXTS = [Context(*values) for values in product((False, True), repeat=2)]
 STARTED = Context()
 STANDBY = Context(was_started=False, lacks_prerequisites=True)
