@@ -9,8 +9,12 @@ class OrderHandler(BaseHTTPRequestHandler):
     """Answers each request with one SQL statement. The variables PGHOST and PGUSER name the database."""
 
     def do_GET(self) -> None:
-        """List the orders."""
-        self._answer("SELECT id FROM orders")
+        """List the orders. /alive needs no database, because a restart of this application would not repair that."""
+        if self.path == "/alive":
+            self.send_response(HTTPStatus.NO_CONTENT)
+            self.end_headers()
+        else:
+            self._answer("SELECT id FROM orders")
 
     def do_POST(self) -> None:
         """Store an order, and answer with its number once the database has committed it."""

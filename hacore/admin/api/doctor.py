@@ -8,6 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hacore.admin.api import change_checks, machine_checks, store_checks
+from hacore.admin.api.check_advice import advise_health_checks
 from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.node_queries import ask_peers, query_devices
 from hacore.admin.api.status_reader import StatusReader
@@ -97,6 +98,7 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
     for warning in select_warnings(refreshed):
         if warning.code is not WarningCode.WATCHDOG_UNTESTED:  # each doctor checks the watchdog of its own machine
             yield warning
+    yield from advise_health_checks(view, view.resources)
     yield from check_crash_coverage(view.snapshot)
     yield from store_checks.check_endpoints(directory, view.etcd)
     yield from store_checks.check_document_sizes(directory, view.unchecked)

@@ -16,6 +16,7 @@ from hacore.admin.api.arguments import (
     get_managed,
 )
 from hacore.admin.api.change_checks import check_rules_are_followed
+from hacore.admin.api.check_advice import advise_health_checks
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import follow, read_view
 from hacore.admin.api.disk_removals import refuse_disk_removals
@@ -129,12 +130,14 @@ class ServiceEditor(StoreConnection):
         added = draft.services[sid]
         if dry_run:
             warn_of_services(draft, [sid])
+            draft.warnings += tuple(advise_health_checks(draft.after, [sid]))
         else:
             _await_adoption(self, sid, draft, check_timeout_s)
             view, advice = read_view(self), [WarningCode.NOT_MONITORED]
             if sid in view.manager.services:
                 advice.append(WarningCode.NODES_UNCHECKED)
             draft.warnings += find_request_warnings(view, {sid: advice})
+            draft.warnings += tuple(advise_health_checks(view, [sid]))
         return Addition(
             **asdict(conclude(self, draft, [sid], checked=[sid])),
             sid=sid,

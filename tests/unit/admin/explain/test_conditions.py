@@ -253,6 +253,7 @@ REQUEST_CODES = {
     WarningCode.STORE_UNCHECKED,
     WarningCode.NEEDED_FOR_QUORUM,
     WarningCode.NODES_DIFFER,
+    WarningCode.NO_HEALTH_CHECK,
 }
 
 
@@ -267,6 +268,7 @@ def test_requests_have_their_advice(cluster: FakeCluster, monkeypatch: pytest.Mo
         operations = [
             api.move(WEB, "node2"),
             api.add("proc:new", "node1", command="exec sleep 5", check_timeout_s=0),
+            api.add("proc:served", "node1", command="exec sleep 6", ips=["192.0.2.50/24"], dry_run=True),
             api.change_settings({"timing.outage": "7s"}),
             api.drain("node1"),
             api.apply(Path(cluster.write_file('nodes = ["node1"]'))),
