@@ -57,7 +57,7 @@ class Machine:
         self.name, self._command_prefix, self._cleanup = name, command_prefix, ExitStack()
         self.shared = shared or path / "shared"
         self.shared.mkdir(parents=True, exist_ok=True)
-        disk = path / name / "disk"
+        disk = self.disk = path / name / "disk"
         disk.mkdir(parents=True)
         self._mount_disk(disk)
         for part in ("upper", "work", "root"):
@@ -190,13 +190,13 @@ class StallingMachine(Machine):
 
     def _mount_disk(self, disk: Path) -> None:
         super()._mount_disk(disk)
-        self._disk, self._stall = disk, ExitStack()
+        self._stall = ExitStack()
         run_command("sh", "-ec", "truncate -s 2G $0/image; mkfs.ext4 -q -O ^has_journal $0/image", disk)
         self._cleanup.enter_context(mount(disk, "-o", "loop,noatime", disk / "image"))
 
     def stall_disk(self) -> None:
         """Let all writes hang, until the machine loses its power or boots."""
-        self._stall.enter_context(freeze_file_system(self._disk))
+        self._stall.enter_context(freeze_file_system(self.disk))
 
     def boot(self, target: str = "multi-user.target") -> None:
         self._stall.close()

@@ -9,7 +9,8 @@ import socket
 import struct
 import subprocess
 import sys
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from itertools import count
 
 from tests.support.etcd import packet_delay
@@ -32,6 +33,7 @@ class Network:
         self.names = [f"hn{pid}n{made}x{number}" for number in range(size)]
         self._cables = [f"hv{pid}n{made}x{number}" for number in range(size)]
         self._switch = ""
+        self._vlan = ""
         self._relays: list[subprocess.Popen[bytes]] = []
         self.outside = f"{self.subnet}.254"
         """The address of this process for all of them."""
@@ -50,6 +52,23 @@ class Network:
             plug = f"link add {cable} type veth peer name eth1 netns {name}", f"link set {cable} master switch up"
             _ip(*plug, namespace=self._switch)
             _ip("link set eth1 up", f"addr add 192.0.2.{number + 1}/24 dev eth1", namespace=name)
+
+    def add_vlan(self) -> str:
+        """Return a second subnet on the same cables, such as 100.64.1, in which this process has the number 254."""
+        _, self._vlan = _add_bridge()  # that bridge only reserves the subnet
+        _ip(f"addr add {self._vlan}.254/24 dev {self.bridge}")
+        return self._vlan
+
+    @contextmanager
+    def remove_from_vlan(self, number: int) -> Iterator[None]:
+        """Let the switch drop what it sends in that subnet. Its carrier stays, and a boot changes nothing."""
+        cable = self._cables[number]
+        chain = f"type filter hook ingress device {cable} priority 0;\nip saddr {self._vlan}.0/24 drop"
+        run_command("nft", "-f", "-", input=f"table netdev {cable} {{\nchain in {{\n{chain}\n}}\n}}\n", text=True)
+        try:
+            yield
+        finally:
+            run_command("nft", "delete", "table", "netdev", cable)
 
     def add_tap(self, number: int, link: int = 0) -> None:
         """Leave its address and its cable to a virtual machine, which uses tap0 there; tap1 for the second network."""
@@ -140,9 +159,13 @@ class Network:
         if self._switch:
             _ip(*(f"link set {cable} up" for cable in self._cables), namespace=self._switch)
         self._end_delay()
-        script = "".join(f"table {family} parted {{}}\ndelete table {family} parted\n" for family in ("netdev", "ip"))
         for number in range(len(self.names)):
-            self._nft(number, script)
+            self.end_drops(number)
+
+    def end_drops(self, number: int) -> None:
+        """Remove its filters."""
+        script = "".join(f"table {family} parted {{}}\ndelete table {family} parted\n" for family in ("netdev", "ip"))
+        self._nft(number, script)
 
     def close(self) -> None:
         """Remove the network."""
@@ -150,6 +173,8 @@ class Network:
         for name in filter(None, (*self.names, self._switch)):
             _ip(f"netns del {name}")
         _ip(f"link del {self.bridge}")
+        if self._vlan:
+            _ip(f"link del hb{self._vlan}")
 
     def _nft(self, number: int, script: str) -> None:
         run_command(*self.command_prefix(number), "nft", "-f", "-", input=script, text=True)

@@ -55,13 +55,17 @@ def watch_event(site: Site, event: Event, watch: Watch) -> tuple[dict[str, Outag
     _repair(site, watch, repairs)
     site.manager.forget_failures()
     _wait_until_healthy(site)
+    return outages, check_data(site, watch)
 
+
+def check_data(site: Site, watch: Watch) -> int:
+    """Report lost writes and repeated jobs since the last call, and return the number of those writes."""
     lost_writes = sum(len(client.take_lost()) for client in site.clients)
     if lost_writes:
         watch.report(Failure.LOST_WRITES, f"{lost_writes} confirmed records are gone")
     for job in site.list_repeated_jobs():
         watch.report(Failure.RAN_TWICE, f"the job {job} ran twice for one due time")
-    return outages, lost_writes
+    return lost_writes
 
 
 def _judge_notifications(site: Site, watch: Watch, event_name: str, titles: list[str]) -> None:

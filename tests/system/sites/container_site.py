@@ -35,6 +35,7 @@ class ContainerSite(NamespaceSite):
     disks = ("SHOP", "KIOSK")
 
     crash = Change(f"pkill -KILL -f '{SHOP_SERVER}|{KIOSK_SERVER}'")
+    hang_server = Change(f"pkill -STOP -f '{SHOP_SERVER}|{KIOSK_SERVER}'")
     hang_start = Change(f"{HANG_PROJECT.script}\n{HANG_POD.script}", f"{HANG_PROJECT.undo}\n{HANG_POD.undo}")
     # A unit of Quadlet is generated, so systemctl refuses to enable it. A standby lacks the pod's address.
     enable_and_restart = Change(

@@ -11,12 +11,14 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import TypeAlias
 
+from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.checks import Check
 from hacore.linux.clock import now_s
 from tests.system.deploy.machines import NAMES
 from tests.system.sites.power import FIRMWARE_S
 from tests.system.sites.results import Failure
 from tests.system.sites.site import ACTIVE, HANG_COMMAND, Change, Site
-from tests.system.sites.watch import TRUTH_S, Watch, poll
+from tests.system.sites.watch import MAX_GAP_S, STEADY_S, TRUTH_S, Watch, poll
 
 Event: TypeAlias = Callable[[Site, Watch, ExitStack], None]
 
@@ -24,6 +26,12 @@ REBOOT_S = 45.0
 """How long the firmware takes in the event ``reboot``: longer than a move, and well within the watch."""
 SHORT_ABSENCE_S = 20.0
 """How long the power is off if only that node can run the services."""
+BRIEF_OUTAGE_S = 7.0
+_CHECK = Check(command="true")
+DETECTION_S = _CHECK.retries * (_CHECK.interval_s + _CHECK.timeout_s)
+"""How long a health check with the default settings may need to find a server that does not answer."""
+SHOW_SERVERS = "systemctl show --property MainPID,InvocationID postgresql@17-main shop dump.timer"
+MONITORING_CONTAINER = "docker run -d --rm --init --network none -v /srv:/host/srv:ro busybox:1.37 sleep 86400"
 
 
 def crash(site: Site, watch: Watch, repairs: ExitStack) -> None:
@@ -49,12 +57,15 @@ def reboot(site: Site, watch: Watch, _: ExitStack, firmware_s: float = REBOOT_S)
     """Type `reboot`. The clients must be served while the machine is in its firmware."""
     machine = site.machines[ACTIVE]
     site.power[ACTIVE].firmware_s = firmware_s
+    crashes = site.manager.count_exits()
     site.cluster.take_down(ACTIVE, "reboot")
     watch.wait_until_served(firmware_s)
     site.power[ACTIVE].firmware_s = FIRMWARE_S
     if not watch.is_served() or any(part.is_on(machine) for part in site.parts):
         watch.report(Failure.INTERRUPTED, "the services waited for the machine, although another could run them")
         watch.wait_until_served()
+    if site.manager.count_exits() > crashes:
+        watch.report(Failure.INTERRUPTED, "the shutdown ended a service before it was moved")
 
 
 def power_loss(site: Site, watch: Watch, _: ExitStack) -> None:
@@ -101,6 +112,49 @@ def hung_start(site: Site, watch: Watch, repairs: ExitStack) -> None:
         repairs.push(later.pop_all())  # the hang must end first
     watch.start_limit()
     site.cluster.wait_for_success(site.machines[ACTIVE], f"pgrep -xf '{HANG_COMMAND}'")
+    watch.wait_until_served()
+
+
+def hung_server(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Let the servers live on without serving. Only their health checks can show that."""
+    watch.truth_s += DETECTION_S
+    _change(site, repairs, site.hang_server, ACTIVE)
+    time.sleep(MAX_GAP_S)
+    watch.wait_until_served()
+
+
+def brief_cable(site: Site, watch: Watch, _: ExitStack) -> None:
+    """Unplug the network cable for less than the outage that the default timing promises to survive."""
+    servers = site.cluster.run_ok(ACTIVE, SHOW_SERVERS)
+    number = NAMES.index(ACTIVE)
+    site.cluster.net.unplug(number)
+    time.sleep(BRIEF_OUTAGE_S)
+    site.cluster.net.plug(number)
+    watch.wait_until_served()
+    if site.try_on(ACTIVE, SHOW_SERVERS).stdout != servers:
+        watch.report(Failure.INTERRUPTED, "a server was restarted")
+
+
+def disk_lost_in_move(site: Site, watch: Watch, repairs: ExitStack) -> None:
+    """Take the disk away while the database's stop command runs for a move, so that this command fails."""
+    machine = site.machines[ACTIVE]
+    site.run_on([ACTIVE], "pkill -STOP -f '^postgres: .*checkpointer'")  # so the stop lasts until the disk is gone
+    site.run_on([ACTIVE], f"hacore move {site.services[0]} {site.nodes[1]} --no-wait")
+    site.cluster.wait_for("the stop command", lambda: machine.has_process("pg_ctl stop"))
+    repairs.enter_context(site.lose_disks(ACTIVE))
+    site.run_on([ACTIVE], "pkill -CONT -f '^postgres: .*checkpointer' || true")
+    watch.wait_until_served()
+
+
+def pinned_reboot(site: Site, watch: Watch, _: ExitStack) -> None:
+    """Start a container that sees the directory above the disks, as a monitoring agent does, and type `reboot`."""
+    machine = site.machines[ACTIVE]
+    assert not site.operator.warnings(WarningCode.DISK_PINNED)  # the services' own containers do not count
+    site.run_on([ACTIVE], MONITORING_CONTAINER)
+    for sid in site.services:
+        site.cluster.wait_for_warning(machine, WarningCode.DISK_PINNED, sid, ACTIVE)
+    machine.run("reboot")
+    time.sleep(STEADY_S)
     watch.wait_until_served()
 
 

@@ -22,6 +22,7 @@ class HaproxySite(NamespaceSite):
     packaged_units = "haproxy"
 
     crash = Change("pkill -KILL -x haproxy", "systemctl start haproxy")
+    hang_server = Change("pkill -STOP -x haproxy", "pkill -CONT -x haproxy")
     hang_start = hang_unit("haproxy")
     enable_and_restart = Change("systemctl enable haproxy; systemctl restart haproxy")
 

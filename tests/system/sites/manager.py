@@ -55,6 +55,10 @@ class Manager(ABC):
         """Whether it shows that the cluster can lose a node."""
         return False
 
+    def count_exits(self) -> int:
+        """Return how many unexpected exits of services it has counted."""
+        return 0
+
 
 class HacoreManager(Manager):
     """hacore, with the services that an operator moves."""
@@ -96,9 +100,9 @@ class HacoreManager(Manager):
                 self._operator.start(sid)
 
     def forget_failures(self) -> None:
-        if self._count_exits() != self._forgotten_exits:
+        if self.count_exits() != self._forgotten_exits:
             self.restart()  # otherwise the crashes of several cells would add up to a crash loop
-            self._forgotten_exits = self._count_exits()
+            self._forgotten_exits = self.count_exits()
 
     def list_doubted_services(self) -> list[str]:
         return _list_failed_starts(self._operator.status())
@@ -109,7 +113,7 @@ class HacoreManager(Manager):
     def claims_failover(self) -> bool:
         return bool(self._operator.status().summary.can_lose_node)
 
-    def _count_exits(self) -> int:
+    def count_exits(self) -> int:
         return sum(service.exits for service in self._operator.status().services.values())
 
 

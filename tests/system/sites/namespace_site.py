@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import ClassVar
@@ -22,6 +22,7 @@ from tests.system.sites.site import Part, Site
 
 SITES_ROOT = BUILD_DIR.with_name("sites")
 DISK_SIZE = "400M"
+_REMOVE_DISKS = "rm -rf /dev/disk /dev/loop*"
 
 
 class SiteCluster(DeployedCluster):
@@ -56,7 +57,7 @@ class NamespaceSite(Site):
         self.cluster = self.cluster_class(self.path, self.cleanup, self.package, size=len(self.nodes))
         self.run_on(self.nodes, f"systemctl enable --now {self.packaged_units}")
         for node in self.nodes:
-            self._connect_disks(node)
+            assert self._connect_disks(node)
         return self.cluster
 
     def form_cluster(self) -> None:
@@ -77,18 +78,26 @@ class NamespaceSite(Site):
     @contextmanager
     def lose_disks(self, node: str) -> Iterator[None]:
         """As after the removal of a real device, its file system is shut down, and its names in /dev are gone."""
-        self._shut_file_systems_down(node)
-        self.cluster.run_ok(node, "rm -r /etc/disks.sh /dev/disk /dev/loop*")
+        with suppress(OSError, IndexError):  # in a sequence, the machine may be down
+            self._shut_file_systems_down(node)
+        # The boot script finds no disks either.
+        self._write_disk_script(node, "")
+        self.try_on(node, _REMOVE_DISKS)
         yield
-        self._connect_disks(node)
+        self.repeat(lambda: self._connect_disks(node))
 
-    def _connect_disks(self, node: str) -> None:
+    def _connect_disks(self, node: str) -> bool:
+        """Return whether the machine is up, and sees the disks now."""
         lines = ["mkdir -p dev/disk/by-id"]
         for disk in self.disks:
             loop = self._loops[disk, node]
             lines.append(f"mknod .{loop} b 7 {os.minor(loop.stat().st_rdev)}; ln -s {loop} dev/disk/by-id/{disk}")
-        self.machines[node].write("/etc/disks.sh", "\n".join(lines))
-        self.machines[node].run_ok("cd /; sh -e etc/disks.sh")
+        self._write_disk_script(node, "\n".join(lines))
+        return self.try_on(node, f"cd /; [ -e dev/disk/by-id ] || sh -e srv/shared/disks-{node}.sh").returncode == 0
+
+    def _write_disk_script(self, node: str, script: str) -> None:
+        """Replace what each boot runs. It is outside the machine, whose own disk may be full."""
+        (self.cluster.shared / f"disks-{node}.sh").write_text(script)
 
     def _shut_file_systems_down(self, node: str) -> None:
         for disk in self.disks:

@@ -31,6 +31,12 @@ class PostgresqlSite(NamespaceSite):
     disks = ("DATABASE",)
 
     crash = Change("kill -KILL $(head -1 /var/lib/postgresql/17/main/postmaster.pid)")
+    # After SIGTERM, the server waits for the open connection, and refuses all new ones.
+    hang_server = Change(
+        "systemd-run --uid postgres --collect psql -c 'SELECT pg_sleep(86400)'\n"
+        "until pgrep -f '^postgres: .*local.* SELECT'; do sleep 0.2; done\n"
+        "kill -TERM $(head -1 /var/lib/postgresql/17/main/postmaster.pid)"
+    )
     hang_start = hang_unit("postgresql@17-main")
     enable_and_restart = Change(
         "systemctl enable postgresql shop; systemctl restart postgresql; systemctl restart shop",

@@ -1,6 +1,6 @@
 # Runs before each boot of a site's machine, in the directory that becomes its root.
 chmod 1777 tmp dev/shm
-[ ! -e etc/disks.sh ] || sh -e etc/disks.sh
+[ ! -e "$shared/disks-$name.sh" ] || sh -e "$shared/disks-$name.sh"
 
 if [ ! -e etc/systemd/network/eth0.network ]; then
     # One root serves all sites, so each site enables the units of its own packages.

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
+import subprocess
 import threading
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack
@@ -20,6 +23,7 @@ from tests.support.doc_commands import read_steps
 from tests.support.machine import Machine
 from tests.support.processes import run_in_background
 from tests.support.repository import ROOT
+from tests.support.waiting import wait_for
 from tests.support.watchdog_machine import format_passed_test
 from tests.support.web_hook import collect_posts
 from tests.system.deploy.machines import THREE, DeployedCluster
@@ -33,6 +37,7 @@ ACTIVE = "alpha"
 
 HANG_COMMAND = "sleep 86398"
 
+REPEAT_LIMIT_S = 600.0
 HOOK_PORT = 8099
 ENABLE_NOTIFICATIONS = f"umask 077; echo json://10.0.0.254:{HOOK_PORT}/ > /etc/hacore/notify.urls"
 
@@ -81,6 +86,8 @@ class Site(ABC):
     """Kills the servers."""
     hang_start: ClassVar[Change]
     """Makes the next start of the servers wait for ever."""
+    hang_server: ClassVar[Change]
+    """Makes the servers stop serving, while their processes live on."""
     enable_and_restart: ClassVar[Change]
     """What a configuration tool does to the units of the site."""
 
@@ -94,6 +101,8 @@ class Site(ABC):
         self.cleanup = cleanup
         self.package = package
         self.power: dict[str, Power] = {}
+        self.troubled = Counter[str]()
+        """By node: how many faults of a sequence it has at present."""
         self._posts: list[bytes] = []
 
     # ------------------------------------------------------------------------------------------- what sites differ in
@@ -182,8 +191,22 @@ class Site(ABC):
 
     @property
     def operator(self) -> Operator:
-        """The operator works on the last node, because no event takes that one down."""
-        return self.machines[self.nodes[-1]].operator
+        return Operator(lambda arguments: self.try_on(self.find_desk(), shlex.join(["hacore", *arguments])))
+
+    def find_desk(self) -> str:
+        """Return the node on which the operator works: the last one that is up and has no known fault, if possible."""
+        return min(reversed(self.nodes), key=lambda node: (not self.machines[node].is_on(), self.troubled[node]))
+
+    def try_on(self, node: str, script: str) -> subprocess.CompletedProcess[str]:
+        """Run a script on a machine that may be down. It then fails as ssh would."""
+        try:
+            return self.machines[node].run(script)
+        except (OSError, IndexError) as problem:
+            return subprocess.CompletedProcess(script, 255, "", repr(problem))
+
+    def repeat(self, attempt: Callable[[], bool]) -> None:
+        """Repeat an attempt until it succeeds. A lasting fault may keep its machine down for minutes."""
+        wait_for("the end of a fault", attempt, REPEAT_LIMIT_S, interval_s=2)
 
     def address(self, number: int) -> str:
         """Return the address that is 10.0.0.NUMBER in the guide."""

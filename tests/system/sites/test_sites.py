@@ -18,18 +18,22 @@ from tests.support.machine import needs_machines
 from tests.support.needs import needs, require
 from tests.support.repository import ROOT
 from tests.system.sites import events
-from tests.system.sites.cells import gather_services, run_cell
+from tests.system.sites.campaign import SITES
+from tests.system.sites.cells import gather_services
 from tests.system.sites.container_site import ContainerSite
 from tests.system.sites.events import PROXY_YEAR, YEAR, Event
 from tests.system.sites.file_server_site import GROUP, NFS_ROOT, FileServerSite, NfsSite
+from tests.system.sites.found_sequences import FOUND_SEQUENCES
 from tests.system.sites.haproxy_site import HaproxySite
+from tests.system.sites.keeper import SiteKeeper
 from tests.system.sites.mount_client import MountClient
 from tests.system.sites.namespace_site import SITES_ROOT
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedPairSite, ReleasedSite
-from tests.system.sites.results import Failure, Result
+from tests.system.sites.results import Failure
 from tests.system.sites.site import ACTIVE, Site
 from tests.system.sites.site_packages import RELEASE_0_3, RELEASE_0_4, provide_release_package
 from tests.system.sites.updates import fail_over_and_back, update
+from tests.system.sites.vlan_site import VlanSite, lost_vlan, lost_vlan_of_standby
 from tests.system.sites.watch import Watch
 
 pytestmark = [
@@ -44,33 +48,8 @@ Judge: TypeAlias = Callable[[type[Site], Event], None]
 HAS_RELEASE = run_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
 
 
-class SiteKeeper:
-    """Keeps one site from cell to cell, because a set-up takes longer than most events."""
-
-    def __init__(self, paths: pytest.TempPathFactory, package: Path) -> None:
-        self.package = package
-        self._paths = paths
-        self._cleanup = ExitStack()
-        self._site: Site | None = None
-
-    def provide(self, kind: type[Site]) -> Site:
-        """Return the site, and set it up first if necessary."""
-        if not self._site:
-            self._site = kind(self._paths.mktemp("site"), self._cleanup, self.package)
-            self._site.set_up()
-        return self._site
-
-    def run(self, kind: type[Site], event: Event, cell: str) -> Result:
-        """Run a cell. After an error, the next cell gets a new site."""
-        try:
-            return run_cell(self.provide(kind), event, cell)
-        except BaseException:
-            self.close()
-            raise
-
-    def close(self) -> None:
-        self._site = None
-        self._cleanup.close()
+def make_keeper(paths: pytest.TempPathFactory, package: Path) -> SiteKeeper:
+    return SiteKeeper(partial(paths.mktemp, "site"), package)
 
 
 @pytest.fixture(scope="class", autouse=True)
@@ -85,7 +64,7 @@ def _take_turn(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture(scope="class")
 def keeper(tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[SiteKeeper]:
-    with closing(SiteKeeper(tmp_path_factory, package)) as keeper:
+    with closing(make_keeper(tmp_path_factory, package)) as keeper:
         yield keeper
 
 
@@ -132,7 +111,7 @@ def plant_failures(site: Site, watch: Watch, repairs: ExitStack) -> None:
 
 
 class TestPostgresql:
-    @each_event("postgresql")
+    @each_event("postgresql", [*YEAR, events.hung_server, events.brief_cable, events.disk_lost_in_move])
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(PostgresqlSite, event)
 
@@ -149,15 +128,29 @@ class TestPair:
 
 
 class TestContainers:
-    @each_event("containers")
+    @each_event("containers", [*YEAR, events.hung_server, events.pinned_reboot])
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(ContainerSite, event)
 
 
 class TestHaproxy:
-    @each_event("haproxy", PROXY_YEAR)
+    @each_event("haproxy", [*PROXY_YEAR, events.hung_server])
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(HaproxySite, event)
+
+
+class TestVlan:
+    @each_event("vlan", [lost_vlan, lost_vlan_of_standby])
+    def test_cell(self, judge: Judge, event: Event) -> None:
+        judge(VlanSite, event)
+
+
+@pytest.mark.parametrize("cell", FOUND_SEQUENCES)
+def test_found_sequence(tmp_path_factory: pytest.TempPathFactory, package: Path, cell: str) -> None:
+    """Each has a new site, because the master's memory of earlier failures matters."""
+    site_name, _, name = cell.partition("-")
+    with closing(make_keeper(tmp_path_factory, package)) as keeper:
+        assert not keeper.play(SITES[site_name], site_name, name, FOUND_SEQUENCES[cell]).surprise
 
 
 @require("the git history with release 0.3.0", is_met=HAS_RELEASE)
@@ -165,7 +158,7 @@ class TestUpdate:
     @pytest.fixture
     def keeper(self, tmp_path_factory: pytest.TempPathFactory, old_package: Path) -> Iterator[SiteKeeper]:
         """Each test begins with a site of its own, which has the old package."""
-        with closing(SiteKeeper(tmp_path_factory, old_package)) as keeper:
+        with closing(make_keeper(tmp_path_factory, old_package)) as keeper:
             yield keeper
 
     @pytest.mark.parametrize("kind", [ReleasedSite, ReleasedPairSite], ids=["postgresql-update", "pair-update"])
@@ -185,7 +178,7 @@ def test_last_release_is_updated_and_fails_over_between_two_versions(
     tmp_path_factory: pytest.TempPathFactory, package: Path
 ) -> None:
     """The site has today's cluster file, so its disk and its addresses have the built-in types."""
-    with closing(SiteKeeper(tmp_path_factory, provide_release_package(RELEASE_0_4))) as keeper:
+    with closing(make_keeper(tmp_path_factory, provide_release_package(RELEASE_0_4))) as keeper:
         assert not keeper.run(PostgresqlSite, partial(update, package, ["alpha"]), "mixed-update").surprise
         assert not keeper.run(PostgresqlSite, fail_over_and_back, "mixed-power_loss").surprise
         assert not keeper.run(PostgresqlSite, partial(update, package, ["beta", "gamma"]), "mixed-update").surprise

@@ -15,7 +15,7 @@ from hacore.admin.explain.vocabulary import NodeState
 from hacore.linux.clock import now_s
 from tests.support.processes import run_in_background
 from tests.system.deploy.machines import HOWTO, STEPS, read_block
-from tests.system.sites.events import power_loss
+from tests.system.sites.events import SHOW_SERVERS, power_loss
 from tests.system.sites.manager import shows_running
 from tests.system.sites.results import Failure
 from tests.system.sites.site import ACTIVE, Site
@@ -26,7 +26,6 @@ MIXED_S = 30.0
 
 BACK_UP = read_block(HOWTO / "backup.md", "Back up, on beta for example")
 INSTALL_UPDATE = STEPS["Update one node"][0]
-SHOW_SERVERS = "systemctl show --property MainPID,InvocationID postgresql@17-main shop dump.timer"
 
 
 def update(package: Path, nodes: Sequence[str], site: Site, watch: Watch, _: ExitStack) -> None:

@@ -43,6 +43,8 @@ class Watch:
 
     def __init__(self, site: Site, limit_s: float) -> None:
         self.evidence: dict[Failure, str] = {}
+        self.truth_s = TRUTH_S
+        """How long a client may wait while its services are shown as running."""
         self._site = site
         self._limit_s = limit_s
         self._deadline_s = math.inf
@@ -73,6 +75,10 @@ class Watch:
     def start_limit(self) -> None:
         """Let the time of the watch begin, unless it has begun. The first wait does that, too."""
         self._deadline_s = min(self._deadline_s, now_s() + self._limit_s)
+
+    def renew_limit(self) -> None:
+        """Give the next wait the whole time again."""
+        self._deadline_s = math.inf
 
     def wait_until_served(self, within_s: float = math.inf) -> bool:
         """Wait until the clients have been served steadily from now on, by one copy. Return :meth:`is_steady`."""
@@ -154,7 +160,7 @@ class StatusWatch(Watch):
 
     def _compare_status(self) -> None:
         while not self._stopped.wait(STATUS_INTERVAL_S):
-            waiting = [client for client in self._site.clients if self._measure_wait_s(client) > TRUTH_S]
+            waiting = [client for client in self._site.clients if self._measure_wait_s(client) > self.truth_s]
             if waiting and (status := self._site.operator.try_status()):
                 self._compare_with_clients(status, waiting)
 
@@ -163,6 +169,8 @@ class StatusWatch(Watch):
         if self._stopped.wait(max(client.reconnect_s for client in waiting)):
             return
         for client in waiting:
-            if self._measure_wait_s(client) > TRUTH_S and all(shows_running(status, sid) for sid in client.services):
+            if self._measure_wait_s(client) > self.truth_s and all(
+                shows_running(status, sid) for sid in client.services
+            ):
                 names = " and ".join(client.services)
                 self.report(Failure.FALSE_STATUS, f"it showed {names} as running while its client was not served")
