@@ -198,8 +198,10 @@ def find_allowed_stops(world: World) -> set[tuple[str, str]]:
 
 
 def _may_be_reset(world: World, name: str) -> bool:
-    """Whether the node has failed, or a start may hang on it while the store can spare it."""
+    """Whether the node has failed, a stop fails in its shutdown, or a start may hang while the store can spare it."""
     node = world.nodes[name]
+    if Fault.SHUTTING_DOWN in node.faults and any(name in it.stop_fails_on for it in world.services.values()):
+        return True
     may_hang = Fault.STALLED_MOUNT in node.faults and any(it.uses_file_server for it in world.services.values())
     return node.has_failed or (may_hang and not any(other.is_lost for other in world.nodes.values()))
 

@@ -8,13 +8,18 @@ from tests.system.blackbox.lab import Lab
 pytestmark = pytest.mark.timeout(600)
 
 
-def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(lab: Lab) -> None:
+def test_failing_stop_in_a_shutdown_ends_in_a_reset_and_keeps_no_service_down(lab: Lab) -> None:
     lab.start(Service("proc:web", "node3"), Service("ocf:stuck", "node3"), Service("ocf:disk", "node3"))
     lab.break_action("stop", "ocf:disk", "node3")
     lab.break_action("stop", "ocf:stuck", "node3")
     lab.begin_shutdown("node3")
+    lab.wait_until("the reset of node3", lab.machines.list_resets)
+    assert lab.locate("proc:web") in {"node1", "node2"}
+    for sid in ("ocf:disk", "ocf:stuck"):
+        lab.repair_service(sid)
+    lab.power_on("node3")
     lab.settle()
-    assert set(lab.list_starts("ocf:stuck")) == {"node3"}
+    assert lab.machines.list_resets() == ["node3"]
 
 
 def test_node_that_is_shut_down_while_disarmed_needs_no_confirmation(lab: Lab) -> None:

@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.core.evidence.observations import Report
+from hacore.core.evidence.observations import LinkDown, Report
 from hacore.core.operations.driver import Config, NotProvisionedError, ServiceError, StartRefusedError
 from hacore.linux.clock import now_s
 from hacore.services import announcements
@@ -170,6 +170,7 @@ def test_link_without_carrier_is_a_failure_but_hides_no_copy(tmp_path: Path) -> 
     run_shell("ip -n client link set eth0 down")
     with pytest.raises(ServiceBrokenError, match="front has no link"):
         calls.probe(SID, {"ip": V4})
+    assert LinkDown() in IpDriver(tmp_path, "node1").observe(SID, {"ip": V4})
     assert calls.probe_copy(SID, {"ip": V4})
     calls.stop(SID, {"ip": V4}, None)
     with pytest.raises(NotProvisionedError, match="front has no link"):
