@@ -114,7 +114,7 @@ class JobQueue:
             turn = GateTurn(service, record, duties, self.node_checks, now_s, now_s, Purpose.SHUTDOWN, job)
             return free[duties.find_pool(job)] > 0 and self.gate.would_pass(turn)
 
-        self.stops.select(duties, can_begin, now_s)
+        self.stops.select(duties, can_begin)
 
     def select_upkeep(self, duties: NodeDuties, now_s: float, round_start_s: float) -> None:
         """Select the service whose check is most overdue, of those that were started when the status was last read."""

@@ -58,6 +58,8 @@ class ShutdownStop(Struct):
     began_s: float = inf
     """When the first attempt began."""
     has_failed: bool = False
+    failed_s: float = -inf
+    """When the last attempt has failed, unless a later one has succeeded."""
     is_hanging: bool = False
     """Whether a job of the service has been hanging for ``hang_limit_s``, so that no stop will end."""
     is_done: bool = False
@@ -65,9 +67,10 @@ class ShutdownStop(Struct):
     is_arriving: bool = False
     """Whether the service was seen moving here during the shutdown."""
 
-    def keeps_failing(self, now_s: float) -> bool:
-        """Whether an attempt has failed, and the first one began long ago. A mount may just have been busy."""
-        return self.is_attempted and self.has_failed and now_s - self.began_s >= remedies.STUCK_AFTER_S
+    @property
+    def keeps_failing(self) -> bool:
+        """Whether an attempt has failed long after the first one began. A mount may just have been busy."""
+        return self.is_attempted and self.failed_s - self.began_s >= remedies.STUCK_AFTER_S
 
 
 class LocalService(Struct):
@@ -294,13 +297,16 @@ class LocalService(Struct):
                 # The stops after this one in the order must wait, too, but not the moves of other services.
                 stop.is_attempted = False
                 stop.has_failed = True
+                stop.began_s = inf  # the wait for the upgrade is no part of the time for attempts
         elif purpose is Purpose.UPKEEP:
             self._settle_upkeep(outcome, duties, now_s)
         elif purpose is Purpose.SHUTDOWN:
             if outcome.code == "success":
                 stop.is_done = True
+                stop.failed_s = -inf
             else:
                 stop.has_failed = True
+                stop.failed_s = now_s
         elif is_retried(job.state, outcome.code):
             self.failed_starts = self.failed_starts.add(outcome.request_id, now_s)
         else:

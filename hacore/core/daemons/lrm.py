@@ -454,7 +454,7 @@ class Lrm(Daemon):
         protocol.STOPS_UNREPORTED: lambda lrm: lrm.is_shutting_down and lrm._can_report_stops(),
         protocol.STOP_DUE: lambda lrm: lrm._must_stop() and lrm.jobs.stops.next_job and not lrm.round.is_recovering,
         protocol.STOPS_DONE: lambda lrm: lrm.is_shutting_down and lrm._has_ended_stops(),
-        protocol.STOPS_FAILED: lambda lrm: lrm._must_stop() and lrm.jobs.stops.have_failed(lrm.duties, lrm.now_s),
+        protocol.STOPS_FAILED: lambda lrm: lrm._must_stop() and lrm.jobs.stops.have_failed(lrm.duties),
     }
 
     def _is_renewal_due(self, now_s: float) -> bool:
@@ -602,7 +602,7 @@ class Lrm(Daemon):
             self.lease.extension.missing,
             has_documents=self._has_documents,
             is_shutting_down=self.is_shutting_down,
-            have_stops_failed=self.is_shutting_down and self.jobs.stops.have_failed(self.duties, self.now_s),
+            have_stops_failed=self.is_shutting_down and self.jobs.stops.have_failed(self.duties),
         )
         yield from self.kill.kill_services(order)
 

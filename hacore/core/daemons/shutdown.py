@@ -164,10 +164,10 @@ class ShutdownStops(Struct):
     def _is_attempted(self, job: Job) -> bool:
         return self._services[job.sid].shutdown_stop.is_attempted
 
-    def select(self, duties: NodeDuties, can_begin: Callable[[Job], bool], now_s: float) -> None:
+    def select(self, duties: NodeDuties, can_begin: Callable[[Job], bool]) -> None:
         """Select the next stop: in the reverse of the start order, and failed stops last."""
         self._forget_early_stops(duties)
-        if self._is_hopeless(duties, now_s):  # the attempts of two services could overlap for ever
+        if self._is_hopeless(duties):  # the attempts of two services could overlap for ever
             self.next_job = None
             return
         untried = self.find_untried(duties, self._services.running)
@@ -222,16 +222,17 @@ class ShutdownStops(Struct):
                 stop.is_attempted = True
                 stop.has_failed = True
                 stop.began_s = min(stop.began_s, service.job_began_s)
+                stop.failed_s = service.failed_stops.last_s
 
-    def have_failed(self, duties: NodeDuties, now_s: float) -> bool:
+    def have_failed(self, duties: NodeDuties) -> bool:
         """Whether a stop keeps failing or hangs, and no other one is still to come or at work."""
-        return self._is_hopeless(duties, now_s) and not self.find_untried(duties, self._services.running)
+        return self._is_hopeless(duties) and not self.find_untried(duties, self._services.running)
 
-    def _is_hopeless(self, duties: NodeDuties, now_s: float) -> bool:
+    def _is_hopeless(self, duties: NodeDuties) -> bool:
         """Whether some stops have not succeeded, and each of these has had its time."""
         stops = (self._services[job.sid].shutdown_stop for job in duties.shutdown_jobs)
         left = [stop for stop in stops if not stop.is_done]
-        return bool(left) and all(stop.is_hanging or stop.keeps_failing(now_s) for stop in left)
+        return bool(left) and all(stop.is_hanging or stop.keeps_failing for stop in left)
 
     def is_delaying(self, duties: NodeDuties, excused: Collection[str]) -> bool:
         """Whether each stop has begun, and one that is slow or has failed keeps a service from starting elsewhere.

@@ -12,6 +12,7 @@ from hacore.core.manager.remedies import STUCK_AFTER_S
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import EmitEvent, Request, Start, Stop
+from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, Symptom
 from tests.simulation.daemons.invariant_checker import InvariantChecker
@@ -398,3 +399,17 @@ def test_stops_whose_attempts_overlap_end_in_a_reset_without_another_start() -> 
     cluster.wait_for_reboot("n1", 2 * AGENT_TIMEOUT_S + 30)
     assert [line for line in cluster.log if line.startswith("start") and line.endswith("n1")] == []
     assert cluster.log.count(f"stop {DB} on n1") == cluster.log.count(f"stop {APP} on n1") == 1
+
+
+def test_stop_that_has_failed_only_once_for_a_move_is_repeated_after_a_slow_move() -> None:
+    cluster = ShutdownCluster(policy="migrate", timing=DEFAULT_TIMING)
+    cluster.services.hanging.clear()
+    cluster.add(APP)
+    cluster.services.hanging.add(APP)
+    cluster.sim.ends_slow_shutdowns = False
+    cluster.inject("n1", DB, "stop", "fails")
+    cluster.shut_down("n1")
+    cluster.wait_until(10, lambda: cluster.read_record(DB).get("is_move_held"))
+    cluster.services.faults.operations.clear()
+    cluster.wait_for_power_off("n1", 120)
+    assert "n1 off: watchdog" not in cluster.log
