@@ -37,6 +37,8 @@ WATCHDOG_REQUESTS = frozenset({"OpenWatchdog", "KeepAlive"})
 STORE_REQUESTS = frozenset({"Read", "Transact"})
 UNBOUNDED_REQUESTS = frozenset({"FindResetReasons", "KillServices", "EndOrphans"})
 """They wait for other processes, so a long wait for their answers is no pause."""
+FAILED_STOP_ROWS = frozenset({"lrm.active.stops_failed", "lrm.lost.stops_failed"})
+"""With these rows, an LRM gives up the stops for its node's shutdown."""
 
 
 def find_needless_resets(traces: Traces, order: MergedTrace) -> Iterator[TraceProblem]:
@@ -73,6 +75,8 @@ def _has_failed(traces: Traces, earlier: Sequence[Line], reset: Line) -> bool:
         begin = max(begin, healthy_at - JUST_BEFORE_S)
     if any(line.event in NODE_DOWN_EVENTS and line.at >= begin for line in earlier):
         return True  # an emulated watchdog keeps counting without power
+    if any(line.row in FAILED_STOP_ROWS and line.at >= begin for line in earlier):
+        return True
     for daemon in DAEMONS:
         runs = [run for run in traces.by_daemon.get((node, daemon), []) if run.lines[0].at < reset.at]
         for run in runs:
