@@ -102,6 +102,9 @@ class ReachCollector(Collector[Reach]):
         if len(networks) <= 1:
             networks = set()
             listed = {}
+        if own := directory.listeners.get(duties.node):
+            # Without a listed address there, the node gets no ping that could end a verdict about that network.
+            networks = {network for network in networks if _select_peers({duties.node: own.addresses}, network)}
         answers = _ping(directory, duties.node, lambda answers: _have_answered(listed, answers)) if listed else {}
         report = self._watch.observe(networks, listed, answers, now_s())
         self.interval_s = SUSPECT_INTERVAL_S if self._watch.has_suspects else PING_INTERVAL_S

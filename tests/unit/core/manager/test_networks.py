@@ -2,9 +2,13 @@
 
 import pytest
 
+from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import NetworkReach
+from hacore.core.documents.schema import Listener
 from hacore.core.manager.networks import judge_networks
-from hacore.node.runtime.network_watch import CutOffWatch
+from hacore.node.runtime import network_watch
+from hacore.node.runtime.lease_messages import PeerDirectory, PeerReport
+from hacore.node.runtime.network_watch import CutOffWatch, ReachCollector
 
 OWN = "10.0.0.0/24"
 CLIENTS = "198.51.100.0/24"
@@ -59,3 +63,12 @@ CASES = {
 @pytest.mark.parametrize(("earlier", "reports", "expected"), CASES.values(), ids=CASES)
 def test_verdict(earlier, reports, expected):
     assert judge_networks(earlier, reports) == expected
+
+
+def test_verdict_ends_when_the_nodes_no_longer_list_an_address_in_the_network(tmp_path, monkeypatch):
+    listeners = {node: Listener(addresses, 1) for node, addresses in SWITCH_DOWN.items()}
+    PeerDirectory(listeners=listeners).save(tmp_path)
+    monkeypatch.setattr(network_watch, "_list_networks", lambda: {OWN, CLIENTS})
+    monkeypatch.setattr(network_watch, "ping_peers", lambda *_: {"beta": PeerReport(["10.0.0.2"], set())})
+    report = ReachCollector(tmp_path, 8.0).collect(NodeDuties.of_started("gamma", {}))
+    assert judge_networks(LOST, {"gamma": report}) == {}
