@@ -69,7 +69,7 @@ class PinCollector(Collector[dict[str, list[PinnedDisk]]]):
     def _select_strangers(self, duties: NodeDuties, sid: str, pids: Collection[int]) -> list[int]:
         """Return the processes that belong neither to the service, nor to one that stops before it."""
         strangers = {pid for pid in pids if (sid, pid) not in self._excused}
-        for owner in duties.resources.keys() & {sid, *duties.required_by.get(sid, ())}:
+        for owner in duties.resources.keys() & _add_dependents(duties, sid):
             if strangers:
                 owned = self._select_owned(duties, owner, strangers)
                 self._excused.update((sid, pid) for pid in owned)
@@ -82,6 +82,14 @@ class PinCollector(Collector[dict[str, list[PinnedDisk]]]):
             service = open_service(sid, resource.config, self._home, duties.node, resource.holds)
             return DataSearch(service, self._home).select_own(pids)
         return set()
+
+
+def _add_dependents(duties: NodeDuties, sid: str) -> list[str]:
+    """Return the service and those that require it, also indirectly."""
+    found = [sid]
+    for required in found:
+        found += [dependent for dependent in duties.required_by.get(required, ()) if dependent not in found]
+    return found
 
 
 def _list_running(duties: NodeDuties) -> list[str]:

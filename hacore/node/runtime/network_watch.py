@@ -99,7 +99,7 @@ class ReachCollector(Collector[Reach]):
         directory = PeerDirectory.load(self._home)
         networks = _list_networks()
         listed = {peer: listener.addresses for peer, listener in directory.listeners.items() if peer != duties.node}
-        if len(networks) <= 1:
+        if len(networks) <= 1 and not duties.status.lost_networks:  # only a ping can end a verdict
             networks = set()
             listed = {}
         if own := directory.listeners.get(duties.node):

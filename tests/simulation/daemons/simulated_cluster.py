@@ -252,6 +252,16 @@ class SimulatedCluster(Operator):
     def list_pauses_s(self, kind: type | UnionType, sid: str) -> list[float]:
         return [later.at_s - earlier.at_s for earlier, later in pairwise(self.list_calls(kind, sid))]
 
+    def list_pauses_per_node_s(self, kind: type | UnionType, sid: str) -> list[float]:
+        """Return for each call the time since the previous one on the same node."""
+        last_s: dict[str, float] = {}
+        pauses_s = []
+        for call in self.list_calls(kind, sid):
+            if call.node in last_s:
+                pauses_s.append(call.at_s - last_s[call.node])
+            last_s[call.node] = call.at_s
+        return pauses_s
+
     # ------------------------------------------------------------------------------------------ actions of operators
 
     def give(self, command: str, duration_s: float = 8) -> None:

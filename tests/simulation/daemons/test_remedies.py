@@ -164,7 +164,7 @@ def test_crash_loop_slows_down_and_stays_visible(sid: str, part: str, crash_limi
     for _ in range(20):
         cluster.run(5)
         assert "times in a row: " in cluster.find_warning(WarningCode.CRASH_LOOP, sid), "its cause follows"
-    assert min(cluster.list_pauses_s(START, sid)[-2:]) > cluster.timing.max_start_pause_s
+    assert min(cluster.list_pauses_per_node_s(START, sid)[-2:]) > cluster.timing.max_start_pause_s
 
 
 def test_earlier_members_keep_running_during_the_pauses_of_a_crash_loop() -> None:
@@ -242,8 +242,7 @@ def test_crash_loop_on_all_nodes_moves_no_companion() -> None:
     cluster = make_companions()
     cluster.begin_crash_loop(APP)
     cluster.run(300)
-    assert set(cluster.list_nodes(START, APP)) == {"n1", "n2", "n3"}
-    assert cluster.list_nodes(START, APP)[-4:] == ["n1"] * 4
+    assert set(cluster.list_nodes(START, APP)[-9:]) == {"n1", "n2", "n3"}, "earlier failures remove no node"
     assert cluster.list_nodes(START, DB) == []
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 from typing import Any
 
 import pytest
@@ -187,12 +188,12 @@ def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
     cluster.services.failing.add("ct:2")
     cluster.stop_by_hand("ct:2", "n2")
     longest_s = cluster.timing.max_start_pause_s
-    cluster.wait_until(
-        900, lambda: len(cluster.calls) > 6 and min(cluster.list_pauses_s(Start, "ct:2")[-5:]) > longest_s
-    )
-    starts, pauses_s = cluster.list_nodes(Start, "ct:2"), cluster.list_pauses_s(Start, "ct:2")
+    list_pauses_s = partial(cluster.list_pauses_per_node_s, Start, "ct:2")
+    cluster.wait_until(900, lambda: len(cluster.calls) > 8 and min(list_pauses_s()[-5:]) > longest_s)
+    starts = cluster.list_nodes(Start, "ct:2")
     assert Counter(starts[:6]) == {"n1": 2, "n2": 2, "n3": 2}, "max_restart 1: two starts on each node"
-    assert sum(pauses_s[:5]) < longest_s < min(pauses_s[-5:]) < longest_s + 10
+    assert set(starts[-5:]) == {"n1", "n2", "n3"}
+    assert sum(cluster.list_pauses_s(Start, "ct:2")[:5]) < longest_s < min(list_pauses_s()[-5:]) < longest_s + 10
     cluster.services.failing.clear()
     cluster.wait_for_all(longest_s + 10)
     cluster.wait_until(5, lambda: "failed_cycles" not in cluster.read_record("ct:2"))

@@ -53,6 +53,7 @@ def shut_down_with_a_stuck_service(**options: Any) -> None:
     cluster = SimulatedCluster(**options)
     cluster.sim.write(SETTINGS, {"shutdown_policy": "failover"})
     cluster.services.stuck.add("ct:2")
+    cluster.nodes["n2"].is_defective = True  # so that it does not boot after a reset
     cluster.sim.shut_down("n2", "shutdown")
     wait_for("FailedIsRecovered", cluster, 120, lambda: cluster.has_left("ct:2", "n2"))
 

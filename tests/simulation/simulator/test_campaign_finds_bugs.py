@@ -56,7 +56,7 @@ BUGS = {
         "crash_loop_apart",
     ),
     "a crash is noticed after a minute": (LocalService.is_check_due, ">= interval_s", ">= 60", "Availability", ""),
-    "a hanging node is never fenced": (DefectReporter.make_reports, "= 0 < ", "= 0 > ", "Availability", "hang"),
+    "a hanging node is never fenced": (DefectReporter.find_overdue, "if 0 < ", "if 0 > ", "Availability", "hang"),
     "a service that fails tries no other node": (
         services.ServiceStep._choose_node,
         'strategy = "next"',

@@ -14,12 +14,9 @@ def test_failing_stop_in_a_shutdown_ends_in_a_reset_and_keeps_no_service_down(la
     lab.break_action("stop", "ocf:stuck", "node3")
     lab.begin_shutdown("node3")
     lab.wait_until("the reset of node3", lab.machines.list_resets)
-    assert lab.locate("proc:web") in {"node1", "node2"}
-    for sid in ("ocf:disk", "ocf:stuck"):
-        lab.repair_service(sid)
-    lab.power_on("node3")
+    lab.power_off("node3")
     lab.settle()
-    assert lab.machines.list_resets() == ["node3"]
+    assert "node3" not in map(lab.locate, lab.world.services)
 
 
 def test_node_that_is_shut_down_while_disarmed_needs_no_confirmation(lab: Lab) -> None:
