@@ -4,16 +4,16 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults-short faults test lint types test-quick test-models test-safety test-membership test-changed test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults test lint types test-quick test-models test-safety test-membership test-changed test-failover test-basic test-all part-code part-protocol part-processes part-timed part-machines part-sites part-kernels search coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
 ETCD_TESTS := tests/system/etcd tests/system/cluster tests/system/stores/test_stores.py tests/system/cli/test_on_etcd.py
-SHORT := not slow and not vm
+SHORT := not slow and not vm and not search
 PIP_QUIETLY := -qq --disable-pip-version-check
 
 help:
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-7s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo "The other targets are in docs/contributing/make-targets.md."
 
 setup: .venv/stamp ## Create .venv, or bring it up to date
@@ -51,9 +51,6 @@ code-mutants: setup
 
 table-edits: setup
 	@$(BIN)/python -m tools.table_edits $(EDITS)
-
-faults-short: setup
-	@$(BIN)/hacore sim faults --seeds 60 --minutes 180
 
 faults: setup
 	@$(BIN)/hacore sim faults --seeds 500 --minutes 1440
@@ -112,29 +109,44 @@ test-failover: setup
 test-basic: setup
 	@$(PYTEST) tests/system -m basic
 
-test-thorough: setup
-	@$(PYTEST) -n 2 --ignore tests/system -m "$(SHORT) and not timed"
+test-all: ## Run all tests, in up to 150 minutes; as root, it installs the programs that they need
+	@.ci/run all
 
-test-system: setup
-	@$(PYTEST) -n 4 tests/system -m "$(SHORT) and not timed"; parallel=$$?; \
-	$(PYTEST) -m "$(SHORT) and timed" && exit $$parallel
-
-LONG := -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
+# Its parts. Each takes at most 40 minutes on two cores, and can run alone.
+PART := $(PYTEST) --timeout 900
+TESTS := not search and not timed and not vm
 TLC_TESTS := tests/system/model_check
+PROTOCOL_TESTS := tests/model_check tests/pve tests/conformance $(TLC_TESTS)
 SITE_TESTS := tests/system/sites
+MACHINE_TESTS := $(addprefix tests/system/,deploy engines guides packages)
 
-test-long: long-models long-system
+part-code: lint types
+	@$(PART) -n 2 -m "$(TESTS)" $(addprefix --ignore ,tests/system $(PROTOCOL_TESTS))
 
-long-models: setup
-	@$(PYTEST) -n 2 $(LONG) --ignore tests/system; simulated=$$?; \
-	$(PYTEST) $(LONG) $(TLC_TESTS) && exit $$simulated
+part-protocol: check
+	@$(PART) -n 2 -m "$(TESTS)" $(PROTOCOL_TESTS)
 
-long-system: setup
-	@$(PYTEST) -m "slow and timed" --timeout 3600; timed=$$?; \
-	$(PYTEST) -n 3 $(LONG) tests/system --ignore $(TLC_TESTS) --ignore $(SITE_TESTS) && exit $$timed
+part-processes: setup
+	@$(PART) -n 2 -m "$(TESTS)" tests/system $(addprefix --ignore ,$(TLC_TESTS) $(SITE_TESTS) $(MACHINE_TESTS))
+
+part-timed: setup
+	@$(PART) -m "timed and not search and not vm"
+
+part-machines: setup
+	@$(PART) -n 2 -m "$(TESTS)" $(MACHINE_TESTS)
+
+part-sites: setup
+	@$(PART) -n 2 --dist loadscope -m "$(TESTS)" $(SITE_TESTS)
+
+part-kernels: setup
+	@$(PART) -m "vm and not search"
+
+search: MINUTES ?= 60
+search: setup ## Search for faults for MINUTES=60, from where the last search has ended
+	@$(BIN)/python -m tools.search --minutes $(MINUTES) $(ONLY)
 
 coverage: setup
-	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed" --timeout 900 --cov --cov-report term --cov-report html
+	@$(PYTEST) -n 2 --ignore tests/system -m "$(SHORT) and not timed" --timeout 900 --cov --cov-report term --cov-report html
 
 test-deploy: setup
 	@$(BIN)/pytest -m slow --timeout 1800 tests/system/deploy --ignore tests/system/deploy/test_upgrade_etcd_page.py

@@ -1,7 +1,7 @@
 """Settings for all tests; skipped tests are listed at the end.
 
 Hypothesis tries the same examples each time, so that a change is not blamed for what was there before. ``make
-test-long`` looks for new ones, and tries more.
+search`` looks for new ones, and tries more.
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ from tests.support.needs import can_make_namespaces, check_needs
 settings.register_profile("new", deadline=None)
 settings.register_profile("same", deadline=None, derandomize=True, max_examples=30)
 settings.load_profile("same")
+
+pytest_plugins = ["tests.support.search_cases"]
 
 CLONE_NEWNS = 0x20000
 

@@ -44,6 +44,7 @@ from benchmarks.comparison.rival_sites import RIVALS_ROOT, KeepalivedSite, Pacem
 from hacore.admin.cli.json_output import JsonOutput
 from hacore.linux.clock import now_s
 from tests.support.leftovers import start_guard
+from tests.support.packages import provide_package, provide_release_package
 from tests.support.processes import run_command
 from tests.support.repository import ROOT
 from tests.system.sites import events
@@ -52,7 +53,6 @@ from tests.system.sites.haproxy_site import HaproxySite
 from tests.system.sites.namespace_site import SITES_ROOT
 from tests.system.sites.postgresql_site import PostgresqlSite
 from tests.system.sites.site import Site
-from tests.system.sites.site_packages import provide_package, provide_release_package
 from tests.system.sites.watch import Watch
 
 LOG = ROOT / "build/comparison.log"

@@ -18,7 +18,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.support.machine import Machine
-from tests.system.deploy.machines import DeployedCluster, build_package
+from tests.support.packages import build_package
+from tests.system.deploy.machines import DeployedCluster
 
 UNITS_PER_NODE = 10
 SETTLE_S = 20.0

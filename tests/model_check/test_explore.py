@@ -112,7 +112,7 @@ def test_c_agrees_with_plain_python(model: Model, word: int, deadlock: bool) -> 
     check(model, "cc", word, deadlock)
 
 
-@pytest.mark.slow
+@pytest.mark.search
 @pytest.mark.parametrize("word", [3, 64])
 @settings(max_examples=500, suppress_health_check=[HealthCheck.too_slow])
 @given(model=model_strategy())
@@ -142,7 +142,7 @@ explore_counters = partial(explore, COUNTERS, invariants=["bounded"])
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("nodes", "threads"), [(5, 1), (5, 3), pytest.param(6, 2, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("nodes", "threads"), [(5, 1), (5, 3), pytest.param(6, 2, marks=pytest.mark.search)])
 def test_numbers_of_states_and_steps(engine: str, nodes: int, threads: int) -> None:
     ground, fired = build_counters(nodes), 9 * 10 ** (nodes - 1)
     found = explore(ground, threads=threads, sometimes=[~it for it in ground.invariants.values()], invariants=())

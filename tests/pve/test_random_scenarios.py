@@ -27,7 +27,7 @@ def test_no_service_runs_on_two_nodes(scenario: Scenario) -> None:
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.search
 @pytest.mark.timeout(3600)
 @settings(max_examples=500, suppress_health_check=[*HealthCheck])
 @given(random_scenarios())

@@ -61,5 +61,5 @@ def traces_of_simulated_runs(
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run a test that is slow anyway only once: with traces."""
-    items[:] = [item for item in items if not (item.get_closest_marker("retraced") and item.get_closest_marker("slow"))]
+    """Run a case that is a search anyway only once: with traces."""
+    items[:] = [item for item in items if not {"retraced", "search"} <= {mark.name for mark in item.iter_markers()}]

@@ -11,10 +11,10 @@ traced_in_long_tests = pytest.mark.parametrize(
     _FIXTURE,
     [
         pytest.param(False, id="untraced", marks=pytest.mark.retraced),
-        pytest.param(True, id="traced", marks=pytest.mark.slow),
+        pytest.param(True, id="traced", marks=pytest.mark.search),
     ],
     indirect=True,
 )
-"""``make test-thorough`` runs the test without traces, too, and ``make test-long`` runs it again with them."""
+"""The test runs without traces, and ``make search`` runs it again with them."""
 untraced = pytest.mark.parametrize(_FIXTURE, [pytest.param(False, id="untraced")], indirect=True)
 """For tests that check their traces themselves, or that repeat the runs of other tests."""

@@ -29,6 +29,7 @@ pytestmark = [needs_etcd, needs_namespaces, pytest.mark.slow, pytest.mark.timed,
         ("benchmarks.pacemaker.speed", "move", [THIS, OLD, PACEMAKER]),
     ],
 )
+@pytest.mark.once
 def test_each_system_is_measured(module: str, row: str, systems: list[str]) -> None:
     options = ["--rows", row, "--systems", *systems, "--runs", "1", "--json"]
     run = try_command(sys.executable, "-m", module, *options, cwd=ROOT)
@@ -39,6 +40,7 @@ def test_each_system_is_measured(module: str, row: str, systems: list[str]) -> N
     assert run.returncode == (MISSED_EXIT_CODE if comparison.has_missed_target else 0)
 
 
+@pytest.mark.search
 def test_start_and_failover_of_many_services_reset_no_healthy_node() -> None:
     command = [sys.executable, "-m", "benchmarks.pacemaker", "--systems", THIS, "--rows", "crowd", "--runs", "1"]
     run_command(*command, cwd=ROOT)

@@ -22,7 +22,7 @@ LIST = Path("tests/code_mutants.toml")
 CAUGHT = Path("build/caught-mutants.txt")
 MIN_SCORE = 0.95
 # The examples of Hypothesis change with unrelated code, and so would the survivors.
-SELECTION = "not hypothesis and not thorough and not slow and not timed and not needs"
+SELECTION = "not hypothesis and not thorough and not slow and not search and not timed and not needs"
 PYTEST_OPTIONS = (
     "-qq",
     "--assert=plain",

@@ -11,7 +11,7 @@ from hacore.node.config.store_backends import EtcdBackend
 @pytest.fixture(
     params=[
         pytest.param({}, id="default"),
-        pytest.param({**EtcdBackend.timing, **PRESETS["fast"]}, id="etcd", marks=pytest.mark.slow),
+        pytest.param({**EtcdBackend.timing, **PRESETS["fast"]}, id="etcd", marks=pytest.mark.search),
     ]
 )
 def timing(request: pytest.FixtureRequest) -> Timing:

@@ -30,8 +30,8 @@ ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isins
 
 
 def list_seeds(count: int, quick: int = 1) -> list[object]:
-    """Return the first seeds as parameters of a test. All but the first ``quick`` ones are marked as slow."""
-    return [*range(quick), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(quick, count))]
+    """Return the first seeds as parameters of a test. All but the first ``quick`` ones are marked as searches."""
+    return [*range(quick), *(pytest.param(seed, marks=pytest.mark.search) for seed in range(quick, count))]
 
 
 def violates(pattern: str = ".") -> AbstractContextManager[object]:

@@ -18,7 +18,6 @@ from tests.simulation.daemons.weakened_variants import MAX_SEEDS, VARIANTS, Weak
 from tests.simulation.tracing import untraced
 
 PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
-SLOW = pytest.mark.slow
 
 
 @pytest.mark.parametrize("seed", list_seeds(500, quick=2))
@@ -27,7 +26,7 @@ def test_seed_passes(seed: int) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("duration_s", [300, pytest.param(12 * 3600, marks=SLOW)])
+@pytest.mark.parametrize("duration_s", [300, pytest.param(12 * 3600, marks=pytest.mark.search)])
 def test_run_with_idle_time_passes(duration_s: float) -> None:
     """The trace check accepts skipped idle time, too."""
     assert FaultRun(2, duration_s=duration_s).run().skipped_s > duration_s / 3
@@ -159,7 +158,7 @@ MIXES: dict[str, tuple[int, Mapping[str, str], tuple[str, ...]]] = {
 @pytest.mark.parametrize(
     ("mix", "seed"),
     [
-        pytest.param(mix, seed, marks=SLOW if seed else ())
+        pytest.param(mix, seed, marks=pytest.mark.search if seed else ())
         for mix, (seeds, *_) in MIXES.items()
         for seed in range(seeds)
     ],
@@ -179,7 +178,7 @@ class AlwaysDecidingCrm(Crm):
 
 @pytest.mark.thorough
 @untraced
-@pytest.mark.parametrize("seed", [7, pytest.param(3, marks=SLOW)])
+@pytest.mark.parametrize("seed", [7, pytest.param(3, marks=pytest.mark.search)])
 def test_seed_reproduces_the_run_exactly_with_or_without_cached_decisions(seed: int) -> None:
     uncached = FaultRun(seed, crm=AlwaysDecidingCrm)
     one, other = uncached.run(), FaultRun(seed).run()
@@ -195,7 +194,7 @@ def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
     assert f"within the first {MAX_SEEDS} seeds" in PAGE
 
 
-@SLOW
+@pytest.mark.search
 @pytest.mark.parametrize("fault_kinds", sorted({variant.fault_kinds for variant in VARIANTS.values()} - {()}), ids=str)
 def test_correct_protocol_survives_the_same_faults(fault_kinds: tuple[str, ...]) -> None:
     for seed in {variant.hint for variant in VARIANTS.values() if variant.fault_kinds == fault_kinds}:

@@ -154,7 +154,7 @@ def test_all_nodes_shut_down_at_once(policy: str, how: str, gap_s: float) -> Non
     cluster.assert_return()
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=SLOW) for seed in range(2, 12))])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.search) for seed in range(2, 12))])
 def test_services_that_cannot_move_away_are_stopped(seed: int) -> None:
     cluster = ShutdownCluster(policy="migrate", seed=seed)
     cluster.turn_off("n1", "n2", "n3")

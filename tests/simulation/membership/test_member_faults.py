@@ -78,7 +78,7 @@ def test_forced_member_keeps_no_learner(nodes: int) -> None:
     assert [member.name for member in server.open_data.state.members.values()] == ["n1"]
 
 
-@pytest.mark.parametrize("seeds", [SEEDS, pytest.param(range(100, 150), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [SEEDS, pytest.param(range(100, 150), marks=pytest.mark.search)])
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_one_store_serves_after_random_faults_and_commands(nodes: int, seeds: range) -> None:
     for seed in seeds:

@@ -20,7 +20,7 @@ def test_cluster_without_power_has_converged() -> None:
     run_with_hacore(Scenario(dict.fromkeys(NODES, NodeAtStart()), commands, services=services))
 
 
-@pytest.mark.slow
+@pytest.mark.search
 @pytest.mark.timeout(3600)
 @settings(max_examples=100, suppress_health_check=[*HealthCheck])
 @given(random_scenarios())

@@ -16,7 +16,7 @@ pytestmark = traced_in_long_tests
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.search) for seed in range(1, 50))])
 def test_simulated_idle_time_changes_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """This holds for every state after faults: maintenance, services in error or frozen, a disarmed cluster."""
     idle_times_s = []

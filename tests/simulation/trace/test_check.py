@@ -41,7 +41,9 @@ def list_problems(path: Path) -> list[str]:
 
 @pytest.mark.thorough
 @untraced
-@pytest.mark.parametrize("seed", [1, pytest.param(4, marks=pytest.mark.slow), pytest.param(11, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "seed", [1, pytest.param(4, marks=pytest.mark.search), pytest.param(11, marks=pytest.mark.search)]
+)
 def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
     report = check([record(FaultRun(seed, duration_s=15.0), tmp_path)])
     assert report.problems == ()
@@ -98,7 +100,7 @@ def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", [11, pytest.param(17, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seed", [11, pytest.param(17, marks=pytest.mark.search)])
 def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
     """Neither in the order nor on the common clock, even if a node's clock is unknown while it is cut off."""
     sim = FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()

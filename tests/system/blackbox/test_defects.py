@@ -30,6 +30,7 @@ def test_watchdog_is_missing_after_a_power_failure(lab: Lab) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.search
 def test_watchdog_is_missing_on_the_idle_node_to_which_a_failover_goes(lab: Lab) -> None:
     lab.remove_watchdog("node3")
     lab.start(Service("proc:db", "node1"), Service("proc:web", "node2"))

@@ -28,6 +28,7 @@ def wait_for_starts(lab: Lab, program: str, count: int) -> None:
     lab.wait_until(f"{program} has started {count} times", lambda: len(lab.list_starts(program)) >= count)
 
 
+@pytest.mark.search
 def test_monitors_that_hang_or_fail_hide_no_crash_and_block_no_stop(lab: Lab) -> None:
     hanging = [f"ocf:share{number}" for number in range(4)]
     lab.start(
@@ -58,6 +59,7 @@ def test_monitors_that_hang_or_fail_hide_no_crash_and_block_no_stop(lab: Lab) ->
     assert lab.list_starts("proc:dns") == ["node3", "node3"]
 
 
+@pytest.mark.search
 def test_sick_exporter_neither_keeps_its_database_down_nor_moves_it(lab: Lab) -> None:
     """One exporter cannot be stopped, the start of one hangs, and one can start on no node."""
     databases = {"proc:db": "node1", "proc:sql": "node2", "proc:ldap": "node3"}
@@ -89,6 +91,7 @@ def test_sick_exporter_neither_keeps_its_database_down_nor_moves_it(lab: Lab) ->
 
 
 @needs_fuse
+@pytest.mark.search
 def test_dependent_is_not_left_down_by_a_stalled_mount_or_a_restart(lab: Lab) -> None:
     """No service uses the file server, but hacore cannot know that of those with ``shared_storage``."""
     default = {"shared_storage": True}
@@ -116,6 +119,7 @@ def test_dependent_is_not_left_down_by_a_stalled_mount_or_a_restart(lab: Lab) ->
     assert lab.list_starts("proc:late") == [lab.locate("proc:late")]
 
 
+@pytest.mark.search
 def test_crash_loop_moves_no_healthy_service(lab: Lab) -> None:
     lab.start(
         Service("proc:ns1", "node1", avoids=("proc:ns2", "proc:ns3")),

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.mark.slow
+@pytest.mark.search
 def test_failback_waits_until_the_service_can_start_again(lab: Lab) -> None:
     lab.start(Service("proc:db", "node2"), Service("proc:app", "node1", prefers_node=True, after="proc:db"))
     lab.power_off("node1")
@@ -28,6 +29,7 @@ def test_failback_waits_until_the_service_can_start_again(lab: Lab) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.search
 def test_last_room_goes_to_the_service_that_starts_first(lab: Lab) -> None:
     lab.start(
         Service("proc:db", "node1", memory_percent=35),

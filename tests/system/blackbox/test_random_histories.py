@@ -170,6 +170,7 @@ def list_cluster_steps(lab: Lab) -> Iterator[Step]:
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", os.environ.get("HACORE_TEST_SEEDS", "1 2 3").split())
+@pytest.mark.search
 def test_random_history(lab: Lab, seed: str) -> None:
     rng = Random(seed)
     for node in NODES:

@@ -13,6 +13,7 @@ DEFAULT_TIMING = {"outage_s": 8, "heartbeat_s": 0, "offline_s": 0, "monitor_s": 
 @pytest.mark.timed
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("node_count", [16])
+@pytest.mark.search
 def test_power_loss_isolation_and_rolling_update(lab: Lab) -> None:
     lab.start(*(Service(f"proc:on-{node}", node) for node in lab.nodes), **DEFAULT_TIMING)
     master = lab.machines.master().owner

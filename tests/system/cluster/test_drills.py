@@ -58,6 +58,7 @@ def test_drill_visits_each_node_despite_failback(cluster: ProcessCluster) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
+@pytest.mark.once
 def test_interrupted_drill_returns_the_services(cluster: ProcessCluster, number: int) -> None:
     earlier = len(list_starts(cluster, WEB))
     command = ["env", "--default-signal", *hacore_command(cluster.directory, "drill", WEB, "--yes")]
@@ -71,6 +72,7 @@ def test_interrupted_drill_returns_the_services(cluster: ProcessCluster, number:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("fault", "problem"), [("start", "exited"), ("health", "health")])
+@pytest.mark.once
 def test_failure_ends_the_drill_and_returns_the_services(cluster: ProcessCluster, fault: str, problem: str) -> None:
     (cluster.directory.parent / f"fault-{fault}-node2").touch()
     with Cluster.open(cluster.directory) as api:

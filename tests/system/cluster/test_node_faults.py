@@ -102,6 +102,7 @@ def test_wall_clocks_do_not_affect_a_failover(cluster: NamespaceCluster) -> None
 
 
 @pytest.mark.slow
+@pytest.mark.search
 def test_clock_jump_would_reset_a_healthy_node(tmp_path: Path) -> None:
     """If daemons used a clock that can be set, it would reset healthy nodes, and the trace check would fail."""
     cluster = NamespaceCluster(tmp_path, has_fake_clocks=True)
@@ -116,6 +117,7 @@ def test_clock_jump_would_reset_a_healthy_node(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["unplug", "kill_node", "suspend", "power_off"])
+@pytest.mark.once("power_off")
 def test_failover_of_the_masters_node(cluster: NamespaceCluster, fault: str) -> None:
     node = cluster.master().owner
     check_failover(cluster, node, getattr(cluster, fault))
@@ -136,6 +138,7 @@ def test_node_that_receives_nothing_kills_its_services(declared_cluster: Namespa
 
 
 @pytest.mark.slow
+@pytest.mark.search
 def test_changes_start_the_next_round_at_once(tmp_path: Path) -> None:
     """A migration takes four rounds: of the master, the source LRM, the master again, and the target LRM."""
     with NamespaceCluster(tmp_path, {**PRESETS["fast"], "round_s": 30.0}).run() as cluster:
@@ -159,12 +162,14 @@ def test_partitioned_node_is_fenced_over_another_network(tmp_path: Path) -> None
 
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
+@pytest.mark.search
 def test_twenty_failovers_stay_within_the_bound() -> None:
     run_command(sys.executable, "-m", "benchmarks.failover", cwd=ROOT)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+@pytest.mark.once
 def test_loss_of_the_etcd_leader_resets_no_node(cluster: NamespaceCluster, number: signal.Signals) -> None:
     resets, running = cluster.list_resets(), cluster.running_services()
     _, leader = cluster.etcd_leader()
@@ -181,6 +186,7 @@ def test_loss_of_the_etcd_leader_resets_no_node(cluster: NamespaceCluster, numbe
 
 
 @pytest.mark.parametrize("duration_s", [8, pytest.param(600, marks=LONG)])
+@pytest.mark.search
 def test_services_run_on_while_all_etcd_members_are_paused(cluster: NamespaceCluster, duration_s: float) -> None:
     with expect_impact(cluster):
         pause_etcd(cluster, duration_s)
@@ -196,6 +202,7 @@ def test_services_run_on_while_peers_are_reachable_on_another_path(cluster: Name
 @pytest.mark.parametrize(
     ("duration_s", "all_cables"), [(0, True), pytest.param(0, False, marks=LONG), pytest.param(300, True, marks=LONG)]
 )
+@pytest.mark.once("0-False")
 def test_unplugged_node_kills_its_services_and_rejoins(
     declared_cluster: NamespaceCluster, duration_s: float, all_cables: bool
 ) -> None:
@@ -207,6 +214,7 @@ def test_unplugged_node_kills_its_services_and_rejoins(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("daemon", ["lrm", "crm", "watchdog"])
+@pytest.mark.once
 def test_services_run_on_after_a_daemon_was_killed(cluster: NamespaceCluster, daemon: str) -> None:
     with expect_impact(cluster):
         cluster.send_signal(cluster.daemon_pid(cluster.master().owner, daemon), signal.SIGKILL)

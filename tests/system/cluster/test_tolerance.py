@@ -40,6 +40,7 @@ def test_pause_of_the_node_with_the_etcd_leader(cluster: NamespaceCluster) -> No
         cluster.suspend_briefly(cluster.etcd_leader()[0], DEFAULT["pause_s"])
 
 
+@pytest.mark.search
 def test_failover_of_the_etcd_leader_while_packets_are_lost(cluster: NamespaceCluster) -> None:
     leader, _ = cluster.etcd_leader()
     cluster.net.lose_packets(5)
@@ -47,6 +48,7 @@ def test_failover_of_the_etcd_leader_while_packets_are_lost(cluster: NamespaceCl
 
 
 @needs("curl", "/dev/net/tun")
+@pytest.mark.search
 def test_failover_of_the_etcd_leader_with_a_long_round_trip(tmp_path: Path) -> None:
     with NamespaceCluster(tmp_path, DEFAULT, has_second_network=False).run() as distant:
         distant.net.delay_packets(0.12)
@@ -64,6 +66,7 @@ def test_service_that_takes_all_cpu(tmp_path: Path) -> None:
 
 
 @needs("strace")
+@pytest.mark.search
 def test_failover_of_the_etcd_leader_on_slow_disks(tmp_path: Path) -> None:
     with NamespaceCluster(tmp_path, DEFAULT, fsync_delay_s=0.1).run() as slow:
         slow.fail_over(slow.etcd_leader()[0], slow.power_off)

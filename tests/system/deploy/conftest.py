@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.packages import provide_package
 from tests.support.systemd_machine import SystemdMachine
-from tests.system.deploy.machines import DeployedCluster, build_package, copy_checkout
+from tests.system.deploy.machines import DeployedCluster
 
 
 @pytest.fixture(scope="session")
 def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The Debian package of this checkout, built in a copy of it."""
-    return build_package(copy_checkout(tmp_path_factory.mktemp("package") / "checkout"))
+    return provide_package(tmp_path_factory.mktemp("package"))
 
 
 @pytest.fixture

@@ -90,17 +90,6 @@ main()
 """Runs hacore, and ends it just after its Nth written file, program or request to etcd, or else before the doctor."""
 
 
-def copy_checkout(target: Path) -> Path:
-    return shutil.copytree(ROOT, target, ignore=shutil.ignore_patterns(".*", "__pycache__", "build", "dist"))
-
-
-def build_package(sources: Path) -> Path:
-    """Build the Debian package in a copy of the sources, and return its file."""
-    run_command("env", "--unset=DPKG_ADMINDIR", "make", "deb", cwd=sources)
-    (built,) = sources.glob("dist/*.deb")
-    return built
-
-
 def read_steps(page: Path) -> list[tuple[str, list[str]]]:
     """Return the sections whose headings name machines."""
     return [(title, blocks) for title, blocks in read_sections(page) if re.search(r", on [a-z ]+$", title)]

@@ -9,6 +9,8 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
+
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from tests.support.bmc import PASSWORD, point_guide_to_bmcs, serve_bmcs
@@ -166,6 +168,7 @@ def test_three_nodes(cluster: DeployedCluster, tmp_path: Path, package: Path) ->
     check_loss_of_first_host(cluster, control)
 
 
+@pytest.mark.search
 def test_two_nodes_and_a_witness(cluster: DeployedCluster, tmp_path: Path, package: Path) -> None:
     control = ControlNode(cluster, tmp_path, package)
     control.run_ok(SECRETS)
@@ -196,6 +199,7 @@ def test_two_nodes_and_a_witness(cluster: DeployedCluster, tmp_path: Path, packa
     assert not cluster.machines["alpha"].has("test -e /etc/hacore/hacore.toml")
 
 
+@pytest.mark.search
 def test_pair(tmp_path: Path, package: Path) -> None:
     with ExitStack() as cleanup:
         cluster = DeployedCluster(tmp_path, cleanup, package, size=2)

@@ -114,6 +114,7 @@ def replace_a_machine_of_the_pair(site: Site) -> None:
     assert cluster.list_voters("alpha") == ["alpha"]
 
 
+@pytest.mark.search
 def test_three_nodes_have_no_dead_end(cluster: DeployedCluster) -> None:
     cluster.deploy("A service")
     cluster.settle()
@@ -159,6 +160,7 @@ def change_one_address(cluster: DeployedCluster) -> None:
     assert cluster.list_voters("alpha") == ["alpha", "beta", "delta"]
 
 
+@pytest.mark.search
 def test_disasters_have_no_dead_end(cluster: DeployedCluster) -> None:
     cluster.deploy_with_witness()
     cluster.run_ok("alpha", ADD_SERVICE)

@@ -33,6 +33,7 @@ SHOWN_COMMANDS = ("hacore cluster create", "hacore node join", "hacore status")
 
 
 @each_release
+@pytest.mark.once
 def test_deployment_guide(cluster: DeployedCluster) -> None:
     steps = iter(read_steps(PAGE))
     building, copying = len(read_block(PAGE, "The package").splitlines()), len(cluster.machines)

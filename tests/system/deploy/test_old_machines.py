@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import WarningCode
 from tests.support.cluster_operator import expect_error, quote
@@ -35,6 +37,7 @@ def wait_for_services(site: Site, name: str) -> None:
     wait_for(f"both services on {name}", lambda: count_copies() == len(PEERS), MAX_WAIT_S)
 
 
+@pytest.mark.search
 def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(tmp_path: Path, package: Path) -> None:
     with deploy_pair(tmp_path, package) as site:
         cluster = site.cluster
@@ -66,6 +69,7 @@ def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(
         cluster.settle()
 
 
+@pytest.mark.search
 def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> None:
     cluster.deploy()
     site = Site(cluster, is_pair=False)

@@ -21,6 +21,7 @@ from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site
 from tests.system.engines.lab import ENGINE_ROOT
 
 pytestmark = [
+    pytest.mark.search,
     *DEPLOY_MARKS,
     needs("mkfs.ext4", "fsfreeze", "/dev/loop-control", python="pyghmi"),
     pytest.mark.usefixtures("victim"),

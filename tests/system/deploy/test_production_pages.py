@@ -27,6 +27,7 @@ PRODUCTION = PAGE.with_name("production.md")
 
 
 @each_release
+@pytest.mark.once("13")
 def test_production_guides(cluster: DeployedCluster) -> None:
     cluster.deploy("A service")
     for step in read_steps(PRODUCTION):

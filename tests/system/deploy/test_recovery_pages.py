@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import WarningCode
 from tests.support.cluster_operator import expect_error, has_condition, quote
@@ -33,6 +35,7 @@ WRITES_IN_MEMORY = {12: 6000, 13: 1500}
 
 
 @each_release
+@pytest.mark.once("13")
 def test_each_disaster_has_a_way_out(cluster: DeployedCluster, release: int) -> None:
     cluster.deploy("A service")
     cluster.run_ok("alpha", FILL_LOG.format(writes=WRITES_IN_MEMORY[release]))
@@ -40,6 +43,7 @@ def test_each_disaster_has_a_way_out(cluster: DeployedCluster, release: int) -> 
     cluster.run_checks(repair_a_member, lose_the_majority, restore_a_backup, replace_the_first_machine_by_another)
 
 
+@pytest.mark.search
 def test_witness_continues_and_another_survivor_joins_it(cluster: DeployedCluster) -> None:
     cluster.deploy_with_witness()
     cluster.run_ok("alpha", ADD_SERVICE)

@@ -221,6 +221,7 @@ def check_stolen_peer(cluster: DeployedCluster) -> None:
 
 
 @each_release
+@pytest.mark.once("13")
 def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None:
     cluster.deploy()
     alpha = cluster.operate("alpha")

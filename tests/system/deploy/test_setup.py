@@ -11,6 +11,7 @@ from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
 from tests.support.cluster_operator import CommandError, expect_error, has_condition, quote
 from tests.support.etcd.releases import ETCD
+from tests.support.packages import copy_sources
 from tests.support.processes import run_command
 from tests.system.deploy.machines import (
     ADD_SERVICE,
@@ -22,7 +23,6 @@ from tests.system.deploy.machines import (
     STEPS,
     THREE,
     DeployedCluster,
-    copy_checkout,
     each_release,
     format_witness_command,
     read_blocks,
@@ -34,6 +34,7 @@ JOIN, JOIN_BY_PIPE = STEPS["3. The other nodes"]
 
 
 @each_release
+@pytest.mark.search
 def test_interrupted_commands_can_be_repeated(cluster: DeployedCluster) -> None:
     cluster.run_on_all(INSTALL)
     for name, command in (("alpha", CREATE), ("beta", JOIN)):
@@ -84,6 +85,7 @@ def test_etcd_in_use_is_left_alone(cluster: DeployedCluster) -> None:
     assert cluster.operate("delta").join("root@gamma").etcd_members == ["delta", "gamma"]
 
 
+@pytest.mark.search
 def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedCluster) -> None:
     cluster.deploy_with_witness()
     assert cluster.list_voters("alpha") == THREE
@@ -165,7 +167,7 @@ END"""
 def install_wheel(cluster: DeployedCluster) -> None:
     """Build the wheel and install it as the page shows. The machines reach no index, so they get the libraries, too."""
     build, install, *_ = read_blocks(PAGE, "Installation with pip")
-    sources = copy_checkout(cluster.shared / "sources")
+    sources = copy_sources(cluster.shared / "sources")
     wheels = [sys.executable, "-m", "pip", "wheel", "-qc", "constraints.txt", "-w", f"{cluster.shared}/wheels"]
     run_command(*wheels, ".[metrics,notify,tls,web]", cwd=sources)
     run_command("sh", "-c", build.replace("python3", sys.executable), cwd=sources)
@@ -208,6 +210,7 @@ def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
 
 
 @pytest.mark.parametrize("release", [12])
+@pytest.mark.search
 def test_wheel_and_an_existing_etcd(cluster: DeployedCluster) -> None:
     install_wheel(cluster)
     url = start_other_etcd(cluster)

@@ -82,6 +82,7 @@ def test_reboot_of_one_machine_and_power_off_of_all(shop: DeployedCluster) -> No
     check_return(shop)
 
 
+@pytest.mark.search
 def test_last_machine_keeps_its_services_without_the_quorum_and_stops_them(shop: DeployedCluster) -> None:
     shop.take_down("gamma", "systemctl poweroff")
     shop.take_down("beta", "systemctl reboot")
@@ -91,6 +92,7 @@ def test_last_machine_keeps_its_services_without_the_quorum_and_stops_them(shop:
     check_return(shop)
 
 
+@pytest.mark.search
 def test_reboot_of_the_idle_node_leaves_services_running_although_the_witness_is_dead(cluster: DeployedCluster) -> None:
     cluster.deploy_with_witness()
     cluster.run_on_all(WRITER)

@@ -22,7 +22,7 @@ from tests.system.deploy.machines import (
 )
 from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site, deploy_pair
 
-pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
+pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi"), pytest.mark.once]
 
 DEVICE_REPORT_S = 200.0
 """How long a report of a fence device may take. Each device is queried once per minute."""
@@ -48,6 +48,7 @@ class TestFaults:
         with pair.expect_failover("beta", "cut link in a pair"):
             pair.cut_link()
 
+    @pytest.mark.search
     def test_cut_link_with_a_dead_bmc(self, pair: Site, round_number: int) -> None:
         with pair.expect_failover("alpha", "cut link in a pair, with a dead BMC"):
             pair.break_bmc("beta")
@@ -113,6 +114,7 @@ def test_fencing_by_hand_needs_no_store(pair: Site) -> None:
     assert any("beta " + quote("was fenced by an operator") in entry.text for entry in history)
 
 
+@pytest.mark.search
 def test_member_that_does_not_stop_is_killed(pair: Site) -> None:
     path = "/etc/systemd/system/etcd.service.d/test.conf"
     endless_stop = "[Service]\nKillSignal=SIGCONT\nTimeoutStopSec=infinity"
@@ -122,6 +124,7 @@ def test_member_that_does_not_stop_is_killed(pair: Site) -> None:
     pair.cluster.run_ok("beta", f"rm {path}; systemctl daemon-reload")
 
 
+@pytest.mark.search
 def test_survivor_fails_in_the_middle_and_the_loser_boots_alone(pair: Site) -> None:
     cluster = pair.cluster
     pair.power_off("alpha")
@@ -136,6 +139,7 @@ def test_survivor_fails_in_the_middle_and_the_loser_boots_alone(pair: Site) -> N
         cluster.boot("beta")
 
 
+@pytest.mark.search
 def test_machines_reboot_one_after_the_other_and_then_at_once(pair: Site) -> None:
     cluster = pair.cluster
     for name, other in PEERS.items():
@@ -153,6 +157,7 @@ def test_machines_reboot_one_after_the_other_and_then_at_once(pair: Site) -> Non
         pair.switch_on()
 
 
+@pytest.mark.search
 def test_failed_invitation_is_reported_and_can_be_removed(pair: Site) -> None:
     alpha = pair.cluster.operate("alpha")
     invite = "hacore node invite gamma 10.0.0.3 --witness --no-wait > /dev/null"
@@ -168,6 +173,7 @@ def test_failed_invitation_is_reported_and_can_be_removed(pair: Site) -> None:
     pair.repair()
 
 
+@pytest.mark.search
 def test_survivor_is_lost_during_the_rejoin(pair: Site) -> None:
     cluster = pair.cluster
     pair.in_firmware.add("beta")
@@ -186,6 +192,7 @@ def test_orderly_poweroff(pair: Site) -> None:
         pair.cluster.take_down("beta", "systemctl poweroff")
 
 
+@pytest.mark.search
 def test_three_nodes_for_comparison(cluster: DeployedCluster) -> None:
     cluster.deploy()
     site = Site(cluster, is_pair=False)

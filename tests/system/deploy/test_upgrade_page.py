@@ -6,23 +6,21 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.builds import export_build
 from hacore import __version__
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.linux.systemd_units import run_program
 from hacore.services.unit.start_condition import FILE_NAME, UNIT_DIRECTORY
 from tests.support.needs import require
+from tests.support.packages import RELEASE_0_3, provide_release_package
 from tests.support.systemd_machine import ROOT
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     PAGE,
     DeployedCluster,
-    build_package,
     read_steps,
 )
 
-PREVIOUS_RELEASE = "4a59b715"
-HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", PREVIOUS_RELEASE)
+HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
 pytestmark = [*DEPLOY_MARKS, require("the git history with release 0.3.0", is_met=HAS_HISTORY)]
 
 UNITS = r"""
@@ -53,8 +51,8 @@ open_store(Path('/etc/hacore'), 10).transact({}, {'replica/record/data': {'curre
 
 
 @pytest.fixture(scope="session")
-def old_package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return build_package(export_build(PREVIOUS_RELEASE, tmp_path_factory.mktemp("old")))
+def old_package() -> Path:
+    return provide_release_package()
 
 
 def test_way_from_the_last_release_and_back(cluster: DeployedCluster, old_package: Path) -> None:

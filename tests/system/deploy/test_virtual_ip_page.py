@@ -160,6 +160,7 @@ def check_firewall(cluster: ManagedCluster) -> None:
     assert select_subjects(findings, WarningCode.PEER_UNREACHABLE) == []
 
 
+@pytest.mark.search
 def test_network_manager(cluster: ManagedCluster) -> None:
     cluster.bring_service_to("beta")
     assert cluster.list_removed("beta", "systemctl restart NetworkManager") == []

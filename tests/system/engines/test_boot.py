@@ -10,7 +10,7 @@ from hacore.admin.explain.vocabulary import ServiceState
 from tests.support.cluster_operator import CommandError, ServiceOptions, expect_error, has_condition, quote
 from tests.system.engines.lab import LAB_MARKS, EngineCluster
 
-pytestmark = LAB_MARKS
+pytestmark = [*LAB_MARKS, pytest.mark.once]
 
 GUEST = {"agent": "heartbeat:VirtualDomain", "parameters.config": "/srv/app.xml", "parameters.force_stop": "true"}
 

@@ -9,6 +9,7 @@ from tests.system.engines.guests import FILE, GUEST_MARKS
 from tests.system.engines.lab import ENGINE_ROOT, EngineMachine
 
 pytestmark = [
+    pytest.mark.once,
     *GUEST_MARKS,
     require("Ceph in the root file system with the engines", is_met=(ENGINE_ROOT / "usr/bin/ceph-mon").exists()),
 ]

@@ -51,6 +51,7 @@ def crash_without_engine(cluster: EngineCluster, machine: EngineMachine) -> Iter
 
 
 @pytest.mark.timeout(600 + 600 * ROUNDS)
+@pytest.mark.search
 def test_guide_survives_faults(cluster: EngineCluster) -> None:
     address = f"{cluster.net.subnet}.50"
     for machine in cluster.both:  # the shared directory stands for the guide's file server

@@ -9,7 +9,7 @@ from hacore.admin.explain.vocabulary import ServiceState
 from tests.support.cluster_operator import has_warning
 from tests.system.engines.lab import LAB_MARKS, ONESHOT, EngineCluster, EngineMachine
 
-pytestmark = LAB_MARKS
+pytestmark = [*LAB_MARKS, pytest.mark.once]
 
 FIND_PROJECT = """python3 -P <<'END'
 from hacore.admin.api.compose_units import find_project

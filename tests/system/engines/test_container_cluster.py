@@ -3,6 +3,8 @@
 import json
 from collections.abc import Callable
 
+import pytest
+
 from hacore.admin.api.status_reader import ClusterStatus
 from hacore.admin.explain.cluster_view import PartStatus
 from hacore.admin.explain.codes import WarningCode
@@ -12,7 +14,7 @@ from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.support.processes import read_output
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine
 
-pytestmark = LAB_MARKS
+pytestmark = [*LAB_MARKS, pytest.mark.once]
 
 
 def wait_for_member(cluster: EngineCluster, member_id: str, condition: Callable[[PartStatus], bool]) -> None:

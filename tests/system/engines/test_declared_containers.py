@@ -10,7 +10,7 @@ from tests.support.cluster_operator import expect_error, quote
 from tests.support.service_handle import ServiceHandle
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineCluster, EngineMachine
 
-pytestmark = LAB_MARKS
+pytestmark = [*LAB_MARKS, pytest.mark.once]
 
 CALLS = "/run/engine-calls"
 

@@ -7,7 +7,7 @@ import pytest
 from hacore.services.stop_activity import FIRST_WORK_S
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineMachine
 
-pytestmark = LAB_MARKS
+pytestmark = [*LAB_MARKS, pytest.mark.once]
 
 TIMEOUT_S = 4.0
 STEPS = " ".join(map(str, range(int(FIRST_WORK_S) + 4)))

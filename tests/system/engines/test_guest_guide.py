@@ -18,6 +18,7 @@ stop_libvirtd = stop_units("libvirtd.service libvirtd.socket libvirtd-ro.socket 
 
 
 @pytest.mark.timeout(600 + 600 * ROUNDS)
+@pytest.mark.search
 def test_guest_survives_faults_and_migrations(tmp_path: Path) -> None:
     with follow_guide(tmp_path) as client:
         cluster = client.cluster

@@ -19,7 +19,7 @@ from tests.system.engines.guests import GUEST_MARKS, QEMU, SID, Client, follow_g
 from tests.system.engines.guide import cut_power, isolate
 from tests.system.engines.lab import EngineCluster, EngineMachine
 
-pytestmark = GUEST_MARKS
+pytestmark = [*GUEST_MARKS, pytest.mark.once]
 
 KILL_VIRSH = "pkill -KILL -x virsh"
 KILL_QEMU = f"pkill -KILL -f '{QEMU}'"

@@ -10,7 +10,7 @@ from hacore.core.operations.driver import StartRefusedError
 from tests.support.cluster_operator import has_warning
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine
 
-pytestmark = LAB_MARKS
+pytestmark = [*LAB_MARKS, pytest.mark.once]
 
 DIRECTORY = "/etc/containers/systemd"
 PROGRAMS = {"unit:single": ["single"], "unit:shop-pod": ["shop-web", "shop-db"], "unit:app": ["app-web", "app-db"]}

@@ -8,7 +8,7 @@ from hacore.core.operations.driver import Config, StartRefusedError
 from tests.support.service_handle import ServiceHandle, fails
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineMachine
 
-pytestmark = LAB_MARKS
+pytestmark = [*LAB_MARKS, pytest.mark.once]
 
 APP = f"--name app {IMAGE} work app"
 HOLDS: Config = {"holds": ["container:app", "guest:app"]}

@@ -12,7 +12,7 @@ from hacore.admin.explain.vocabulary import ServiceState
 from tests.support.cluster_operator import CommandError, ServiceOptions, expect_error, has_condition, quote
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineCluster
 
-pytestmark = LAB_MARKS
+pytestmark = [*LAB_MARKS, pytest.mark.once]
 
 CONTAINER = {"parameters.image": IMAGE, "parameters.run_cmd": "work app"}
 AGENT_SETTINGS = {"docker": CONTAINER, "docker-compose": {"parameters.dirpath": "/srv/app"}}

@@ -10,7 +10,7 @@ from tests.support.cluster_operator import ServiceOptions, quote
 from tests.support.service_handle import fails
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine
 
-pytestmark = LAB_MARKS
+pytestmark = [*LAB_MARKS, pytest.mark.once]
 
 FILE = "/srv/shop/docker-compose.yml"
 OTHER = PurePosixPath("/home/ann/shop")

@@ -129,6 +129,7 @@ def run_clients(cluster: EtcdCluster, seed: int) -> History:
     return history
 
 
+@pytest.mark.search
 def test_committed_transactions_are_kept_and_refused_ones_are_not_applied(cluster: EtcdCluster) -> None:
     history = run_clients(cluster, 1)
     assert history.violations == []

@@ -118,6 +118,7 @@ def test_nfs(cluster: GuideCluster) -> None:
 
 
 @needs_postgresql
+@pytest.mark.search
 def test_drill(cluster: GuideCluster) -> None:
     cluster.follow("postgresql.md")
     cluster.run_on("node3", "rm /dev/disk/by-id/SHARED")
@@ -205,6 +206,7 @@ def test_isolated_node_kills_its_group_without_a_reset(tmp_path: Path) -> None:
 
 
 @needs_postgresql
+@pytest.mark.search
 def test_benchmark_notices_lost_rows_and_overlaps(cluster: GuideCluster) -> None:
     cluster.follow("postgresql.md")
     cluster.run_on(

@@ -65,6 +65,7 @@ def cibs(draw: st.DrawFn) -> str:
 
 @settings(max_examples=40, phases=[Phase.generate], suppress_health_check=[HealthCheck.too_slow])
 @given(cibs())
+@pytest.mark.search
 def test_every_deviation_from_pacemaker_is_stated(cib: str) -> None:
     comparison = Comparison(cib)
     note(comparison.result.render())

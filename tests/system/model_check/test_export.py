@@ -84,6 +84,7 @@ def test_each_module_can_be_parsed(exported: Path) -> None:
 @pytest.mark.parametrize(
     "name", [*sorted(QUICK), *(pytest.param(name, marks=pytest.mark.slow) for name in sorted(SLOW))]
 )
+@pytest.mark.search
 def test_properties_hold(exported: Path, name: str) -> None:
     assert NO_ERROR in run_plain_tlc(exported, name)
 

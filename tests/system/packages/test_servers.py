@@ -23,7 +23,7 @@ from tests.system.packages.servers import (
 
 __all__ = ["cluster"]
 
-pytestmark = SERVER_MARKS
+pytestmark = [*SERVER_MARKS, pytest.mark.once]
 
 
 POSTFIX = ("master", "pickup", "qmgr")

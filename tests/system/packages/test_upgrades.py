@@ -20,7 +20,7 @@ from tests.system.packages.servers import (
 
 __all__ = ["cluster"]
 
-pytestmark = SERVER_MARKS
+pytestmark = [*SERVER_MARKS, pytest.mark.once]
 
 REPACK = """
 mkdir -p /root/package/DEBIAN && cd /root/package

@@ -116,6 +116,7 @@ def test_demo_succeeds(directory: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.timed
+@pytest.mark.search
 def test_demo_succeeds_repeatedly(tmp_path: Path) -> None:
     for number in range(20):
         check_demo(tmp_path / str(number))

@@ -52,6 +52,7 @@ def test_order_of_start_restart_and_stop_with_a_changed_member_list(node: Worker
 @pytest.mark.parametrize("state", ["started", "watch", "request_stop", "relocate"])
 @pytest.mark.parametrize("fault", ["start-disk", "start-db", "stop-disk", "monitor-db"])
 @pytest.mark.slow
+@pytest.mark.once
 def test_outcomes_are_true_for_each_subset_of_running_members(node: WorkerNode, state: str, fault: str) -> None:
     """The proof relies on this: after an outcome that means "not running", no member runs."""
     assert node.run("started").code == "success"

@@ -84,6 +84,7 @@ def test_services_are_killed_without_the_store_and_a_peer(tmp_path: Path) -> Non
 @pytest.mark.slow
 @needs_fuse
 @pytest.mark.parametrize("fault", ["cut", "cut_at_rename", "kill", "stop"])
+@pytest.mark.once
 def test_services_run_on_without_pmxcfs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
     @contextmanager
     def lose_pmxcfs() -> Iterator[None]:

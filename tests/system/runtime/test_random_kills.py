@@ -130,6 +130,7 @@ def test_random_kills(cluster: ProcessCluster) -> None:
     [("kill",), ("kill", "pause"), ("kill", "pause", "restart", "move")],
     ids="-".join,
 )
+@pytest.mark.search
 def test_random_faults_for_long(cluster: ProcessCluster, faults: tuple[str, ...]) -> None:
     injector = FaultInjector(cluster)
     for _ in range(4):

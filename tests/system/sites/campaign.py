@@ -17,6 +17,7 @@ import msgspec
 from msgspec import Struct
 
 from hacore.linux.clock import now_s
+from tests.support.packages import provide_package
 from tests.support.repository import ROOT
 from tests.system.sites.container_site import ContainerSite
 from tests.system.sites.keeper import SiteKeeper
@@ -24,7 +25,6 @@ from tests.system.sites.namespace_site import NamespaceSite
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite
 from tests.system.sites.results import Result, format_failures
 from tests.system.sites.sequences import Step, draw_sequence, shrink
-from tests.system.sites.site_packages import provide_package
 
 SITES: dict[str, type[NamespaceSite]] = {"postgresql": PostgresqlSite, "pair": PairSite, "containers": ContainerSite}
 DIRECTORY = ROOT / "build/campaign"

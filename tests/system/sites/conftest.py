@@ -5,9 +5,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.support.packages import provide_package
 from tests.support.repository import ROOT
 from tests.system.sites.results import Result, format_failures, format_table
-from tests.system.sites.site_packages import provide_package
 
 RESULTS_FILE = ROOT / "build/sites.json"
 

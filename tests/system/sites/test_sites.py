@@ -16,6 +16,7 @@ from hacore.linux.systemd_units import run_program
 from tests.support.etcd.network import needs_namespaces
 from tests.support.machine import needs_machines
 from tests.support.needs import needs, require
+from tests.support.packages import RELEASE_0_3, RELEASE_0_4, provide_release_package
 from tests.support.repository import ROOT
 from tests.system.sites import events
 from tests.system.sites.campaign import SITES
@@ -31,7 +32,6 @@ from tests.system.sites.namespace_site import SITES_ROOT
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedPairSite, ReleasedSite
 from tests.system.sites.results import Failure
 from tests.system.sites.site import ACTIVE, Site
-from tests.system.sites.site_packages import RELEASE_0_3, RELEASE_0_4, provide_release_package
 from tests.system.sites.updates import fail_over_and_back, update
 from tests.system.sites.vlan_site import VlanSite, lost_vlan, lost_vlan_of_standby
 from tests.system.sites.watch import Watch
@@ -111,6 +111,19 @@ def plant_failures(site: Site, watch: Watch, repairs: ExitStack) -> None:
 
 
 class TestPostgresql:
+    @pytest.mark.once(
+        "postgresql-crash",
+        "postgresql-move",
+        "postgresql-networkd",
+        "postgresql-power_loss",
+        "postgresql-cut_cable",
+        "postgresql-bad_standby",
+        "postgresql-lost_disk",
+        "postgresql-hung_server",
+        "postgresql-brief_cable",
+        "postgresql-disk_lost_in_move",
+        "postgresql-enable_restart",
+    )
     @each_event("postgresql", [*YEAR, events.hung_server, events.brief_cable, events.disk_lost_in_move])
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(PostgresqlSite, event)
@@ -122,18 +135,21 @@ class TestPostgresql:
 
 
 class TestPair:
+    @pytest.mark.once("pair-reboot", "pair-power_loss", "pair-cut_cable")
     @each_event("pair")
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(PairSite, event)
 
 
 class TestContainers:
+    @pytest.mark.once("containers-power_loss", "containers-hung_start", "containers-pinned_reboot")
     @each_event("containers", [*YEAR, events.hung_server, events.pinned_reboot])
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(ContainerSite, event)
 
 
 class TestHaproxy:
+    @pytest.mark.once("haproxy-stopped_daemon", "haproxy-power_loss")
     @each_event("haproxy", [*PROXY_YEAR, events.hung_server])
     def test_cell(self, judge: Judge, event: Event) -> None:
         judge(HaproxySite, event)
@@ -154,6 +170,7 @@ def test_found_sequence(tmp_path_factory: pytest.TempPathFactory, package: Path,
 
 
 @require("the git history with release 0.3.0", is_met=HAS_RELEASE)
+@pytest.mark.search
 class TestUpdate:
     @pytest.fixture
     def keeper(self, tmp_path_factory: pytest.TempPathFactory, old_package: Path) -> Iterator[SiteKeeper]:
@@ -186,6 +203,7 @@ def test_last_release_is_updated_and_fails_over_between_two_versions(
 
 
 class TestFiles:
+    @pytest.mark.once("files-power_loss")
     @each_event("files", [events.move, events.power_loss])
     def test_cell(self, judge: Judge, keeper: SiteKeeper, event: Event) -> None:
         site = keeper.provide(FileServerSite)
@@ -196,6 +214,7 @@ class TestFiles:
             assert client.list_unexpected_errors() == [], client.name
 
 
+@pytest.mark.search
 class TestNfs:
     @each_event("nfs")
     def test_cell(self, judge: Judge, event: Event) -> None:

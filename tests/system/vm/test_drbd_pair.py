@@ -9,7 +9,7 @@ from tests.system.engines.guide import ROUNDS
 from tests.system.vm.drbd_lab import DEBIAN, LAB_MARKS, PairLab, Server, wait_for
 from tests.system.vm.drbd_shop import Shop, lose_the_only_current_server, open_shop
 
-pytestmark = [*LAB_MARKS, needs(str(DEBIAN / "usr/bin/etcd"), python="pyghmi")]
+pytestmark = [*LAB_MARKS, needs(str(DEBIAN / "usr/bin/etcd"), python="pyghmi"), pytest.mark.search]
 
 
 class PairShop(Shop):

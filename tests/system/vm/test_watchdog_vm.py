@@ -27,7 +27,7 @@ each_node_driver = pytest.mark.parametrize("driver", ["i6300esb", "softdog"])
 IDENTITIES = {driver.module: identity for identity, driver in DRIVERS.items()}
 USABLE_DRIVERS = [driver.module for driver in DRIVERS.values() if driver.shows_facts_in != IdentitySource.NONE]
 
-pytestmark = [pytest.mark.vm, pytest.mark.timeout(3600), needs_qemu]
+pytestmark = [pytest.mark.vm, pytest.mark.timeout(3600), needs_qemu, pytest.mark.once]
 
 
 class SavedMachines:

@@ -30,7 +30,7 @@ from tests.system.sites.mount_client import PORTS, PREPARE_CLIENT, MountClient
 from tests.system.vm.driver_guest import PREPARE, DriverGuest
 
 ROOT = BUILD_DIR.with_name("zfs")
-pytestmark = [pytest.mark.vm, pytest.mark.timeout(1800), needs(str(ROOT), "ip", namespaces=True)]
+pytestmark = [pytest.mark.vm, pytest.mark.timeout(1800), needs(str(ROOT), "ip", namespaces=True), pytest.mark.search]
 
 GUIDE = CHECKOUT / "docs/howto/file-server.md"
 GROUP = "group:files"

@@ -172,7 +172,7 @@ def test_an_unknown_attribute_or_element_is_refused_wherever_it_is() -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.slow
+@pytest.mark.search
 @given(st.data())
 def test_damaged_cib_gives_an_error_or_a_valid_file(data: st.DataObject) -> None:
     root = ElementTree.fromstring(RICH)

@@ -114,7 +114,7 @@ def test_idle_time_is_reported_separately() -> None:
     assert 0.4 * 3600 < report.idle_s < report.simulated_s < 0.6 * 3600
 
 
-@pytest.mark.slow
+@pytest.mark.search
 @pytest.mark.timeout(600)
 def test_eight_nights_with_faults() -> None:
     """Twelve hours each, always the same seeds. `make faults` runs more, and longer ones."""
