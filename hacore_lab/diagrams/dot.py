@@ -297,7 +297,7 @@ def _new_graph(title: str, note: str, rows: Iterable[Row], changes: Sequence[str
     if changes:
         heading += _format_cells([[line for change in changes for line in _wrap(change)]], is_marked=True)
     graph = Digraph(title, comment=GENERATED_NOTICE)
-    graph.attr(nodesep="0.15", ranksep="0.3", fontname=FONT, fontsize="11")
+    graph.attr(nodesep="0.1", ranksep="0.3", fontname=FONT, fontsize="11")
     graph.attr(label=f'<<table border="0">{heading}</table>>', labelloc="t", labeljust="l")
     graph.attr("node", shape="box", style="rounded", fontname=FONT, fontsize="11", margin="0.05", height="0.3")
     graph.attr("edge", fontname=FONT, fontsize="10", arrowsize="0.7")

@@ -296,7 +296,7 @@ SEEN_DISKS_REPORT = NodeReport("seendisks/", dict[str, bool], Lifetime.BOOT)
 NETWORKS_REPORT = NodeReport[list[LostPath] | None]("networks/", list[LostPath])
 """The networks in which the node no longer reaches other nodes."""
 REACH_REPORT = NodeReport("reach/", dict[str, NetworkReach], Lifetime.BOOT)
-"""By network, if the node has several. See hacore.core.manager.networks."""
+"""By network, if the node has several. See judge_networks in hacore.core.manager.node_checks."""
 DEVICES_REPORT = NodeReport("devices/", dict[str, list[str]])
 """By other node with a fence device that fails this node's queries: the errors of each level; "" if it has none."""
 SOFTDOG_REPORT = NodeReport[bool | None]("softdog/", bool, Lifetime.BOOT)

@@ -530,7 +530,7 @@ class Status(Struct, omit_defaults=True):
     failed_starts: dict[str, dict[str, Reason | None]] = {}
     """By service and node: why its last start there has failed. See hacore.core.manager.standbys."""
     lost_networks: dict[str, list[str]] = {}
-    """By node: the networks in which only the other nodes reach each other. See hacore.core.manager.networks."""
+    """By node: the networks in which only the other nodes reach each other. See ``judge_networks``."""
     left_running: dict[str, dict[str, LeftService]] = {}
     """By node and service."""
     declared_holds: dict[str, list[str]] = {}

@@ -37,7 +37,7 @@ from hacore.core.manager.commands import find_due_stops
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dependencies import note_dependent_stops
 from hacore.core.manager.evacuation import judge_stuck_nodes
-from hacore.core.manager.networks import judge_networks
+from hacore.core.manager.node_checks import judge_networks
 from hacore.core.manager.placement.selection import rebalance
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.manager.round_state import OWN_COMMAND_ID, Event, NodeObservations, RoundState

@@ -4,7 +4,7 @@ A second network lets the nodes keep their services while the first one fails, s
 every subnet that two nodes have is such a network: a firewall may block it, or each node may have its own bridge. So a
 network counts only if a peer has answered there before, and is lost only while that peer answers in another one.
 
-That is only a warning. For placement, :mod:`hacore.core.manager.networks` needs to know which node is cut off.
+That is only a warning. For placement, the master's ``judge_networks`` needs to know which node is cut off.
 """
 
 from __future__ import annotations

@@ -259,6 +259,7 @@ REQUEST_CODES = {
 
 def test_requests_have_their_advice(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.write(**Example(make_rule("node-affinity", nodes={"node1": 0})).build_documents())
+    cluster.mark_updated()
     (cluster.directory / "hacore.toml").write_text(f'node = "node1"\nstate = "{cluster.directory}"\n')
     monkeypatch.setattr(ProcessDriver, "check_recovery", lambda *_: "its disk is local")
     monkeypatch.setattr("hacore.admin.api.etcd_view.read_store_health", lambda _: make_etcd())

@@ -5,7 +5,7 @@ import pytest
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import NetworkReach
 from hacore.core.documents.schema import Listener
-from hacore.core.manager.networks import judge_networks
+from hacore.core.manager.node_checks import judge_networks
 from hacore.node.runtime import network_watch
 from hacore.node.runtime.lease_messages import PeerDirectory, PeerReport
 from hacore.node.runtime.network_watch import CutOffWatch, ReachCollector
