@@ -8,7 +8,6 @@ unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start c
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
-ETCD_TESTS := tests/system/etcd tests/system/cluster tests/system/stores/test_stores.py tests/system/cli/test_on_etcd.py
 SHORT := not slow and not vm and not search
 PIP_QUIETLY := -qq --disable-pip-version-check
 
@@ -110,7 +109,7 @@ test-basic: setup
 	@$(PYTEST) tests/system -m basic
 
 test-all: ## Run all tests, in up to 150 minutes; as root, it installs the programs that they need
-	@.ci/run all
+	@.ci/run $(or $(addprefix part-,$(PARTS)),all)
 
 # Its parts. Each takes at most 40 minutes on two cores, and can run alone.
 PART := $(PYTEST) --timeout 900
@@ -141,9 +140,8 @@ part-sites: setup
 part-kernels: setup
 	@$(PART) -m "vm and not search"
 
-search: MINUTES ?= 60
 search: setup ## Search for faults for MINUTES=60, from where the last search has ended
-	@$(BIN)/python -m tools.search --minutes $(MINUTES) $(ONLY)
+	@$(BIN)/python -m tools.search --minutes $(or $(MINUTES),60) $(ONLY)
 
 coverage: setup
 	@$(PYTEST) -n 2 --ignore tests/system -m "$(SHORT) and not timed" --timeout 900 --cov --cov-report term --cov-report html
@@ -162,10 +160,7 @@ test-packages: setup
 
 test-etcd: setup
 	@tools/build-etcd.sh
-	@status=0; for etcd in system 3.5 3.6 3.7; do \
-		echo "etcd: $$etcd"; \
-		HACORE_TEST_ETCD=$$etcd $(BIN)/pytest -q $(ETCD_TESTS) || status=1; \
-	done; $(BIN)/pytest -q -m slow tests/system/deploy/test_upgrade_etcd_page.py && exit $$status
+	@$(BIN)/pytest -m search --timeout 3600 tests/searches/test_etcd_releases.py tests/system/deploy/test_upgrade_etcd_page.py
 
 test-vm: setup
 	@$(BIN)/pytest -m vm --timeout 3600

@@ -28,7 +28,7 @@ settings.register_profile("new", deadline=None)
 settings.register_profile("same", deadline=None, derandomize=True, max_examples=30)
 settings.load_profile("same")
 
-pytest_plugins = ["tests.support.search_cases"]
+pytest_plugins = ["tests.support.searches"]
 
 CLONE_NEWNS = 0x20000
 

@@ -10,8 +10,13 @@ permissions:
 
 jobs:
   nightly:
+    name: make ${{ matrix.part }}
     runs-on: ubuntu-latest
-    timeout-minutes: 180
+    timeout-minutes: 60 # 40 for the part, and the rest for the installation
+    strategy:
+      fail-fast: false
+      matrix: # the parts of `make test-all`, each on a machine of its own
+        part: [part-code, part-protocol, part-processes, part-timed, part-machines, part-sites, part-kernels]
     container:
       image: python:3.11-bookworm
       options: --privileged --init # tests make namespaces, mounts and control groups
@@ -29,7 +34,7 @@ jobs:
           curl -fsSL --retry 3 -o "$jar" "https://github.com/tlaplus/tlaplus/releases/download/$VERSION/tla2tools.jar"
           echo "$SHA256  $jar" | sha256sum --check
           echo "TLA2TOOLS_JAR=$jar" >> "$GITHUB_ENV"
-      - run: .ci/run nightly
+      - run: .ci/run ${{ matrix.part }}
 
   coverage:
     runs-on: ubuntu-latest

@@ -10,13 +10,13 @@ permissions:
 
 jobs:
   weekly:
-    name: make ${{ matrix.stage }}
+    name: search ${{ matrix.search }}
     runs-on: ubuntu-latest
-    timeout-minutes: 360
+    timeout-minutes: 180
     strategy:
       fail-fast: false
-      matrix: # the stages of `.ci/run weekly`, each on a machine of its own
-        stage: [check-long, confirm-proof, code-mutants, table-edits, faults, long-models, long-system, test-etcd, test-vm]
+      matrix: # the searches of `make search`, each on a machine of its own
+        search: [simulations, faults, examples, code-mutants, table-edits, explorations, campaign-postgresql, campaign-pair, campaign-containers, machines, etcd]
     container:
       image: python:3.11-bookworm
       options: --privileged --init # tests make namespaces, mounts and control groups
@@ -25,4 +25,23 @@ jobs:
         with: { fetch-depth: 0 } # benchmarks build older commits
       - uses: actions/setup-go@v6 # builds the current etcd
         with: { go-version: stable, cache: false }
-      - run: .ci/run ${{ matrix.stage }}
+      - uses: actions/cache/restore@v4 # where the last search has ended
+        with:
+          path: |
+            build/search
+            build/campaign
+          key: search-${{ matrix.search }}-${{ github.run_id }}
+          restore-keys: search-${{ matrix.search }}-
+      - run: tools/build-etcd.sh
+        if: matrix.search == 'etcd' || matrix.search == 'machines'
+      - run: .ci/run search
+        env:
+          MINUTES: 150
+          ONLY: ${{ matrix.search }}
+      - uses: actions/cache/save@v4
+        if: always()
+        with:
+          path: |
+            build/search
+            build/campaign
+          key: search-${{ matrix.search }}-${{ github.run_id }}

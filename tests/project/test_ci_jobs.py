@@ -1,4 +1,4 @@
-"""Each test belongs to a job of .ci/run, whatever its marks are, and a workflow runs each job."""
+"""Each case belongs to `make test-all` or to `make search`, whatever its marks are, and a workflow runs each job."""
 
 import argparse
 import re
@@ -16,10 +16,11 @@ import pytest
 from tests.support.repository import ROOT
 from tools import checked_inputs
 from tools.checked_inputs import CHECKS
+from tools.search import SEARCHES
 
 JOBS = {
     job: stages.split()
-    for job, stages in re.findall(r'^(change|nightly|weekly)="(.*)"$', (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    for job, stages in re.findall(r'^(change|all)="(.*)"$', (ROOT / ".ci/run").read_text(), re.MULTILINE)
 }
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
 MARKS = (*(line.partition(":")[0] for line in SETTINGS["markers"]), "hypothesis")
@@ -47,6 +48,8 @@ def parse_selection(arguments: list[str]) -> Selection:
     parser.add_argument("--ignore", action="append", type=Path, default=[])
     for option in ("-m", "-n", "--dist", "--timeout", "--hypothesis-profile", "--import-mode"):
         parser.add_argument(option)
+    for option in ("--search-log", "--search-minutes"):
+        parser.add_argument(option)
     for flag in ("-q", "-v", "--no-loadscope-reorder", "--no-trace-check", "--strict-markers", "--strict-config"):
         parser.add_argument(flag, action="store_true")
     parsed = parser.parse_intermixed_args([*SETTINGS["addopts"], *arguments])
@@ -71,13 +74,23 @@ def find_lost_tests(selections: list[Selection]) -> Iterator[tuple[Path, tuple[s
             yield from ((file, marks) for file in TEST_FILES if with_marks.isdisjoint(with_file[file]))
 
 
-def test_each_test_belongs_to_a_job() -> None:
-    assert list(find_lost_tests(list_selections(*JOBS["change"], *JOBS["nightly"], *JOBS["weekly"]))) == []
+def list_lost_tests(*parts: str) -> Iterator[tuple[Path, tuple[str, ...]]]:
+    return ((file, marks) for file, marks in find_lost_tests(list_selections(*parts)) if "search" not in marks)
 
 
-def test_only_slow_tests_wait_for_the_weekly_job() -> None:
-    lost = find_lost_tests(list_selections(*JOBS["change"], *JOBS["nightly"]))
-    assert [(file, marks) for file, marks in lost if {"slow", "vm"}.isdisjoint(marks)] == []
+def test_each_test_belongs_to_a_part_of_test_all() -> None:
+    assert list(list_lost_tests(*JOBS["all"])) == []
+
+
+def test_no_part_has_a_search() -> None:
+    cases = [("search", *marks) for count in range(len(MARKS)) for marks in combinations(MARKS, count)]
+    assert [selection for selection in list_selections(*JOBS["all"]) if any(map(selection.has_marks, cases))] == []
+
+
+def test_each_search_has_turns() -> None:
+    commands = [shlex.split(command) for command in SEARCHES.values()]
+    lost = find_lost_tests([parse_selection(arguments) for module, *arguments in commands if module == "pytest"])
+    assert [(file, marks) for file, marks in lost if "search" in marks] == []
 
 
 def test_each_change_runs_all_quick_tests() -> None:
@@ -113,17 +126,16 @@ def test_ruff_checks_all_python_code() -> None:
     assert files - set(map(Path, checked.splitlines())) == set()
 
 
-@pytest.mark.parametrize("stage", ["test-thorough", "test-system", "long-models", "long-system", "test-vm", "sites"])
-def test_job_without_a_stage_loses_tests(stage: str) -> None:
-    others = [other for stages in JOBS.values() for other in stages if other != stage]
-    assert next(find_lost_tests(list_selections(*others)), None)
+@pytest.mark.parametrize("part", JOBS["all"])
+def test_test_all_without_a_part_loses_tests(part: str) -> None:
+    assert next(list_lost_tests(*(other for other in JOBS["all"] if other != part)), None)
 
 
 def test_workflows_run_the_jobs() -> None:
     workflows = {path.stem: path.read_text() for path in (ROOT / ".github/workflows").iterdir()}
     assert "run: .ci/run\n" in workflows["ci"]
-    assert "run: .ci/run nightly\n" in workflows["nightly"]
-    assert f"stage: [{', '.join(JOBS['weekly'])}]\n" in workflows["weekly"]
+    assert f"part: [{', '.join(JOBS['all'])}]\n" in workflows["nightly"]
+    assert f"search: [{', '.join(SEARCHES)}]\n" in workflows["weekly"]
 
 
 def test_inputs_of_the_model_are_the_tables_but_not_the_runtime() -> None:

@@ -3,13 +3,15 @@
 import json
 from functools import partial
 
+import pytest
+
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.releases import PROGRAMS, SERIES
 from tests.support.needs import needs
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, MAX_WAIT_S, DeployedCluster
 
-pytestmark = [*DEPLOY_MARKS, needs(*(PROGRAMS[series] for series in SERIES))]
+pytestmark = [*DEPLOY_MARKS, needs(*(PROGRAMS[series] for series in SERIES)), pytest.mark.search]
 
 SERVICE_COMMAND = "sleep 86400"
 

@@ -6,22 +6,26 @@ Each sequence adds a line to the log, so the next run continues with new seeds.
 from __future__ import annotations
 
 import argparse
+import signal
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import closing, redirect_stdout
+from contextlib import closing, redirect_stdout, suppress
 from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
 
 import msgspec
+import pytest
 from msgspec import Struct
 
 from hacore.linux.clock import now_s
+from tests.support.leftovers import start_guard
+from tests.support.needs import can_make_namespaces
 from tests.support.packages import provide_package
 from tests.support.repository import ROOT
 from tests.system.sites.container_site import ContainerSite
 from tests.system.sites.keeper import SiteKeeper
-from tests.system.sites.namespace_site import NamespaceSite
+from tests.system.sites.namespace_site import SITES_ROOT, NamespaceSite
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite
 from tests.system.sites.results import Result, format_failures
 from tests.system.sites.sequences import Step, draw_sequence, shrink
@@ -50,8 +54,8 @@ def _play(keeper: SiteKeeper, site_name: str, name: str, steps: Sequence[Step]) 
         return keeper.play(SITES[site_name], site_name, name, steps)
 
 
-def search(keeper: SiteKeeper, site_name: str, seeds: Iterator[int], until_s: float) -> bool:
-    """Play sequences until the time is up, or one fails. Return whether all have ended well."""
+def search(keeper: SiteKeeper, site_name: str, seeds: Iterator[int], until_s: float) -> None:
+    """Play sequences until the time is up, or one fails."""
     while now_s() < until_s:
         seed = next(seeds)
         steps = draw_sequence(seed, len(SITES[site_name].nodes))
@@ -63,8 +67,7 @@ def search(keeper: SiteKeeper, site_name: str, seeds: Iterator[int], until_s: fl
         if result.evidence:
             print(*format_failures([result]), f"See {DIRECTORY}/{site_name}-{seed}.txt.", sep="\n", flush=True)
             _report_fewest_steps(keeper, site_name, steps, result)
-            return False
-    return True
+            return
 
 
 def _report_fewest_steps(keeper: SiteKeeper, site_name: str, steps: Sequence[Step], failed: Result) -> None:
@@ -81,19 +84,23 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=30, help="begin no sequence after this time")
     parser.add_argument("--seed", type=int, help="the first seed; by default the one after the highest in the log")
     options = parser.parse_args()
+    if not (can_make_namespaces() and SITES_ROOT.exists()):
+        print("The campaign needs root, and the machines of `tools/test-packages.sh sites`.")
+        return pytest.ExitCode.NO_TESTS_COLLECTED
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job ignores it
+    start_guard()
     until_s = now_s() + 60 * options.minutes
     DIRECTORY.mkdir(parents=True, exist_ok=True)
-    first = options.seed
-    if first is None:
-        first = max((entry.seed for entry in read_log(options.site)), default=0) + 1
-    with TemporaryDirectory() as directory:
+    earlier = read_log(options.site)
+    first = max((entry.seed for entry in earlier), default=0) + 1 if options.seed is None else options.seed
+    with suppress(KeyboardInterrupt), TemporaryDirectory() as directory:
         package = provide_package(Path(directory))
         with closing(SiteKeeper(lambda: Path(mkdtemp(dir=directory)), package)) as keeper:
-            has_passed = search(keeper, options.site, count(first), until_s)
+            search(keeper, options.site, count(first), until_s)
     entries = read_log(options.site)
     passed = [entry for entry in entries if not entry.result.evidence]
     print(f"{options.site}: {len(passed)} of the {len(entries)} sequences in the log have ended well")
-    return 0 if has_passed else 1
+    return 1 if any(entry.result.evidence for entry in entries[len(earlier) :]) else 0
 
 
 if __name__ == "__main__":
