@@ -15,7 +15,7 @@ help:
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo "The other targets are in docs/contributing/make-targets.md."
 
-setup: .venv/stamp ## Create .venv, or bring it up to date
+setup: .venv/stamp
 	@:
 
 run: .venv/run-stamp ## Check the protocol quickly, draw the diagrams, show a failover
@@ -212,7 +212,7 @@ audit: setup
 	@dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && $(BIN)/python -m venv "$$dir" && \
 	"$$dir/bin/pip" install $(PIP_QUIETLY) pip-audit && "$$dir/bin/pip-audit" --strict --no-deps --disable-pip -r constraints.txt
 
-clean: ## Remove .venv, caches and builds
+clean:
 	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage build dist
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +
 

@@ -1,7 +1,7 @@
 """Track whether a long check has passed on today's inputs, so that CI repeats it only after they change.
 
 When such a check has passed, its target of the Makefile writes a hash of the inputs to .ci/; commit that file. Without
-`--write`, this program exits with 1 if the inputs differ from the recorded ones. The nightly job always runs them.
+`--write`, this program exits with 1 if the inputs differ from the recorded ones. `make test-all` always runs them.
 """
 
 from __future__ import annotations

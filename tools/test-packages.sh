@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs the Debian packages that tests use, each with its purpose; tests that lack one are skipped with a message.
 # As root, for `make test`, `make test-safety` and `make test-basic`: tools/test-packages.sh basic
-# For `make test-system`: tools/test-packages.sh system, or no argument. With Go, that also builds the current etcd,
+# For the rest of tests/system: tools/test-packages.sh system, or no argument. With Go, that also builds the current etcd,
 # which the tests then prefer to Debian's. `make test-etcd` builds older ones.
 # For `make test-vm`: tools/test-packages.sh vm
 # For `make test-deploy`, also: tools/test-packages.sh deploy

@@ -24,7 +24,7 @@ from hacore_lab.testing import ServiceCalls
 for line in sys.stdin:
     do, sid, *arguments = json.loads(line)
     try:
-        answer = getattr(ServiceCalls(Path(sys.argv[1]), "node1"), do)(sid, *arguments)
+        answer = getattr(ServiceCalls(Path(sys.argv[1]), sys.argv[2]), do)(sid, *arguments)
         print(json.dumps([msgspec.to_builtins(answer, enc_hook=str), ""]), flush=True)
     except ServiceError as problem:
         print(json.dumps([type(problem).__name__, str(problem)]), flush=True)
@@ -86,7 +86,7 @@ class DriverProcess:
     """A process that calls drivers on request, and keeps its files in ``home``. ``python`` is its interpreter."""
 
     def __init__(self, python: Sequence[str], home: object = "/run/hacore") -> None:
-        command = [*python, "-c", DRIVER, str(home)]
+        command = [*python, "-c", DRIVER, str(home), "node1"]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def call(self, *request: object) -> Any:

@@ -1,4 +1,4 @@
-"""A test machine with a kernel of its own, for LVM, the kernel's NFS server and its client."""
+"""A test machine with a kernel of its own, for LVM, DRBD, the kernel's NFS server and its client."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ fi
 """
 
 SETUP = """
-ip link set vec0 name eth0
+[ -e /sys/class/net/eth0 ] || ip link set vec0 name eth0
 udevadm trigger --action=add /sys/class/net/eth0 /sys/class/net/lo
 
 # After a stop, hacore aborts the closed connections to a dead machine, but this kernel lacks CONFIG_INET_DIAG_DESTROY.
@@ -65,7 +65,7 @@ run_job() {
 
 
 class UmlMachine(Machine):
-    """A machine on the User-mode Linux in ``root``, which must have the seccomp mode.
+    """A machine on the User-mode Linux in ``root``.
 
     Its eth0 is the tap of :meth:`Network.add_tap`, so it keeps its carrier without the cable. systemd-networkd
     gives it ``address``. Machines with the same file ``shared_disk`` see that as /dev/disk/by-id/SHARED. The console is
@@ -97,8 +97,7 @@ class UmlMachine(Machine):
         shutil.copytree(Path(jeepney.__file__).parent, self._lab / "jeepney")  # for guests that run the checkout
         self._console = self._cleanup.enter_context((path / name / "console.log").open("w", buffering=1))
 
-        host_number = int(address.rpartition(".")[2])
-        options = ["seccomp=on", f"vec0:transport=tap,ifname=tap0,gro=1,mac=02:00:00:00:00:{host_number:02x}"]
+        options = self._list_hardware(int(address.rpartition(".")[2]))
         if shared_disk:
             options.append(f"ubdbc={shared_disk}")  # c: without a lock on the file
         variables |= {"name": name, "checkout": checkout, "shared": shared, "lab": self._lab}
@@ -110,10 +109,20 @@ class UmlMachine(Machine):
         self._cleanup.callback(self._kernel.close)
         self.boot()
 
+    def _list_hardware(self, host_number: int) -> list[str]:
+        """Return the kernel's options. These need a kernel with the seccomp mode."""
+        return ["seccomp=on", f"vec0:transport=tap,ifname=tap0,gro=1,mac=02:00:00:00:00:{host_number:02x}"]
+
     def boot(self, target: str = "multi-user.target") -> None:
+        self.power_on()
+        self.wait_until_up(target)
+
+    def power_on(self) -> None:
         self.power_off()
         self._messages = []
         self._kernel.power_on()
+
+    def wait_until_up(self, target: str) -> None:
         assert self.has("true"), f"{self.name} did not boot; see {self._console.name}"
         wait_for(target, lambda: self.has(f"systemctl is-active {target}"), MAX_BOOT_S, interval_s=1)
 

@@ -18,8 +18,8 @@ PREPARE = "rm -f etc/systemd/system/multi-user.target.wants/*"
 PYTHON = "PYTHONPATH=/srv/hacore PYTHONPYCACHEPREFIX=/var/cache/python python3"
 # One process serves all calls, because Python starts slowly here.
 START_DRIVERS = f"""
-mkdir /run/hacore; mkfifo /run/requests /run/answers
-({PYTHON} -c {shlex.quote(DRIVER)} /run/hacore || echo) <> /run/requests 1<> /run/answers 2> /run/errors &
+mkdir -p /run/hacore; mkfifo /run/requests /run/answers
+({PYTHON} -c {shlex.quote(DRIVER)} /run/hacore alpha || echo) <> /run/requests 1<> /run/answers 2> /run/errors &
 """
 CALL = """
 echo {request} > /run/requests
@@ -30,7 +30,7 @@ echo "$answer"
 
 
 class DriverGuest:
-    """Calls the drivers of the node alpha, which has no daemons."""
+    """Calls the drivers of the node alpha directly, without its daemons."""
 
     def __init__(self, machine: UmlMachine) -> None:
         self.machine = machine

@@ -31,11 +31,10 @@ class TestFaults:
         primary = shop.check()
         shop.lab.isolate(primary)
         wait_for("the reset", lambda: primary.was_reset)
-        primary.power_off()
         primary.power_on()
         shop.wait_for_rows(primary.peer)
         shop.lab.net.heal()
-        primary.wait_until_up()
+        primary.wait_until_up("basic.target")
         shop.check()
 
     def test_broken_link(self, shop: Shop, round_number: int) -> None:
@@ -49,8 +48,8 @@ def test_stale_secondary_is_refused_until_the_primary_returns(shop: Shop) -> Non
     primary = shop.check()
     lose_the_only_current_server(shop, primary)
     stale = primary.peer
-    assert stale.run("drbdadm dstate shop").startswith("UpToDate/")
-    assert stale.try_run("drbdadm primary shop")[0] != 0
+    assert stale.run_ok("drbdadm dstate shop").startswith("UpToDate/")
+    assert stale.run("drbdadm primary shop").returncode != 0
     assert not stale.holds
     primary.boot()
     shop.reconnect(primary)
@@ -63,9 +62,9 @@ def test_stale_secondary_is_refused_while_the_current_disk_is_missing(shop: Shop
     primary.boot()
     shop.wait_for_rows(primary)
     primary.operator.stop(GROUP, timeout=300)
-    primary.run("drbdadm detach shop")
+    primary.run_ok("drbdadm detach shop")
     shop.lab.net.heal()
-    wait_for("the connection", lambda: stale.run("drbdadm dstate shop").startswith("UpToDate/Diskless"))
+    wait_for("the connection", lambda: stale.run_ok("drbdadm dstate shop").startswith("UpToDate/Diskless"))
 
     def is_reported() -> bool:
         status = shop.lab.operator.try_status()
@@ -74,7 +73,7 @@ def test_stale_secondary_is_refused_while_the_current_disk_is_missing(shop: Shop
     wait_for("a check of the connected replicas", is_reported)
     with expect_error(ErrorKind.REFUSED, quote("no current replica")):
         stale.operator.claim("drbd:shop")
-    primary.run("drbdadm disconnect shop; drbdadm adjust shop")
+    primary.run_ok("drbdadm disconnect shop; drbdadm adjust shop")
     primary.operator.start(GROUP, no_wait=True)
     shop.check()
 
@@ -96,18 +95,18 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     check = "date > /srv/shop/check; sync /srv/shop/check"
     primary.operator.set(GROUP, health_member="shop-db", health_command=check, health_interval=1)
     wait_for("the health check", lambda: primary.operator.status().services[GROUP].health == HEALTHY)
-    database = primary.run("pgrep --oldest postgres")
-    primary.run("mv /usr/bin/hacore /usr/bin/hacore.real")
+    database = primary.run_ok("pgrep --oldest postgres")
+    primary.run_ok("mv /usr/bin/hacore /usr/bin/hacore.real")
     wrapper = '#!/bin/sh\n[ "$1 $2" != "node claim" ] && exec hacore.real "$@"'
-    primary.run(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
+    primary.run_ok(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
     shop.lab.break_replication()
     shop.wait_for_warning(WarningCode.REPLICA_SUSPENDED)
-    wait_for("the failure", lambda: "helper broken" in primary.run("dmesg | tail"))
+    wait_for("the failure", lambda: "helper broken" in primary.run_ok("dmesg | tail"))
     time.sleep(45)  # longer than three timeouts of the check
     shop.wait_for_warning(WarningCode.SERVICE_LOCKED)
-    primary.run("mv /usr/bin/hacore.real /usr/bin/hacore")
+    primary.run_ok("mv /usr/bin/hacore.real /usr/bin/hacore")
     shop.reconnect(primary)
-    assert primary.run("pgrep --oldest postgres") == database
+    assert primary.run_ok("pgrep --oldest postgres") == database
     primary.operator.set(GROUP, health_member="shop-db", no_healthcheck=True)
 
 
@@ -117,13 +116,13 @@ def test_doctor_warns_that_this_kernel_aborts_no_connections(shop: Shop) -> None
 
 def test_new_disk(shop: Shop) -> None:
     secondary = shop.check().peer
-    secondary.run("systemctl stop drbd@shop")
+    secondary.run_ok("systemctl stop drbd@shop")
     secondary.replace_data_disk()
-    secondary.run("blockdev --flushbufs /dev/ubdb")
+    secondary.run_ok("blockdev --flushbufs /dev/ubdc")
     shop.lab.type_step(2, [secondary])
     shop.wait_for_rows(secondary.peer)
     # The status may still have the report about the former disk.
-    wait_for("the resync", lambda: secondary.run("drbdadm dstate shop").startswith("UpToDate/"))
+    wait_for("the resync", lambda: secondary.run_ok("drbdadm dstate shop").startswith("UpToDate/"))
     shop.settle()
     secondary.operator.move(GROUP, secondary.name, timeout=300)
     assert shop.check() is secondary
@@ -137,7 +136,7 @@ def test_accepted_loss_and_split_brain(shop: Shop, disk: str) -> None:
         lab.alpha.operator.move(GROUP, "alpha", timeout=300)
     lose_the_only_current_server(shop, lab.alpha)
     if disk == "Outdated":
-        lab.beta.run("drbdadm outdate shop")
+        lab.beta.run_ok("drbdadm outdate shop")
     lab.type_section("The current server is lost")
     if disk == "Outdated":
         advice = quote("DRBD refuses the disk")

@@ -33,7 +33,7 @@ class TestFaults:
     def test_both_links_are_cut(self, shop: Shop, round_number: int) -> None:
         lab = shop.lab
         lab.isolate(shop.check())
-        wait_for("the power-off", lambda: not lab.beta.is_on)
+        wait_for("the power-off", lambda: not lab.beta.has_power)
         shop.wait_for_rows(lab.alpha)
         lab.net.heal()
         lab.beta.boot()
