@@ -108,11 +108,21 @@ def test_machine_keeps_its_vote_while_a_stop_fails_and_is_fenced_if_it_then_hang
     pair.sim.ends_slow_shutdowns = False
     pair.block_stops("ct:2")
     pair.reboot_slowly()
-    pair.assert_never(FIRMWARE_S, lambda: pair.sim.nodes["n1"].is_alone)
+    pair.assert_never(20, lambda: pair.sim.nodes["n1"].is_alone)
     assert pair.find_nodes("ct:2") == ["n2"]
     pair.cut("n2")
     pair.wait_for_failover("n1")
     assert not pair.sim.nodes["n2"].is_on
+
+
+def test_machine_whose_stop_keeps_failing_keeps_its_vote_until_it_is_reset() -> None:
+    pair = RebootingPair()
+    pair.sim.ends_slow_shutdowns = False
+    pair.block_stops("ct:2")
+    pair.reboot_slowly()
+    pair.wait_undisturbed("n1", lambda: "n2" not in pair.find_nodes("ct:2"), FIRMWARE_S)
+    assert not pair.sim.nodes["n1"].is_alone
+    pair.wait_for_failover("n1")
 
 
 def test_machine_departs_once_a_failing_stop_has_succeeded() -> None:

@@ -90,6 +90,9 @@ class HacoreManager(Manager):
             return False
         if any(check.state != "passing" for node in status.nodes.values() for check in node.checks.values()):
             return False
+        unready = {warning.subject for warning in status.warnings if warning.code is WarningCode.STANDBY_NOT_READY}
+        if unready.difference(_list_failed_starts(status)):  # a node has not noticed a repair yet
+            return False
         return all(shows_running(status, sid) for sid in status.services)
 
     def restart(self) -> None:

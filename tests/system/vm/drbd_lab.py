@@ -65,7 +65,7 @@ PREPARE = r"""
 if [ ! -e etc/installed ]; then
     ln -sf /dev/null etc/systemd/system/systemd-logind.service
     rm -f etc/systemd/system/multi-user.target.wants/etcd.service
-    cp srv/hacore/units/* usr/lib/systemd/system/
+    cp -r srv/hacore/units/* usr/lib/systemd/system/
     echo 'import sys; sys.path.insert(0, "/srv/hacore")' > usr/lib/python3/dist-packages/hacore.pth
     printf '#!/usr/bin/python3 -P\nfrom hacore.admin.cli import main\nmain()\n' > usr/bin/hacore
     printf '#!/bin/sh\nshift 2; dpkg --status "$@" > /dev/null\n' > usr/local/bin/apt-get
