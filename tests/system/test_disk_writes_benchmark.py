@@ -16,6 +16,7 @@ PVE_CHANGES_PER_MINUTE = 96
 @pytest.mark.timed
 @pytest.mark.timeout(600)
 @needs_fuse
+@pytest.mark.search
 def test_idle_cluster_makes_no_more_changes_than_proxmox_ha(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pmxcfs_cluster(tmp_path) as pmxcfs:
         pmxcfs.set_environment(monkeypatch.setenv)

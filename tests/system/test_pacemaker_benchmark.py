@@ -46,6 +46,7 @@ def test_start_and_failover_of_many_services_reset_no_healthy_node() -> None:
     run_command(*command, cwd=ROOT)
 
 
+@pytest.mark.search
 def test_double_run_ends_the_benchmark(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     def start_second_copy(run: Run) -> Figures:
         serve = [sys.executable, overlap_detector.__file__, "serve", str(run.cluster.detector_dir), "proc:service1"]

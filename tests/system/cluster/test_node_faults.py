@@ -126,6 +126,7 @@ def test_failover_of_the_masters_node(cluster: NamespaceCluster, fault: str) -> 
 
 
 @pytest.mark.slow
+@pytest.mark.search
 def test_node_that_receives_nothing_kills_its_services(declared_cluster: NamespaceCluster) -> None:
     cluster = declared_cluster
     node = find_standby_node(cluster)
@@ -149,6 +150,7 @@ def test_changes_start_the_next_round_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @needs_ipmi
+@pytest.mark.search
 def test_partitioned_node_is_fenced_over_another_network(tmp_path: Path) -> None:
     """It is powered off long before its watchdog would expire."""
     with NamespaceCluster(tmp_path, {**PRESETS["fast"], "watchdog_s": 40.0}).run() as cluster:
@@ -170,6 +172,7 @@ def test_twenty_failovers_stay_within_the_bound() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
 @pytest.mark.once
+@pytest.mark.search
 def test_loss_of_the_etcd_leader_resets_no_node(cluster: NamespaceCluster, number: signal.Signals) -> None:
     resets, running = cluster.list_resets(), cluster.running_services()
     _, leader = cluster.etcd_leader()

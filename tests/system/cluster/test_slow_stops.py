@@ -68,6 +68,7 @@ def test_drain_waits_for_saves_until_the_advice_ends_them(cluster: TwoNodeCluste
     assert not cluster.reset_machines()
 
 
+@pytest.mark.search
 def test_each_command_reports_its_own_kill(cluster: TwoNodeCluster[HostMachine]) -> None:
     sid = "proc:slow"
     command = shlex.quote("trap '' TERM; exec sleep 1000")
@@ -79,6 +80,7 @@ def test_each_command_reports_its_own_kill(cluster: TwoNodeCluster[HostMachine])
     assert list_kills(cluster, sid)[0] == f"{sid} was killed on a, because it had not ended 1 s after SIGTERM"
 
 
+@pytest.mark.search
 def test_drain_waits_for_the_job_of_a_timer(cluster: TwoNodeCluster[HostMachine]) -> None:
     sid = "unit:dump.timer"
     for machine in cluster.both:

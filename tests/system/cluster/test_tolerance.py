@@ -58,6 +58,7 @@ def test_failover_of_the_etcd_leader_with_a_long_round_trip(tmp_path: Path) -> N
 
 
 @needs_priority
+@pytest.mark.search
 def test_service_that_takes_all_cpu(tmp_path: Path) -> None:
     """The preset is ``fast``, which has the least time to spare."""
     with HacoreCluster(tmp_path, PRESETS["fast"]).run() as busy:

@@ -20,7 +20,7 @@ from tests.support.processes import try_command
 from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, NAMES, THREE, DeployedCluster, read_block, read_blocks
 from tests.system.deploy.pairs import Site
 
-pytestmark = [*DEPLOY_MARKS, needs("ansible-playbook", "ssh")]
+pytestmark = [*DEPLOY_MARKS, needs("ansible-playbook", "ssh"), pytest.mark.search]
 
 GUIDE = HOWTO / "ansible.md"
 RUN, FETCH_PAGE = read_blocks(GUIDE, "3. The run")
@@ -168,7 +168,6 @@ def test_three_nodes(cluster: DeployedCluster, tmp_path: Path, package: Path) ->
     check_loss_of_first_host(cluster, control)
 
 
-@pytest.mark.search
 def test_two_nodes_and_a_witness(cluster: DeployedCluster, tmp_path: Path, package: Path) -> None:
     control = ControlNode(cluster, tmp_path, package)
     control.run_ok(SECRETS)
@@ -199,7 +198,6 @@ def test_two_nodes_and_a_witness(cluster: DeployedCluster, tmp_path: Path, packa
     assert not cluster.machines["alpha"].has("test -e /etc/hacore/hacore.toml")
 
 
-@pytest.mark.search
 def test_pair(tmp_path: Path, package: Path) -> None:
     with ExitStack() as cleanup:
         cluster = DeployedCluster(tmp_path, cleanup, package, size=2)

@@ -25,7 +25,7 @@ from tests.system.deploy.machines import (
 )
 from tests.system.deploy.pairs import GUIDE, PEERS, Site, deploy_pair, is_online
 
-pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
+pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi"), pytest.mark.search]
 
 SHAPES = HOWTO / "change-shape.md"
 LOST_MAJORITY = HOWTO / "lost-majority.md"
@@ -114,7 +114,6 @@ def replace_a_machine_of_the_pair(site: Site) -> None:
     assert cluster.list_voters("alpha") == ["alpha"]
 
 
-@pytest.mark.search
 def test_three_nodes_have_no_dead_end(cluster: DeployedCluster) -> None:
     cluster.deploy("A service")
     cluster.settle()
@@ -160,7 +159,6 @@ def change_one_address(cluster: DeployedCluster) -> None:
     assert cluster.list_voters("alpha") == ["alpha", "beta", "delta"]
 
 
-@pytest.mark.search
 def test_disasters_have_no_dead_end(cluster: DeployedCluster) -> None:
     cluster.deploy_with_witness()
     cluster.run_ok("alpha", ADD_SERVICE)

@@ -27,7 +27,7 @@ from tests.system.deploy.machines import (
 )
 
 SWITCH_ROOT = ROOTS[13].with_name("switch")
-pytestmark = [*DEPLOY_MARKS, needs("cc", "losetup", "/dev/loop-control", str(SWITCH_ROOT))]
+pytestmark = [*DEPLOY_MARKS, needs("cc", "losetup", "/dev/loop-control", str(SWITCH_ROOT)), pytest.mark.search]
 
 DISK_SIZE = "256M"
 MANAGER_PROCESSES = {"pacemaker": "/pacemaker(d|-execd) ", "hacore": "hacore -C /etc/hacore daemon node"}

@@ -3,12 +3,13 @@
 import re
 
 import msgspec
+import pytest
 
 from hacore.admin.cli.setup_commands import SetupChange
 from tests.support.cluster_operator import quote
 from tests.system.deploy.machines import DEPLOY_MARKS, INSTALL, DeployedCluster, format_witness_command
 
-pytestmark = DEPLOY_MARKS
+pytestmark = [*DEPLOY_MARKS, pytest.mark.search]
 
 CREATE = "cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --witness"
 LIST_FILES = "find /etc/hacore /etc/etcd -maxdepth 1 -type f | sort | xargs sha256sum"

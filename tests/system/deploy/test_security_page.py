@@ -88,6 +88,7 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
         print(f"{check.__name__} has passed")
 
 
+@pytest.mark.search
 def test_no_command_ends_in_a_traceback_without_root(cluster: DeployedCluster) -> None:
     cluster.run_on_all(INSTALL)
     cluster.run_annotated(WITH_WITNESS)
@@ -221,7 +222,7 @@ def check_stolen_peer(cluster: DeployedCluster) -> None:
 
 
 @each_release
-@pytest.mark.once("13")
+@pytest.mark.search
 def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None:
     cluster.deploy()
     alpha = cluster.operate("alpha")

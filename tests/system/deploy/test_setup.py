@@ -57,6 +57,7 @@ def test_interrupted_commands_can_be_repeated(cluster: DeployedCluster) -> None:
     assert cluster.run("alpha", "systemctl start etcd").returncode, "it creates no empty cluster"
 
 
+@pytest.mark.search
 def test_etcd_in_use_is_left_alone(cluster: DeployedCluster) -> None:
     cluster.run_on_all(INSTALL)
     fingerprint = "cat /etc/default/etcd; ls /etc/etcd; systemctl show etcd -p MainPID; etcdctl get precious"
@@ -177,6 +178,7 @@ def install_wheel(cluster: DeployedCluster) -> None:
 
 
 @pytest.mark.parametrize("release", [12])  # its Python is that of the libraries
+@pytest.mark.search
 def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
     install_wheel(cluster)
     _, _, set_up, update = read_blocks(PAGE, "Installation with pip")

@@ -44,6 +44,7 @@ class TestFaults:
         answer = pair.cluster.operate(lost).why(lost)
         assert re.search(r"fell silent \(last answer at .*fence_ipmilan \(level 1\) found it off", answer.text)
 
+    @pytest.mark.search
     def test_cut_link(self, pair: Site, round_number: int) -> None:
         with pair.expect_failover("beta", "cut link in a pair"):
             pair.cut_link()
@@ -54,6 +55,7 @@ class TestFaults:
             pair.break_bmc("beta")
             pair.cut_link()
 
+    @pytest.mark.search
     def test_power_failure_of_both(self, pair: Site, round_number: int) -> None:
         with pair.expect_restarts():
             for name in PEERS:
@@ -72,6 +74,7 @@ def test_machine_that_is_lost_with_its_bmc_needs_a_confirmation(pair: Site) -> N
     assert quote("confirmed with `hacore cluster recover` that") + " alpha" in takeover.text
 
 
+@pytest.mark.search
 def test_outdated_password_is_reported(pair: Site) -> None:
     def wait_until_reported(what: str, condition: Callable[[], object]) -> None:
         wait_for(what, condition, DEVICE_REPORT_S, interval_s=2, describe=pair.cluster.describe)
@@ -104,6 +107,7 @@ def test_outdated_password_is_reported(pair: Site) -> None:
         pair.cluster.run_ok("beta", f"cp {file}.right {file}")
 
 
+@pytest.mark.search
 def test_fencing_by_hand_needs_no_store(pair: Site) -> None:
     (command,) = read_blocks(GUIDE, "Fence by hand")
     with pair.expect_failover("beta"):
@@ -187,6 +191,7 @@ def test_survivor_is_lost_during_the_rejoin(pair: Site) -> None:
     pair.repair()
 
 
+@pytest.mark.search
 def test_orderly_poweroff(pair: Site) -> None:
     with pair.expect_failover("beta"):
         pair.cluster.take_down("beta", "systemctl poweroff")

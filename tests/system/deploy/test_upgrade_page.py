@@ -21,7 +21,7 @@ from tests.system.deploy.machines import (
 )
 
 HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
-pytestmark = [*DEPLOY_MARKS, require("the git history with release 0.3.0", is_met=HAS_HISTORY)]
+pytestmark = [*DEPLOY_MARKS, require("the git history with release 0.3.0", is_met=HAS_HISTORY), pytest.mark.search]
 
 UNITS = r"""
 cd /etc/systemd/system

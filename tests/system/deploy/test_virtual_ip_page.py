@@ -23,7 +23,7 @@ from tests.system.deploy.machines import (
 )
 
 NETWORK_ROOT = ROOTS[13].with_name("network")
-pytestmark = [*DEPLOY_MARKS, needs(str(NETWORK_ROOT))]
+pytestmark = [*DEPLOY_MARKS, needs(str(NETWORK_ROOT)), pytest.mark.search]
 
 SID = "proc:web"
 VIRTUAL = ("10.0.0.50/24", "2001:db8::50/64")
@@ -160,7 +160,6 @@ def check_firewall(cluster: ManagedCluster) -> None:
     assert select_subjects(findings, WarningCode.PEER_UNREACHABLE) == []
 
 
-@pytest.mark.search
 def test_network_manager(cluster: ManagedCluster) -> None:
     cluster.bring_service_to("beta")
     assert cluster.list_removed("beta", "systemctl restart NetworkManager") == []

@@ -46,6 +46,7 @@ def test_service_that_its_engine_would_start_at_boot_is_refused(
     assert has_condition(cluster.b.operator.doctor(), WarningCode.SERVICE_OTHER_STARTER, sid, advice)
 
 
+@pytest.mark.search
 def test_guest_that_gets_autostart_later_is_stopped_after_the_boot(cluster: EngineCluster) -> None:
     for machine in cluster.both:
         machine.define_guest("app")
@@ -60,6 +61,7 @@ def test_guest_that_gets_autostart_later_is_stopped_after_the_boot(cluster: Engi
     assert cluster.b.is_running("app")
 
 
+@pytest.mark.search
 def test_guest_that_libvirt_starts_on_another_node_gets_no_time_to_write(cluster: EngineCluster) -> None:
     """It ignores the request to shut down, and its timeout is longer than the test waits."""
     for machine in cluster.both:
@@ -89,6 +91,7 @@ def test_container_and_guest_of_inactive_units_are_stopped_after_the_boot(cluste
     assert all(map(cluster.b.is_running, ("app", "vm")))
 
 
+@pytest.mark.search
 def test_running_service_with_a_restart_policy_is_not_added(cluster: EngineCluster) -> None:
     cluster.a.write_project("app", "always")
     cluster.a.define_guest("other")

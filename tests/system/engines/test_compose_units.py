@@ -73,6 +73,7 @@ def test_printed_commands_add_a_compose_unit(cluster: EngineCluster) -> None:
         assert cluster.list_copies(name) == ["b"]
 
 
+@pytest.mark.search
 def test_restart_policy_behind_a_script_is_a_warning_also_after_a_failover(cluster: EngineCluster) -> None:
     for machine in cluster.both:
         machine.write_project("app", "unless-stopped")

@@ -85,6 +85,7 @@ def test_copy_that_was_started_by_hand_on_another_node_is_stopped(cluster: Engin
     assert cluster.list_copies("app") == ["a"]
 
 
+@pytest.mark.search
 def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
     a = cluster.a
     a.write_project("app")
@@ -100,6 +101,7 @@ def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
     cluster.wait_for("the restart", lambda: a.run(find).stdout not in {"", before})
 
 
+@pytest.mark.search
 def test_switch_learns_where_a_macvlan_container_has_moved(cluster: EngineCluster) -> None:
     """The container sends nothing by itself."""
     address, mac = f"{cluster.net.subnet}.60", "02:42:00:00:00:60"
@@ -116,6 +118,7 @@ def test_switch_learns_where_a_macvlan_container_has_moved(cluster: EngineCluste
     assert find_port() not in {"", before}
 
 
+@pytest.mark.search
 def test_status_on_another_node_shows_the_last_output_of_a_container(cluster: EngineCluster, engine: str) -> None:
     command = "sh -c 'until test -e /srv/crash; do sleep 0.2; done; echo no table $((6 * 7)); exit 1'"
     settings = {"engine": engine, "image": IMAGE, "command": command, "options": "-v /srv/shared:/srv"}

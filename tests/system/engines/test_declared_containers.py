@@ -186,6 +186,7 @@ def test_project_of_a_unit_runs_on_one_node_with_all_its_servers(cluster: Engine
     cluster.wait_for_state("unit:shop", ServiceState.RUNNING)
 
 
+@pytest.mark.search
 def test_other_node_switches_a_declared_guest_off_and_only_reports_a_mount(cluster: EngineCluster) -> None:
     mount = "mount --mkdir -t tmpfs none /srv/data"
     for machine in cluster.both:

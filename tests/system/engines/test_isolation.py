@@ -6,6 +6,8 @@ service declares that it holds nothing, so the reset must follow from what the n
 
 from collections.abc import Callable
 
+import pytest
+
 from tests.system.engines.lab import LAB_MARKS, ONESHOT, EngineCluster, EngineMachine
 
 pytestmark = LAB_MARKS
@@ -33,6 +35,7 @@ def test_container_whose_stop_command_fails_ends_before_the_recovery(cluster: En
     check_failover(cluster, lambda machine: machine.is_running("app"), "rm /srv/app/docker-compose.yml")
 
 
+@pytest.mark.search
 def test_busy_mount_ends_before_the_recovery(cluster: EngineCluster) -> None:
     for machine in cluster.both:
         machine.write_unit("app", ONESHOT, "ExecStart=mount --mkdir --bind /home /data", "ExecStop=umount /data")
@@ -40,6 +43,7 @@ def test_busy_mount_ends_before_the_recovery(cluster: EngineCluster) -> None:
     check_failover(cluster, lambda machine: machine.has("findmnt /data"), keep_busy)
 
 
+@pytest.mark.search
 def test_mount_that_a_unit_pulls_in_ends_before_the_recovery(cluster: EngineCluster) -> None:
     for machine in cluster.both:
         machine.write("/etc/systemd/system/data.mount", "[Mount]\nWhat=/home\nWhere=/data\nOptions=bind")
@@ -47,6 +51,7 @@ def test_mount_that_a_unit_pulls_in_ends_before_the_recovery(cluster: EngineClus
     check_failover(cluster, lambda machine: machine.has("findmnt /data"))
 
 
+@pytest.mark.search
 def test_address_without_a_stop_command_ends_before_the_recovery(cluster: EngineCluster) -> None:
     for machine in cluster.both:
         machine.write_unit("app", ONESHOT, "ExecStart=ip address add 192.0.2.8/32 dev eth0")

@@ -85,6 +85,7 @@ def test_interrupted_copy_leaves_the_guest_on_the_source(move: Move, interruptio
     move.check_end(move.source, was_rebooted=was_rebooted)
 
 
+@pytest.mark.search
 def test_killed_lrm_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
     move.source.deaths.expect()
@@ -92,6 +93,7 @@ def test_killed_lrm_leaves_the_guest_on_the_source(move: Move) -> None:
     move.check_end(move.source)
 
 
+@pytest.mark.search
 def test_stop_during_the_copy_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
     move.source.operator.stop(SID, timeout=MAX_WAIT_S)
@@ -107,6 +109,7 @@ def test_migration_that_is_interrupted_after_the_copy_is_completed(move: Move, i
     move.check_end(move.target)
 
 
+@pytest.mark.search
 def test_target_whose_last_answer_is_lost_never_runs(move: Move) -> None:
     """Without --suspend, libvirt runs both."""
     move.hold_last_step()
@@ -128,6 +131,7 @@ def test_isolated_source_is_reset_and_the_guest_boots_on_the_target(move: Move) 
     move.check_end(move.target, was_rebooted=True)
 
 
+@pytest.mark.search
 def test_outdated_memory_on_the_target_is_not_resumed_when_the_source_fails(move: Move) -> None:
     move.hold_last_step()
     move.client.wait_for_answer(move.source)
@@ -137,6 +141,7 @@ def test_outdated_memory_on_the_target_is_not_resumed_when_the_source_fails(move
     move.check_end(move.target, was_rebooted=True)
 
 
+@pytest.mark.search
 def test_failed_target_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
     with cut_power(move.cluster, move.target):
@@ -146,6 +151,7 @@ def test_failed_target_leaves_the_guest_on_the_source(move: Move) -> None:
     move.check_end(move.source)
 
 
+@pytest.mark.search
 def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
     operator = move.source.operator
     operator.set(SID, set={"migrate_timeout": 3})
@@ -158,12 +164,14 @@ def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
     move.check_end(move.source)
 
 
+@pytest.mark.search
 def test_cancelled_migration_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
     move.target.operator.cancel_move(SID, timeout=MAX_WAIT_S)
     move.check_end(move.source)
 
 
+@pytest.mark.search
 def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
     move.hold_last_step()
     move.wait_for("grep perform3_done /run/libvirt/qemu/web.xml")
@@ -173,6 +181,7 @@ def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
     move.check_end(move.target)
 
 
+@pytest.mark.search
 def test_slow_migration_is_not_stalled(move: Move) -> None:
     move.source.operator.set(SID, set={"stall_timeout": 12})
     move.begin()
@@ -181,6 +190,7 @@ def test_slow_migration_is_not_stalled(move: Move) -> None:
 
 
 @pytest.mark.parametrize("side", ["target", "source"])
+@pytest.mark.search
 def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
     """A stopped QEMU answers libvirt as little as one that waits for its disk."""
     move.source.operator.set(SID, set={"stall_timeout": 12})
@@ -195,6 +205,7 @@ def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
     move.check_end(move.source)
 
 
+@pytest.mark.search
 def test_target_that_could_start_the_guest_by_itself_is_refused(move: Move) -> None:
     move.source.run_ok("virsh dumpxml --migratable web > /srv/shared/web.xml")
     move.target.run_ok("virsh define /srv/shared/web.xml")
@@ -220,6 +231,7 @@ def test_guest_that_was_migrated_by_hand_is_not_started_a_second_time(move: Move
 
 
 @pytest.mark.parametrize("policy", ["migrate", "failover"])
+@pytest.mark.search
 def test_guest_outlives_the_beginning_of_a_shutdown(move: Move, policy: str) -> None:
     """systemd must leave the guest, libvirtd and ssh to hacore, also without libvirt-guests."""
     _, shutdowns = move.client.disk.read_counters()

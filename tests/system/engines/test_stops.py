@@ -71,6 +71,7 @@ def test_guest_that_ignores_its_shutdown_is_not_reported_as_stopped(cluster: Eng
     assert status.services["unit:app"].state == "error" or not cluster.a.is_running("app"), cluster.describe()
 
 
+@pytest.mark.search
 def test_container_whose_stop_command_fails_does_not_run_twice(cluster: EngineCluster) -> None:
     cluster.write_project("app")
     start(cluster, "unit:app", stop_timeout=3, holds=["container:app"])
@@ -78,11 +79,13 @@ def test_container_whose_stop_command_fails_does_not_run_twice(cluster: EngineCl
     check_move(cluster, "unit:app")
 
 
+@pytest.mark.search
 def test_container_that_outlasts_its_client_does_not_run_twice(cluster: EngineCluster) -> None:
     start_slow_container(cluster, "docker")
     check_move(cluster, "proc:app")
 
 
+@pytest.mark.search
 def test_container_of_a_script_keeps_its_service_running_on_the_node(cluster: EngineCluster) -> None:
     for machine in cluster.both:
         machine.write_project("app")
@@ -105,6 +108,7 @@ def test_container_of_a_script_keeps_its_service_running_on_the_node(cluster: En
     assert not cluster.a.is_running("app")
 
 
+@pytest.mark.search
 def test_container_of_the_podman_agent_stays_in_its_scope(cluster: EngineCluster) -> None:
     cluster.add("ocf:app", set={"agent": "heartbeat:podman", **CONTAINER})
     failures = "journalctl -u hacore | grep operation_failed"
@@ -116,6 +120,7 @@ def test_container_of_the_podman_agent_stays_in_its_scope(cluster: EngineCluster
     assert not cluster.a.is_running("app")
 
 
+@pytest.mark.search
 def test_killed_podman_container_starts_again_on_its_node(cluster: EngineCluster) -> None:
     start_slow_container(cluster, "podman")
     with suppress(CommandError):

@@ -145,6 +145,7 @@ def test_moves_neither_repeat_nor_skip_a_run(cluster: TimerCluster) -> None:
     assert cluster.read_runs() == {"bbab"}
 
 
+@pytest.mark.search
 def test_faults_repeat_no_run(cluster: TimerCluster) -> None:
     a, b = cluster.both
     # While the store is down, the job runs, and a timer that has ended is restarted.

@@ -48,6 +48,7 @@ def test_standby_reports_an_unrelated_project_and_stops_a_copy(
     cluster.wait_for("the end of the copy", lambda: cluster.list_copies("shop") == ["a"])
 
 
+@pytest.mark.search
 def test_unrelated_project_with_a_restart_policy_survives_on_the_former_node(cluster: EngineCluster) -> None:
     cluster.write_project("shop")
     cluster.add("unit:shop", holds=["container:shop"])

@@ -39,6 +39,7 @@ def cluster(tmp_path: Path) -> Iterator[GuideCluster]:
         yield cluster
 
 
+@pytest.mark.search
 def test_virtual_ip(tmp_path: Path) -> None:
     with GuideCluster(tmp_path, "eth1").run() as cluster:
         cluster.follow("virtual-ip.md")
@@ -51,6 +52,7 @@ def test_virtual_ip(tmp_path: Path) -> None:
         assert cluster.find_address() == {node} != {"node2"}
 
 
+@pytest.mark.search
 def test_service_keeps_running_when_its_address_is_put_back_and_keeps_its_disk_when_it_hangs(
     cluster: GuideCluster,
 ) -> None:
@@ -130,6 +132,7 @@ def test_drill(cluster: GuideCluster) -> None:
 
 
 @needs_postgresql
+@pytest.mark.search
 def test_postgresql(cluster: GuideCluster) -> None:
     def find_starts() -> list[str]:
         lines = cluster.trace("node2", "lrm")
@@ -155,6 +158,7 @@ def test_postgresql(cluster: GuideCluster) -> None:
 
 
 @needs_postgresql
+@pytest.mark.search
 def test_restore_of_postgresql(cluster: GuideCluster) -> None:
     def list_copies() -> list[tuple[str, str, list[str]]]:
         copies = cluster.log_in("node1").status().second_copies

@@ -136,6 +136,7 @@ def test_redis_is_refused_for_its_data_and_nginx_is_not(cluster: Cluster) -> Non
     assert not select_subjects(cluster.a.operator.list_warnings(), WarningCode.LOCAL_DATA)
 
 
+@pytest.mark.search
 def test_units_around_a_service(cluster: Cluster) -> None:
     a, b = cluster.both
     add_as_advised(cluster, "unit:postgresql")
@@ -191,6 +192,7 @@ def test_backup_timer_of_postgresql_moves_with_the_server(cluster: Cluster, is_e
     assert not b.has(f"systemctl is-active {timer}")
 
 
+@pytest.mark.search
 def test_events_of_a_service_without_output_are_in_order(cluster: Cluster) -> None:
     # journald finds the unit of a line only while its writer lives, so the shell itself writes.
     wait = "until journalctl --unit=hacore --grep=r0.third > /dev/null; do sleep 0.2; done"
@@ -199,6 +201,7 @@ def test_events_of_a_service_without_output_are_in_order(cluster: Cluster) -> No
     assert re.findall(r"drbd:r0 (\w+)", cluster.a.operator.logs("drbd:r0", lines=2)) == ["second", "third"]
 
 
+@pytest.mark.search
 def test_job_of_a_timer_never_runs_twice(cluster: Cluster) -> None:
     a, b = cluster.both
     slow_job = "[Service]\nExecStartPost=env --ignore-signal=TERM /usr/local/bin/slow-job 1000\nTimeoutStopSec=10"

@@ -53,6 +53,7 @@ def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning:
 
 @needs_process_limit
 @pytest.mark.parametrize("is_master", [True, False])
+@pytest.mark.once
 def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path, is_master: bool) -> None:
     with run_cluster(tmp_path, InterruptedCluster, boot_s=600.0, timing=TIMING) as cluster:
         cluster.operator.set_settings({"hang_limit": "15s"})

@@ -226,6 +226,7 @@ systemctl daemon-reload
 
 
 @in_guest
+@pytest.mark.search
 def test_nfsserver_with_a_shared_directory_stops_only_with_the_advice_of_the_import(guest: UmlMachine) -> None:
     parameters: dict[str, object] = {"nfs_shared_infodir": "/srv/info"}
     cured = run_cycle(guest, "heartbeat:nfsserver", Case(parameters, END_WITH_SERVER))
@@ -315,6 +316,7 @@ def test_shutdown_leaves_the_storage_and_its_servers_to_hacore(guest: UmlMachine
 
 
 @in_guest
+@pytest.mark.search
 def test_nfsnotify_misses_the_clients(guest: UmlMachine) -> None:
     """This test is the last one, because the agent nfsserver may fail to start after it."""
     client = "/var/lib/nfs/sm/client"

@@ -14,7 +14,7 @@ from tests.system.guides.postgresql_workload import GROUP
 from tests.system.vm.drbd_lab import LAB_MARKS, Lab, wait_for
 from tests.system.vm.drbd_shop import Shop, lose_the_only_current_server, open_shop
 
-pytestmark = [*LAB_MARKS, pytest.mark.once]
+pytestmark = [*LAB_MARKS, pytest.mark.search]
 
 
 @pytest.fixture(scope="module")

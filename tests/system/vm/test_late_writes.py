@@ -233,6 +233,7 @@ def test_false_declaration_loses_synced_data(cluster: GuestCluster) -> None:
     assert fail_over_on_nfs(cluster, if_isolated="kill", shared_storage=False) == "alpha"
 
 
+@pytest.mark.search
 def test_isolated_node_with_local_disks_is_not_reset(cluster: GuestCluster) -> None:
     cluster.start_alpha()
     cluster.add_service(
@@ -276,6 +277,7 @@ def test_move_waits_for_a_write_in_a_multipath_map(multipath: GuestCluster) -> N
     assert multipath.disk.read_letter() == "b"
 
 
+@pytest.mark.search
 def test_move_without_the_barrier_loses_data_on_multipath(multipath: GuestCluster) -> None:
     multipath.add_disk_writer(f"-i io_uring {MAP}", shared_storage=False)
     cut_multipath(multipath, FAIL_PATH)
@@ -292,6 +294,7 @@ def fence_without_paths(cluster: GuestCluster) -> None:
     cluster.await_letter("b")
 
 
+@pytest.mark.search
 def test_fenced_node_discards_the_queue_of_a_map_without_paths(multipath: GuestCluster) -> None:
     fence_without_paths(multipath)
     multipath.alpha.wait_for("booted")
@@ -300,6 +303,7 @@ def test_fenced_node_discards_the_queue_of_a_map_without_paths(multipath: GuestC
     assert multipath.disk.read_letter() == "b"
 
 
+@pytest.mark.search
 def test_fenced_node_whose_watchdog_fails_loses_data_on_multipath(multipath: GuestCluster) -> None:
     multipath.alpha.run_qmp("watchdog-set-action", {"action": "none"})
     fence_without_paths(multipath)
@@ -308,6 +312,7 @@ def test_fenced_node_whose_watchdog_fails_loses_data_on_multipath(multipath: Gue
 
 
 @pytest.mark.parametrize(("shared_storage", "stored"), [(True, "b"), (False, "a")], ids=["barrier", "control"])
+@pytest.mark.search
 def test_move_discards_the_unsent_write_of_an_iscsi_client(
     cluster: GuestCluster, *, shared_storage: bool, stored: str
 ) -> None:

@@ -138,6 +138,7 @@ def test_cached_write_to_a_loop_device_is_written_back(lab: Lab) -> None:
     assert lab.disk.read_letter() == "a"
 
 
+@pytest.mark.search
 def test_write_to_an_unreachable_nbd_server_is_reported(lab: Lab) -> None:
     lab.connect_nbd()
     lab.start_writer("/dev/nbd0", IO_URING)
@@ -150,6 +151,7 @@ def test_write_to_an_unreachable_nbd_server_is_reported(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize(("is_observed", "stored"), [(True, "b"), (False, "a")], ids=["barrier", "control"])
+@pytest.mark.search
 def test_write_that_nbd_has_given_up_is_discarded(lab: Lab, *, is_observed: bool, stored: str) -> None:
     """The write fails after its timeout, and stays in a socket of the kernel."""
     lab.connect_nbd("-timeout 3")

@@ -350,6 +350,7 @@ def test_array_below_a_volume_is_found_by_its_uuid(udev_guest: DriverGuest) -> N
 
 
 @pytest.mark.parametrize("change", LVM_CASES)
+@pytest.mark.once
 def test_starter_is_found_exactly_if_udev_activates_a_volume(udev_guest: DriverGuest, change: str) -> None:
     udev_guest.run(f"{LVM_RESET}\n{change}")
     is_found = bool(udev_guest.open_agent("LVM-activate", vgname="shared")("check_starters").found)
@@ -358,6 +359,7 @@ def test_starter_is_found_exactly_if_udev_activates_a_volume(udev_guest: DriverG
 
 
 @pytest.mark.parametrize("change", RAID_CASES)
+@pytest.mark.once
 def test_starter_is_found_exactly_if_udev_assembles_an_array(udev_guest: DriverGuest, change: str) -> None:
     udev_guest.run(f"{RAID_RESET}\n{change}")
     agent = udev_guest.open_agent("mdraid", md_dev="/dev/md0", mdadm_conf="/etc/shared.conf")

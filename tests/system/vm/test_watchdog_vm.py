@@ -151,6 +151,7 @@ def test_every_driver_changes_its_timeout_while_it_runs(machines: SavedMachines,
         ("iTCO_wdt", "", "of some virtual machines never resets them"),
     ],
 )
+@pytest.mark.search
 def test_unreliable_watchdog_is_refused(machines: SavedMachines, driver: str, options: str, says: str) -> None:
     """Neither the multiplexer nor a test, under any name, arms a watchdog that could then not be disarmed."""
     status, test = "hacore node watchdog", "hacore node watchdog /dev/watchdog --test"
@@ -159,6 +160,7 @@ def test_unreliable_watchdog_is_refused(machines: SavedMachines, driver: str, op
         vm.wait_for("survived")
 
 
+@pytest.mark.search
 def test_watchdog_that_never_resets_is_found_by_its_test(machines: SavedMachines) -> None:
     """iTCO_wdt on QEMU 7.2: `auto` takes softdog instead."""
     drivers, test = ("load-driver iTCO_wdt", "load-driver softdog"), "hacore node watchdog /dev/watchdog0 --reset --yes"
@@ -171,6 +173,7 @@ def test_watchdog_that_never_resets_is_found_by_its_test(machines: SavedMachines
         assert waited_s(vm) < T.hardware_s * MAX_LATENESS
 
 
+@pytest.mark.search
 def test_reset_is_on_record_after_the_next_boot(machines: SavedMachines) -> None:
     drivers, test = ("load-driver softdog", "load-driver iTCO_wdt"), "hacore node watchdog /dev/watchdog1 --reset --yes"
     with machines.resume("booted", *drivers, test, reboots=True) as vm:
@@ -187,6 +190,7 @@ def test_reset_is_on_record_after_the_next_boot(machines: SavedMachines) -> None
 
 @each_node_driver
 @pytest.mark.parametrize("fault", ["send-signal SIGKILL node alpha", "send-signal SIGSTOP daemon watchdog"])
+@pytest.mark.search
 def test_reset_without_a_running_multiplexer(machines: SavedMachines, driver: str, fault: str) -> None:
     """With the node's main process, the kernel kills all daemons."""
     with machines.resume(driver, fault) as vm:
@@ -227,6 +231,7 @@ def test_orderly_shutdown_does_not_reset(machines: SavedMachines, driver: str) -
         assert await_shutdown(vm) == "guest-shutdown"
 
 
+@pytest.mark.search
 def test_setting_the_clock_changes_nothing(machines: SavedMachines) -> None:
     with machines.resume("softdog", "set-clock") as vm:
         assert [vm.read("set") for _ in range(2)] == ["active, started 1 times"] * 2
@@ -234,17 +239,20 @@ def test_setting_the_clock_changes_nothing(machines: SavedMachines) -> None:
 
 
 @each_node_driver
+@pytest.mark.search
 def test_watchdog_status(machines: SavedMachines, driver: str) -> None:
     story = {moment.name: moment.detail for moment in machines.ensure_serving(driver).events}
     assert "hacore uses /dev/watchdog0" in story["output"]
     assert ("WARNING: softdog" in story["output"]) == (driver == "softdog")
 
 
+@pytest.mark.search
 def test_machine_without_a_watchdog_names_the_modules(machines: SavedMachines) -> None:
     (booted,) = [event.detail for event in machines.ensure_booted().events if event.name == "booted"]
     assert "modprobe i6300esb or iTCO_wdt or ipmi_watchdog or softdog" in booted
 
 
+@pytest.mark.search
 def test_hardware_watchdog_resets_after_a_kernel_panic(machines: SavedMachines) -> None:
     with machines.resume("i6300esb", "panic") as vm:
         vm.wait_for("panicking")
