@@ -14,7 +14,7 @@ from pathlib import Path
 
 from pytest import ExitCode  # noqa: PT013 - this is no test
 
-DIRECTORY = Path("build/search")
+DIRECTORY = Path(__file__).parents[1] / "build/search"
 MIN_TURN_MINUTES = 10.0
 """A shorter turn would mostly set up its machines."""
 START_S = 15.0
@@ -35,7 +35,17 @@ SEARCHES = {
     "machines": f"{PYTEST} -m search tests/system",
     "etcd": f"{PYTEST} -m search tests/searches/test_etcd_releases.py",
 }
-"""The arguments of ``python -m``. Each exits as pytest does."""
+"""The arguments of ``python -m``. Each exits as pytest does, and adds a line per case to its log."""
+
+
+def locate_log(name: str) -> Path:
+    return DIRECTORY / f"{name}.log"
+
+
+def count_cases(name: str) -> int:
+    """Return how many cases a search has finished, in all runs."""
+    lines = locate_log(name).read_text().splitlines() if locate_log(name).exists() else []
+    return sum(not line.startswith("skipped") for line in lines)
 
 
 def _interrupt(process: subprocess.Popen[bytes]) -> int:
@@ -55,11 +65,11 @@ def run_until(command: Sequence[str], until_s: float) -> int:
             raise
 
 
-def take_turns(searches: Mapping[str, str], minutes: float, directory: Path) -> dict[str, int]:
+def take_turns(searches: Mapping[str, str], minutes: float) -> dict[str, int]:
     """Return the last exit code of each search that had a turn. The one that has waited longest is next."""
     until_s = time.monotonic() + 60 * minutes
     turn_minutes = max(MIN_TURN_MINUTES, minutes / len(searches))
-    logs = {name: directory / f"{name}.log" for name in searches}
+    logs = {name: locate_log(name) for name in searches}
     codes: dict[str, int] = {}
     while left := [name for name in searches if not codes.get(name)]:
         name = min(left, key=lambda name: logs[name].stat().st_mtime if logs[name].exists() else 0)
@@ -84,10 +94,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
             parser.error(f"no search begins with {prefix}; choose from {', '.join(SEARCHES)}")
     DIRECTORY.mkdir(parents=True, exist_ok=True)
     chosen = {name: command for name, command in SEARCHES.items() if name.startswith(tuple(options.only or [""]))}
-    codes = take_turns(chosen, options.minutes, DIRECTORY)
-    verdicts = {ExitCode.OK: "found nothing", ExitCode.NO_TESTS_COLLECTED: "cannot run on this machine"}
-    print("=== results", *(f"{name:<20} {verdicts.get(code, 'FAILED')}" for name, code in codes.items()), sep="\n")
-    return 0 if ExitCode.OK in codes.values() and verdicts.keys() >= set(codes.values()) else 1
+    earlier = {name: count_cases(name) for name in chosen}
+    codes = take_turns(chosen, options.minutes)
+    counts = {name: count_cases(name) - earlier[name] for name in codes}
+    failed = [name for name, code in codes.items() if code not in {ExitCode.OK, ExitCode.NO_TESTS_COLLECTED}]
+    print("=== results")
+    for name, count in counts.items():
+        verdict = f"{count} passed" if count else "no case has ended; it needs more time, or lacks programs"
+        print(f"{name:<20} {'FAILED' if name in failed else verdict}")
+    return 0 if any(counts.values()) and not failed else 1
 
 
 if __name__ == "__main__":

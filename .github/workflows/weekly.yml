@@ -27,9 +27,7 @@ jobs:
         with: { go-version: stable, cache: false }
       - uses: actions/cache/restore@v4 # where the last search has ended
         with:
-          path: |
-            build/search
-            build/campaign
+          path: build/search
           key: search-${{ matrix.search }}-${{ github.run_id }}
           restore-keys: search-${{ matrix.search }}-
       - run: tools/build-etcd.sh
@@ -41,7 +39,5 @@ jobs:
       - uses: actions/cache/save@v4
         if: always()
         with:
-          path: |
-            build/search
-            build/campaign
+          path: build/search
           key: search-${{ matrix.search }}-${{ github.run_id }}

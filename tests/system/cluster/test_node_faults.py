@@ -171,7 +171,6 @@ def test_twenty_failovers_stay_within_the_bound() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-@pytest.mark.once
 @pytest.mark.search
 def test_loss_of_the_etcd_leader_resets_no_node(cluster: NamespaceCluster, number: signal.Signals) -> None:
     resets, running = cluster.list_resets(), cluster.running_services()

@@ -22,16 +22,15 @@ from hacore.linux.clock import now_s
 from tests.support.leftovers import start_guard
 from tests.support.needs import can_make_namespaces
 from tests.support.packages import provide_package
-from tests.support.repository import ROOT
 from tests.system.sites.container_site import ContainerSite
 from tests.system.sites.keeper import SiteKeeper
 from tests.system.sites.namespace_site import SITES_ROOT, NamespaceSite
 from tests.system.sites.postgresql_site import PairSite, PostgresqlSite
 from tests.system.sites.results import Result, format_failures
 from tests.system.sites.sequences import Step, draw_sequence, shrink
+from tools.search import DIRECTORY, locate_log
 
 SITES: dict[str, type[NamespaceSite]] = {"postgresql": PostgresqlSite, "pair": PairSite, "containers": ContainerSite}
-DIRECTORY = ROOT / "build/campaign"
 
 
 class Entry(Struct, frozen=True):
@@ -43,7 +42,7 @@ class Entry(Struct, frozen=True):
 
 
 def read_log(site_name: str) -> list[Entry]:
-    file = DIRECTORY / f"{site_name}.jsonl"
+    file = locate_log(f"campaign-{site_name}")
     return msgspec.json.Decoder(Entry).decode_lines(file.read_bytes()) if file.exists() else []
 
 
@@ -60,7 +59,7 @@ def search(keeper: SiteKeeper, site_name: str, seeds: Iterator[int], until_s: fl
         seed = next(seeds)
         steps = draw_sequence(seed, len(SITES[site_name].nodes))
         result = _play(keeper, site_name, str(seed), steps)
-        with (DIRECTORY / f"{site_name}.jsonl").open("ab") as log:
+        with locate_log(f"campaign-{site_name}").open("ab") as log:
             log.write(msgspec.json.encode(Entry(seed, steps, result)) + b"\n")
         outages = ", ".join(f"{client} {outage.duration_s:.0f} s" for client, outage in result.outages.items())
         print(f"{site_name} {seed}: {' + '.join(step.action for step in steps)}: {outages}", flush=True)

@@ -21,6 +21,11 @@ def test_case(name, lap):
 """
 
 
+@pytest.fixture(autouse=True)
+def _own_logs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(search, "DIRECTORY", tmp_path)
+
+
 def write_cases(path: Path, text: str) -> Path:
     file = path / "test_cases.py"
     path.mkdir(exist_ok=True)
@@ -69,7 +74,7 @@ def test_search_that_fails_or_cannot_run_gets_no_further_turn(tmp_path: Path) ->
     bodies = {"fails": "assert False", "skips": "pytest.skip()", "broken": "("}
     files = {name: write_cases(tmp_path / name, f"def test_it(): {body}") for name, body in bodies.items()}
     searches = {name: f"{search.PYTEST} {OPTIONS} {file}" for name, file in files.items()}
-    codes = search.take_turns(searches, 10, tmp_path)
+    codes = search.take_turns(searches, 10)
     assert codes == {"fails": FAILED, "skips": pytest.ExitCode.NO_TESTS_COLLECTED, "broken": FAILED}
     assert (tmp_path / "fails.log").read_text().split()[0] == "failed"
 
@@ -77,13 +82,20 @@ def test_search_that_fails_or_cannot_run_gets_no_further_turn(tmp_path: Path) ->
 def test_next_run_begins_with_the_search_that_has_waited_longest(tmp_path: Path) -> None:
     file = write_cases(tmp_path, "def test_it(): signal.pause()")
     searches = dict.fromkeys("abc", f"{search.PYTEST} {OPTIONS} {file}")
-    assert [name for _ in range(4) for name in search.take_turns(searches, 0.005, tmp_path)] == [*"abca"]
+    assert [name for _ in range(4) for name in search.take_turns(searches, 0.005)] == [*"abca"]
 
 
 def test_interrupt_hides_no_failure_and_leaves_its_case_to_the_next_run(tmp_path: Path) -> None:
     file = write_cases(tmp_path, "def test_a(): assert False\ndef test_b(): signal.raise_signal(signal.SIGINT)")
     assert run_pytest(file, f"--search-log={tmp_path}/log")[0] == FAILED
     assert [line.rpartition("::")[2] for line in (tmp_path / "log").read_text().splitlines()] == ["test_a"]
+
+
+def test_run_without_a_finished_case_does_not_pass(tmp_path, monkeypatch, capsys) -> None:
+    file = write_cases(tmp_path, "def test_it(): pytest.skip()")
+    monkeypatch.setattr(search, "SEARCHES", {"skips": f"{search.PYTEST} {OPTIONS} {file}"})
+    assert search.main(["--minutes", "10"]) == 1
+    assert "no case has ended" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("arguments", ["--minutes 0", "--minutes nan", "--minutes 1h", "--minutes 1 mutants"])
