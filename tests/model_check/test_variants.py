@@ -57,6 +57,7 @@ def write_module(code: str, directory: Path) -> Path:
 
 
 @pytest.mark.slow
+@pytest.mark.once
 @pytest.mark.parametrize("tables", SAFE_VARIANTS.values(), ids=SAFE_VARIANTS)
 def test_safe_variant_passes_the_quick_check(tables: Mapping[str, Table], tmp_path: Path) -> None:
     answer = run_protocol("check", "--quick", "--quiet", "--tables", write_json(tables, tmp_path))
