@@ -4,6 +4,7 @@ With ``--search-log``, the cases that have run least often come first. So a run 
 also if cases were added or removed in between.
 """
 
+import signal
 import time
 from collections import Counter
 from collections.abc import Generator
@@ -56,6 +57,15 @@ class Turn:
         self._until_s = time.monotonic() + 60 * config.getoption("--search-minutes")
         self._reports: dict[str, list[pytest.TestReport]] = {}
         self._outcomes: set[str] = set()
+        self._is_interrupted = False
+
+    def pytest_sessionstart(self) -> None:
+        signal.signal(signal.SIGINT, self._interrupt)
+
+    def _interrupt(self, *_: object) -> None:
+        """Remember the signal. A command that a case runs may catch it, and so make the case fail."""
+        self._is_interrupted = True
+        raise KeyboardInterrupt
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
@@ -64,11 +74,11 @@ class Turn:
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self) -> bool | None:
         """Pass over the remaining cases once the time is up."""
-        return True if self._outcomes and time.monotonic() > self._until_s else None
+        return True if self._is_interrupted or (self._outcomes and time.monotonic() > self._until_s) else None
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._reports.setdefault(report.nodeid, []).append(report)
-        if report.when != "teardown":
+        if report.when != "teardown" or self._is_interrupted:
             return
         reports = self._reports.pop(report.nodeid)
         outcome = min((each.outcome for each in reports), key=["failed", "skipped", "passed"].index)
@@ -78,8 +88,10 @@ class Turn:
                 print(outcome, f"{sum(each.duration for each in reports):.1f}", report.nodeid, file=file)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Let an interrupt hide no failure, and tell a search whose cases were all skipped from one that has passed."""
-        if session.testsfailed:
+        """An interrupt neither hides nor causes a failure. A search whose cases were all skipped has not passed."""
+        if "failed" in self._outcomes:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
+        elif self._is_interrupted:
+            session.exitstatus = pytest.ExitCode.INTERRUPTED
         elif self._outcomes == {"skipped"}:
             session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED

@@ -75,7 +75,7 @@ def test_search_that_fails_or_cannot_run_gets_no_further_turn(tmp_path: Path) ->
     files = {name: write_cases(tmp_path / name, f"def test_it(): {body}") for name, body in bodies.items()}
     searches = {name: f"{search.PYTEST} {OPTIONS} {file}" for name, file in files.items()}
     codes = search.take_turns(searches, 10)
-    assert codes == {"fails": FAILED, "skips": pytest.ExitCode.NO_TESTS_COLLECTED, "broken": FAILED}
+    assert codes == {"fails": FAILED, "skips": pytest.ExitCode.NO_TESTS_COLLECTED, "broken": pytest.ExitCode.INTERRUPTED}
     assert (tmp_path / "fails.log").read_text().split()[0] == "failed"
 
 
@@ -89,6 +89,13 @@ def test_interrupt_hides_no_failure_and_leaves_its_case_to_the_next_run(tmp_path
     file = write_cases(tmp_path, "def test_a(): assert False\ndef test_b(): signal.raise_signal(signal.SIGINT)")
     assert run_pytest(file, f"--search-log={tmp_path}/log")[0] == FAILED
     assert [line.rpartition("::")[2] for line in (tmp_path / "log").read_text().splitlines()] == ["test_a"]
+
+
+def test_case_that_fails_by_the_interrupt_is_no_find(tmp_path: Path) -> None:
+    catch = "try: signal.raise_signal(signal.SIGINT)\n except KeyboardInterrupt: assert False"
+    file = write_cases(tmp_path, f"def test_a():\n {catch}\ndef test_b(): pass")
+    assert run_pytest(file, f"--search-log={tmp_path}/log")[0] == pytest.ExitCode.INTERRUPTED
+    assert (tmp_path / "log").read_text() == ""
 
 
 def test_run_without_a_finished_case_does_not_pass(tmp_path, monkeypatch, capsys) -> None:
