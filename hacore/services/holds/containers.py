@@ -76,7 +76,9 @@ class ContainerKind(HoldKind):
             return _UNNAMED
         if seen is None:  # a one-shot container may have ended before the first probe
             ended = {_name_piece(member) for member in members if _has_begun(member, since_s)} & {*activity.completed}
-        earlier = [old for old in self._watched.get(name, {}).values() if _name_piece(old) in ended]
+            earlier = []  # those of the previous run had the same names, and were stopped
+        else:
+            earlier = [old for old in self._watched.get(name, {}).values() if _name_piece(old) in ended]
         self._watch(name, [*earlier, *members], {*activity.active, *ended})
         return _add_ends(activity, (old for old in self._watched[name].values() if _name_piece(old) in ended))
 

@@ -98,6 +98,10 @@ def test_only_container_may_end_if_it_succeeds_by_itself(machine: EngineMachine,
 
 
 def test_one_shot_container_that_succeeds_before_the_first_probe_is_not_missing(machine: EngineMachine) -> None:
+    """The stop of the previous run's container, which had the same name, does not count."""
+    service = start_box(machine, "docker")
+    assert service("watch_holds") == "active"
+    service.stop(60)
     service = start_box(machine, "docker")
     end_box(machine, "docker", "echo 0 > /srv/box/end")
     assert service("watch_holds") == "intermittent"
