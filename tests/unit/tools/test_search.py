@@ -75,7 +75,11 @@ def test_search_that_fails_or_cannot_run_gets_no_further_turn(tmp_path: Path) ->
     files = {name: write_cases(tmp_path / name, f"def test_it(): {body}") for name, body in bodies.items()}
     searches = {name: f"{search.PYTEST} {OPTIONS} {file}" for name, file in files.items()}
     codes = search.take_turns(searches, 10)
-    assert codes == {"fails": FAILED, "skips": pytest.ExitCode.NO_TESTS_COLLECTED, "broken": pytest.ExitCode.INTERRUPTED}
+    assert codes == {
+        "fails": FAILED,
+        "skips": pytest.ExitCode.NO_TESTS_COLLECTED,
+        "broken": pytest.ExitCode.INTERRUPTED,
+    }
     assert (tmp_path / "fails.log").read_text().split()[0] == "failed"
 
 
