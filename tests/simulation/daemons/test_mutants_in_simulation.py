@@ -165,7 +165,7 @@ def is_revealed_by_a_scenario(name: str) -> bool:
 
 
 @untraced
-@pytest.mark.slow
+@pytest.mark.search
 @pytest.mark.timeout(3600)
 def test_targeted_faults_find_the_mutants() -> None:
     """Which ones the search misses changes with the random faults, but how many hardly does."""

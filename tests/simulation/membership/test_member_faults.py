@@ -32,7 +32,7 @@ def test_one_store_serves_after_the_fault(kind: str, nodes: int) -> None:
         run(seed, kind, nodes, None)
 
 
-@pytest.mark.slow
+@pytest.mark.search
 @pytest.mark.parametrize("effect", CRASH_EFFECTS)
 @pytest.mark.parametrize(("kind", "nodes"), CASES)
 def test_one_store_serves_after_a_crash_at_each_call(kind: str, nodes: int, effect: str) -> None:
