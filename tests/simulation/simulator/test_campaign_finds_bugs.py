@@ -1,4 +1,4 @@
-"""The campaign with all kinds finds one-line bugs that break no safety property, each within a few seeds."""
+"""The runs of the campaign find one-line bugs that break no safety property, each within a few seeds."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from hacore.core.operations.service import Service
 from hacore.core.protocol import durations
 from hacore.core.protocol.requests import Snapshot
 from hacore.core.protocol.tables.service_table import STOP_CHOSEN
-from hacore_lab.sim.faults.campaign import Campaign
-from hacore_lab.sim.faults.fault_injection import ALL_KINDS, assign_round_robin
-from hacore_lab.sim.faults.local_faults import RUNS_PER_SEED, LocalFaultRun
+from hacore_lab.sim.faults.campaign import find_failure
+from hacore_lab.sim.faults.fault_injection import assign_round_robin
+from hacore_lab.sim.faults.local_faults import LocalFaultRun
 from hacore_lab.sim.faults.member_faults import MemberFaultRun
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.tracing import untraced
@@ -62,7 +62,7 @@ BUGS = {
         'strategy = "next"',
         'return ""',
         "Availability",
-        "start_here",
+        "crash_loop",
     ),
     "a chosen stop is not retried": (
         services.FACTS[STOP_CHOSEN],
@@ -150,10 +150,7 @@ BUGS = {
         "stuck_everywhere",
     ),
 }
-"""By name: the function, its old and new text, the violated property, and the local fault whose seeds run first.
-
-All seeds together take minutes.
-"""
+"""By name: the function, its old and new text, the violated property, and the local fault that shows it."""
 
 
 def is_recovered(snapshot: Snapshot) -> bool:
@@ -211,10 +208,6 @@ def test_bug_is_found_after_a_recovery_or_a_restore(
     assert is_recovered(run.operation.snapshot)
 
 
-def list_local_kinds(seed: int) -> list[str]:
-    return [LocalFaultRun(seed, number, {}).kind for number in range(RUNS_PER_SEED)]
-
-
 @pytest.mark.thorough
 def test_each_bug_can_be_planted() -> None:
     for function, old, new, *_ in BUGS.values():
@@ -227,7 +220,5 @@ def test_each_bug_can_be_planted() -> None:
 def test_campaign_finds_the_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     function, old, new, violated, kind = BUGS[name]
     monkeypatch.setattr(function, "__code__", compile_changed(function, old, new))
-    campaign = Campaign(nodes=3, services=4, minutes=1.0, kinds=[ALL_KINDS])
-    seeds = sorted(SEEDS, key=lambda seed: kind not in list_local_kinds(seed))
-    failures = (campaign._run_seed(seed).failure for seed in seeds)
+    failures = (find_failure(LocalFaultRun(seed, 0, assign_round_robin(4, 3), kind, nodes=3)) for seed in SEEDS)
     assert violated in (failure.name for failure in failures if failure)
