@@ -5,10 +5,10 @@ from collections.abc import Iterator
 import pytest
 
 from hacore import Cluster
-from tests.unit.admin.cli.conftest import active_master, cluster, populated_cluster
+from tests.unit.admin.cli.conftest import active_master, cluster, no_wait_for_searches, populated_cluster
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
-__all__ = ["active_master", "cluster", "populated_cluster"]
+__all__ = ["active_master", "cluster", "no_wait_for_searches", "populated_cluster"]
 
 
 @pytest.fixture

@@ -14,6 +14,8 @@ from hacore.node.reports.boot_starters import find_boot_starters
 from hacore.services.holds import boot_mounts
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
+pytestmark = pytest.mark.usefixtures("no_wait_for_searches")
+
 AGENT = {"agent": "heartbeat:Filesystem", "parameters": {"device": "UUID=12ab", "directory": "/srv/a"}}
 
 

@@ -7,6 +7,8 @@ from hacore.core.membership.recovery import select_documents
 from hacore.core.protocol.requests import JSON
 from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_record
 
+pytestmark = pytest.mark.usefixtures("no_wait_for_searches")
+
 GROUP = {"identity": "vg-1"}
 VOLUME = {"identity": "fs-1", "directory": "/srv/a"}
 LOG = {"identity": "fs-2", "directory": "/srv/log"}

@@ -17,6 +17,8 @@ from tests.support.cibs import list_refused, make_cib, primitive, translate
 from tests.support.needs import needs
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
+pytestmark = pytest.mark.usefixtures("no_wait_for_searches")
+
 SID, DEVICE = "group:db", "disk.parameters.device"
 UNSTABLE, STABLE, OTHER = "/dev/sdx", "/dev/disk/by-uuid/12ab", "/dev/disk/by-uuid/34cd"
 REFUSAL = "can be another disk on another node, or after a boot"

@@ -16,6 +16,8 @@ from hacore.core.protocol.requests import JSON
 from hacore.services.registry import BUILT_IN_TYPES
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
+pytestmark = pytest.mark.usefixtures("no_wait_for_searches")
+
 NEXT_LEVEL = SCHEMA_LEVEL + 1
 
 
