@@ -23,15 +23,13 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: { fetch-depth: 0 } # benchmarks build older commits
-      - uses: actions/setup-go@v6 # builds the current etcd
+      - uses: actions/setup-go@v6 # builds the releases of etcd
         with: { go-version: stable, cache: false }
       - uses: actions/cache/restore@v4 # where the last search has ended
         with:
           path: build/search
           key: search-${{ matrix.search }}-${{ github.run_id }}
           restore-keys: search-${{ matrix.search }}-
-      - run: tools/build-etcd.sh
-        if: matrix.search == 'etcd' || matrix.search == 'machines'
       - run: .ci/run search
         env:
           MINUTES: 150

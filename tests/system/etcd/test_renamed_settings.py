@@ -31,6 +31,7 @@ def machine() -> Iterator[SystemdMachine]:
         yield shared
 
 
+@pytest.mark.once("system-ETCD_EXPERIMENTAL_", "3.7-ETCD_")
 @pytest.mark.parametrize(
     ("release", "prefix"),
     [
