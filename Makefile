@@ -216,11 +216,9 @@ clean:
 	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage build dist
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-constraints:
-	@python=$$(tools/need.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
-	"$$python" -m venv "$$dir" && "$$dir/bin/pip" install $(PIP_QUIETLY) -e '.[dev]' && \
-	echo '# Made by `make constraints`, from a fresh install of .[dev]; not edited by hand.' > "$$dir/pins" && \
-	"$$dir/bin/pip" freeze --exclude-editable >> "$$dir/pins" && cp "$$dir/pins" constraints.txt
+constraints: setup
+	@$(BIN)/uv pip compile -q pyproject.toml --extra dev --universal --python-version 3.11.2 --upgrade --no-annotate \
+		--custom-compile-command 'make constraints' -o constraints.txt
 
 # uv needs a fifth of pip's time. But it ignores pip's configuration, so pip installs if that names an index or a proxy, or if uv fails.
 PINNED = -e '.[$(EXTRAS)]' -c constraints.txt

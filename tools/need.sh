@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints the Python to install hacore with: $PYTHON, or the first suitable one of python3.11 .. python3.14, python3.
+# Prints the Python to install hacore with: $PYTHON, or the first suitable one of python3.15 .. python3.11, python3.
 # If there is none, lists what is missing, with the Debian/Ubuntu command that installs it, and exits with 2.
 set -u
 
@@ -15,7 +15,7 @@ print("version" if sys.version_info < (3, 11) else " ".join(m for m in ("venv", 
 version_of() { "$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])'; }
 
 old='' partial=''
-for python in ${PYTHON:-python3.11 python3.12 python3.13 python3.14 python3}; do
+for python in ${PYTHON:-python3.15 python3.14 python3.13 python3.12 python3.11 python3}; do
     missing=$(lacks "$python") || continue
     case $missing in
         '') command -v "$python"; exit 0 ;;

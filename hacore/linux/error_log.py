@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from traceback import walk_tb
 from typing import ClassVar, TypeAlias
@@ -31,7 +31,7 @@ class ErrorLog:
     def __init__(self, task: str, expected: ErrorTypes = ()) -> None:
         self._task = task
         self._expected = expected
-        self._logged: set[Hashable] = set()
+        self._logged: set[tuple[object, ...]] = set()
         self.last_type = ""
         """The name of the type of the last unexpected exception; "" if there was none."""
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import cached_property
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from model_check.language.expr import FALSE, Expr
 from model_check.language.model import Model
@@ -81,7 +81,8 @@ class GroundModel:
 def evaluate(expr: Expr, state: State) -> int:
     """Evaluate a ground expression in a state."""
     value: int
-    match (expr.op, *expr.args):
+    term: tuple[Any, ...] = (expr.op, *expr.args)
+    match term:
         case "const", value:
             pass
         case "var", slot:

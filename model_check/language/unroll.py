@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from model_check.language.expr import (
     BUILDERS,
@@ -90,7 +90,8 @@ class UnrolledModel:
             parts = (self.ground(body, {**env, **binding}) for binding in list_bindings([parameter]))
             return any_of(parts) if expr.op == "some" else all_of(parts)
         args = expr.map_parts(lambda part: self.ground(part, env))
-        match (expr.op, *args):
+        term: tuple[Any, ...] = (expr.op, *args)
+        match term:
             case "const", _:
                 return expr
             case "param", name:

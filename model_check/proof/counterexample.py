@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import product
 from textwrap import TextWrapper
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import z3
 
@@ -211,7 +211,8 @@ def format_expr(expr: Expr, env: Env) -> str:
     if expr.op in _LOGICAL_FORMATS:
         return _LOGICAL_FORMATS[expr.op].format(*(_parenthesize(part, env) for part in expr.args))
     args = expr.map_parts(lambda part: format_expr(part, env))
-    match (expr.op, *args):
+    term: tuple[Any, ...] = (expr.op, *args)
+    match term:
         case "const", number:
             return str(value_of(expr.type, number))
         case "param", name:

@@ -149,7 +149,8 @@ class SmtEncoder:
         if expr.op in ("some", "every"):
             return self._quantify(expr)
         args = expr.map_parts(self.term)
-        match (expr.op, *args):
+        term: tuple[Any, ...] = (expr.op, *args)
+        match term:
             case "const", number:
                 return self.value(expr.type, number)
             case "get", field, *index:

@@ -7,6 +7,7 @@ a module no name may have two meanings.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import Any
 
 from model_check.language.expr import Bool, Count, Enum, Expr, Ref, Timer, Type
 from model_check.language.model import Action, Field
@@ -51,7 +52,8 @@ def format_set(type_: Type, numbers: Iterable[int]) -> str:
 
 
 def format_formula(expr: Expr) -> str:
-    match (expr.op, *expr.args):
+    term: tuple[Any, ...] = (expr.op, *expr.args)
+    match term:
         case "const", number:
             return format_constant(expr.type, number)
         case "get", field, *index:
