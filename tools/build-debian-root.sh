@@ -37,7 +37,7 @@ bind9 cups isc-dhcp-server tftpd-hpa nfs-kernel-server dovecot-imapd slapd opens
 drbd)
     suite=bookworm
     packages="user-mode-linux systemd systemd-sysv dbus udev kmod iproute2 procps psmisc e2fsprogs busybox-static python3
-drbd-utils resource-agents postgresql etcd-server fence-agents ipmitool python3-cffi-backend" ;;
+drbd-utils resource-agents postgresql etcd-server fence-agents ipmitool" ;;
 sites | rivals)
     packages="systemd systemd-sysv dbus iproute2 procps psmisc kmod gawk e2fsprogs openssh-server curl python3
 resource-agents ipmitool fence-agents-ipmilan postgresql python3-psycopg haproxy

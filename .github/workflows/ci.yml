@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     container:
       image: python:${{ matrix.python }}-bookworm
       options: --privileged --init # tests make namespaces, mounts and control groups
@@ -37,7 +37,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     steps:
       - uses: actions/checkout@v5
       - uses: mamba-org/setup-micromamba@v2
@@ -53,7 +53,7 @@ jobs:
     name: The wheel and the Debian package
     runs-on: ubuntu-latest
     timeout-minutes: 15
-    container: python:3.11-bookworm
+    container: python:3.15-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: apt-get update -qq && apt-get install -y build-essential debhelper python3-venv

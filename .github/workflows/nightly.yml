@@ -18,7 +18,7 @@ jobs:
       matrix: # the parts of `make test-all`, each on a machine of its own
         part: [part-code, part-protocol, part-processes, part-timed, part-machines, part-sites, part-kernels]
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init # tests make namespaces, mounts and control groups
     steps:
       - uses: actions/checkout@v5
@@ -42,8 +42,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
-        with: { python-version: "3.14" }
-      - run: make coverage PYTHON=python3.14
+        with: { python-version: "3.15" }
+      - run: make coverage PYTHON=python3.15
       - run: .venv/bin/coverage report --format markdown >> "$GITHUB_STEP_SUMMARY"
       - uses: actions/upload-artifact@v4
         with: { name: coverage, path: build/coverage }

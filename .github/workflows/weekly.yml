@@ -18,7 +18,7 @@ jobs:
       matrix: # the searches of `make search`, each on a machine of its own
         search: [simulations, faults, examples, code-mutants, table-edits, explorations, campaign-postgresql, campaign-pair, campaign-containers, machines, etcd]
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init # tests make namespaces, mounts and control groups
     steps:
       - uses: actions/checkout@v5

@@ -35,8 +35,9 @@ def wait_until(condition: Callable[[], T | None], within_s: float = MAX_WAIT_S) 
 
 
 def wait_for_threads(name: str) -> None:
-    for thread in threading.enumerate():
-        if thread.name == name:
+    """Since Python 3.13, ``threading.enumerate`` leaves out a thread that is about to end, and still counts as alive."""
+    for thread in threading._dangling.copy():
+        if thread.name == name and thread.is_alive():
             thread.join()
 
 

@@ -11,6 +11,7 @@ from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
 from tests.support.cluster_operator import CommandError, expect_error, has_condition, quote
 from tests.support.etcd.releases import ETCD
+from tests.support.libraries import FOR_DEBIAN_12
 from tests.support.packages import copy_sources
 from tests.support.processes import run_command
 from tests.system.deploy.machines import (
@@ -169,10 +170,12 @@ def install_wheel(cluster: DeployedCluster) -> None:
     """Build the wheel and install it as the page shows. The machines reach no index, so they get the libraries, too."""
     build, install, *_ = read_blocks(PAGE, "Installation with pip")
     sources = copy_sources(cluster.shared / "sources")
-    wheels = [sys.executable, "-m", "pip", "wheel", "-qc", "constraints.txt", "-w", f"{cluster.shared}/wheels"]
-    run_command(*wheels, ".[metrics,notify,tls,web]", cwd=sources)
     run_command("sh", "-c", build.replace("python3", sys.executable), cwd=sources)
-    for file in (*sources.glob("*.whl"), sources / "constraints.txt"):
+    [wheel] = sources.glob("*.whl")
+    download = [sys.executable, "-m", "pip", "download", *FOR_DEBIAN_12, f"--dest={cluster.shared}/wheels"]
+    # pip evaluates conditions such as python_version for the running Python, so it may omit typing_extensions.
+    run_command(*download, f"{wheel}[metrics,notify,tls,web]", "typing_extensions")
+    for file in (wheel, sources / "constraints.txt"):
         shutil.copy(file, cluster.checkout)
     cluster.run_on_all(f"apt-get install -y python3-venv\n{install}")
 

@@ -1,5 +1,5 @@
 # Gives hacore its $libraries, and the servers what they need to start. No unit is changed.
-cp -ru $libraries usr/lib/python3/dist-packages/
+cp -ru "$libraries/." usr/lib/python3/dist-packages/
 ln -s /proc/self/fd dev/fd
 ln -s /proc/self/fd/1 dev/stdout
 ln -s /proc/self/fd/2 dev/stderr

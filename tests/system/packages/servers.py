@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -17,9 +16,9 @@ from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
+from tests.support.libraries import install_for_debian_12
 from tests.support.machine import needs_machines
 from tests.support.needs import require
-from tests.support.plugins import locate_libraries
 from tests.support.processes import run_in_background
 from tests.system.engines.lab import LabMachine
 
@@ -28,7 +27,6 @@ SERVER_MARKS = [
     *(pytest.mark.slow, pytest.mark.timeout(1200)),
     *(needs_etcd, needs_namespaces, *needs_machines),
     require("the root file system with the servers", is_met=SERVER_ROOT.exists()),
-    require("Python 3.11, whose libraries Debian 12 can load", is_met=sys.version_info[:2] == (3, 11)),
 ]
 SAMPLE_INTERVAL_S = 0.05
 
@@ -37,7 +35,8 @@ class ServerMachine(LabMachine):
     """A machine on which all servers are enabled, and run."""
 
     def __init__(self, name: str, path: Path, command_prefix: Sequence[str]) -> None:
-        libraries = " ".join(map(str, locate_libraries()))
+        libraries = path / f"{name}.libraries"
+        install_for_debian_12(libraries)
         prepare = f"libraries='{libraries}'\n" + Path(__file__).with_name("prepare.sh").read_text()
         super().__init__(name, path, command_prefix, SERVER_ROOT, prepare)
 

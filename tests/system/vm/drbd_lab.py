@@ -6,10 +6,8 @@ member of etcd runs outside, and gets the same faults.
 
 from __future__ import annotations
 
-import compileall
 import shutil
 import subprocess
-import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -28,8 +26,10 @@ from tests.support.etcd.cluster import make_members
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
-from tests.support.needs import needs, require
-from tests.support.plugins import locate_libraries, write_metadata
+from tests.support.libraries import install_for_debian_12
+from tests.support.needs import needs
+from tests.support.plugins import write_metadata
+from tests.support.processes import run_command
 from tests.support.repository import ROOT
 from tests.support.uml import KERNEL
 from tests.support.uml_machine import UmlMachine
@@ -39,7 +39,6 @@ GUIDE = ROOT / "docs/howto/postgresql-drbd.md"
 LAB_MARKS = [
     *(pytest.mark.vm, pytest.mark.timeout(7200), needs_etcd, needs_namespaces),
     needs(str(DEBIAN / KERNEL), "mkfs.ext4", "psql", "/dev/net/tun"),
-    require("Python 3.11, whose packages the servers use", is_met=sys.version_info[:2] == (3, 11)),
 ]
 
 MAX_WAIT_S = 400.0
@@ -288,6 +287,5 @@ def _copy_software(directory: Path) -> None:
         shutil.copytree(ROOT / package, directory / package)
     shutil.copytree(ROOT / "packaging/systemd", directory / "units")
     write_metadata(directory, "hacore", (ROOT / "pyproject.toml").read_text())
-    for source in locate_libraries("cryptography"):
-        (shutil.copytree if source.is_dir() else shutil.copy)(source, directory / source.name)
-    assert compileall.compile_dir(directory, quiet=1)
+    install_for_debian_12(directory, "cryptography")
+    run_command(DEBIAN / "usr/bin/python3", "-m", "compileall", "-q", directory)

@@ -17,8 +17,9 @@ import tempfile
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from tests.support.libraries import LIBRARIES, locate_libraries
 from tests.support.needs import needs
-from tests.support.plugins import LIBRARIES, locate_libraries, write_metadata
+from tests.support.plugins import write_metadata
 from tests.support.processes import read_output, run_captured, run_command
 from tests.support.repository import ROOT
 from tests.system.vm.guest import DISK_MODULES, MODULES, NETWORK_MODULES, STORAGE_MODULES

@@ -49,7 +49,7 @@ def test_compiled_random_table_finds_the_same_row(of: list[Guard], values: tuple
 def test_compiled_protocol_table_finds_the_same_row(data: st.DataObject) -> None:
     table = data.draw(st.sampled_from(ALL_TABLES))
     state = data.draw(st.sampled_from([state.name for state in table.states if not state.final]))
-    facts = {fact: data.draw(st.booleans(), fact.name) for fact in table.facts_of(state)}
+    facts = {fact: data.draw(st.booleans(), label=fact.name) for fact in table.facts_of(state)}
     row, grounds = astuple(find_asking_once(table, state, facts))
     assert row is table.find_row(state, facts.__getitem__)
     assert row is table.find_row(state, lambda fact: fact.name in grounds)
