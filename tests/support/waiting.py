@@ -35,7 +35,7 @@ def wait_until(condition: Callable[[], T | None], within_s: float = MAX_WAIT_S) 
 
 
 def wait_for_threads(name: str) -> None:
-    """Since Python 3.13, ``threading.enumerate`` leaves out a thread that is about to end, and still counts as alive."""
+    """Since Python 3.13, ``threading.enumerate`` leaves out a thread that is ending, and still counts as alive."""
     for thread in threading._dangling.copy():
         if thread.name == name and thread.is_alive():
             thread.join()

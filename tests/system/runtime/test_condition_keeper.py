@@ -225,8 +225,8 @@ def test_fault_of_etc_on_all_nodes_is_a_warning_and_disturbs_no_service(
     healthy = f"beside-{name}"
     cluster.install(healthy)
     cluster.install(name)
-    cluster.add_unit(healthy)
     with move_units_to_disk(cluster, tmp_path) as point:
+        cluster.add_unit(healthy)  # only now, or the disk would be a late mount, which prevents the move
         with fault(point):
             cluster.add(f"unit:{name}")
             cluster.wait_until_running(name, a)
