@@ -138,7 +138,7 @@ part-sites: setup
 	@$(PART) -n 2 --dist loadscope -m "$(TESTS)" $(SITE_TESTS)
 
 part-kernels: setup
-	@$(PART) -m "vm and not search"
+	@$(PART) -n 2 -m "vm and not search"
 
 search: setup ## Search for faults for MINUTES=60, from where the last search has ended
 	@$(BIN)/python -m tools.search --minutes $(or $(MINUTES),60) $(ONLY)

@@ -16,7 +16,7 @@ from tests.support.machine import HostMachine, freeze_file_system, needs_machine
 from tests.support.needs import needs
 from tests.support.processes import attach_loop, mount, run_command
 
-pytestmark = [needs_etcd, needs_namespaces, *needs_machines, pytest.mark.timed, pytest.mark.timeout(600)]
+pytestmark = [needs_etcd, needs_namespaces, *needs_machines, pytest.mark.slow, pytest.mark.timeout(600)]
 
 INSTALL = ("[Install]", "WantedBy=multi-user.target")
 

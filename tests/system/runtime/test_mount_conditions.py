@@ -21,7 +21,7 @@ pytestmark = [
     needs_namespaces,
     *needs_machines,
     needs("mkfs.ext4", "losetup", "/dev/loop-control", GENERATOR),
-    pytest.mark.timed,
+    pytest.mark.slow,
     pytest.mark.timeout(600),
 ]
 

@@ -13,7 +13,7 @@ from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.machine import HostMachine, needs_machines
 
-pytestmark = [needs_etcd, needs_namespaces, *needs_machines, pytest.mark.timed, pytest.mark.timeout(600)]
+pytestmark = [needs_etcd, needs_namespaces, *needs_machines, pytest.mark.slow, pytest.mark.timeout(600)]
 
 SAME_ID = quote("have the same host id")
 NOT_MOUNTED = quote("which is not mounted")
