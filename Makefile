@@ -228,6 +228,7 @@ WITH_UV = ! $(BIN)/pip config list | grep -q -e index -e proxy && $(BIN)/pip ins
 .venv/stamp: EXTRAS := dev
 .venv/run-stamp: EXTRAS := check,diagrams
 .venv/stamp .venv/run-stamp: pyproject.toml constraints.txt
-	@python=$$(tools/need.sh) && echo "Setting up .venv with $$("$$python" --version) ..." && \
-	"$$python" -m venv .venv && echo "Installing the packages ..." && \
+	@$(BIN)/pip --version > /dev/null 2>&1 || { python=$$(tools/need.sh) && \
+	echo "Setting up .venv with $$("$$python" --version) ..." && "$$python" -m venv --clear .venv; }
+	@echo "Installing the packages ..." && \
 	{ $(WITH_UV) || $(WITH_PIP); } && touch $@ .venv/run-stamp
