@@ -9,7 +9,8 @@ from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.rules import Rule, StartOrder
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Migrate, Start, Stop
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
+from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin, prefer, together
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -207,6 +208,31 @@ def test_pause_after_failures_on_one_node_ends_when_another_one_returns() -> Non
     cluster.boot("n2")
     cluster.wait_until(60, lambda: cluster.status["nodes"]["n2"] == "online")
     cluster.wait_for_start(APP, "n2", 10)
+
+
+def fail_over_from_preferred_node(**rules: Rule) -> ObservedCluster:
+    cluster = make_pair(home=prefer(DB, "n1"), **rules)
+    cluster.services.missing_images.add(("n1", DB))
+    cluster.crash(DB)
+    cluster.wait_for_recovery(DB, "n1")
+    cluster.wait_for_recovery(APP, "n1")
+    cluster.services.missing_images.clear()
+    cluster.calls.clear()
+    return cluster
+
+
+def test_required_companion_returns_to_a_node_on_which_it_has_failed() -> None:
+    cluster = fail_over_from_preferred_node(order=StartOrder([APP], [DB], restart=True))
+    cluster.run(cluster.timing.failback_delay_s + 20)
+    assert cluster.list_nodes(Start, DB) == ["n1"]
+    assert (cluster.is_running(APP, DB), cluster.find_nodes(APP)) == (True, ["n1"])
+
+
+def test_slow_start_of_a_failback_is_not_aborted_to_join_a_companion() -> None:
+    cluster = fail_over_from_preferred_node()
+    cluster.inject("n1", DB, "start", "times_out")
+    cluster.wait_until(cluster.timing.failback_delay_s + 20, lambda: cluster.list_calls(Start, DB))
+    cluster.assert_state(AGENT_TIMEOUT_S - 1, DB, "started")
 
 
 @pytest.mark.thorough

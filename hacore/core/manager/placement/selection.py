@@ -78,7 +78,7 @@ def choose_node(
             if not companions.keys() - {current}:
                 avoided -= {current}
             if not failback:
-                return most_frequent(companions, candidates - avoided or candidates) or current
+                return _join_companions(sid, record, candidates - avoided or candidates, placement)
         candidates = candidates - avoided or candidates
     least_shared = placement.keep_least_shared(sid, candidates)
     is_crowded = strategy == "stay" and current in candidates - least_shared and companions.keys() <= {current}
@@ -94,6 +94,15 @@ def choose_node(
     if record.state not in {"new", "request_start"}:  # otherwise the first node to report would get all new services
         candidates = placement.keep_readiest(sid, candidates, Prospect.CHECKED)
     return placement.choose_best(strategy, sid, current, candidates)
+
+
+def _join_companions(sid: str, record: ServiceRecord, nodes: frozenset[str], placement: Placement) -> str:
+    """Return the node of the companions, or the service's own one if they wait for its start there."""
+    others = {*placement.rules.companions(sid)} - {sid}
+    has_just_arrived = record.has_moved and not record.has_failed_starts
+    if has_just_arrived and any(record.node in placement.find_unproven_nodes(other) for other in others):
+        return record.node  # otherwise it would return to them before it runs, and then fail back again
+    return most_frequent(placement.companion_counts(sid), nodes) or record.node
 
 
 def _keep_worth_trying(sid: str, current: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
