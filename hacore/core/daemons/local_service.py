@@ -250,7 +250,7 @@ class LocalService(Struct):
         has_crashed = is_new and _has_found_exit(job, outcome)
         if has_crashed:
             self.report.count_exit(outcome.failed_member)
-        if has_crashed or (job.wants_running and outcome.code in {"retry", "failed"}):
+        if has_crashed or (job.wants_running and outcome.code in {"retry", "failed", "wrong_node"}):
             self.failed_s = now_s
         is_own_stop = job.state in {"relocate", "request_stop"}  # even a stop that fails may end a part
         # A backup removes its lock before it starts the service again.

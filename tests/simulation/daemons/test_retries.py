@@ -115,6 +115,15 @@ def test_cleanup_backs_off() -> None:
     cluster.wait_for_running(APP, within_s=70)
 
 
+def test_start_on_the_wrong_node_backs_off() -> None:
+    cluster = ObservedCluster(APP, home=pin(APP, "n1"))
+    cluster.change(APP, node="n2")
+    cluster.run(5)
+    cluster.stop_by_hand(APP, "n1")
+    cluster.run(30)
+    assert 1 <= cluster.read_record(APP)["failed_cycles"] <= 8
+
+
 def make_pair(**rules: Rule) -> ObservedCluster:
     return ObservedCluster(APP, DB, pair=together(APP, DB), **rules)
 
