@@ -377,7 +377,8 @@ def _record_failed_move(case: ServiceStep) -> None:
     if case.old.node in case.old.failed_nodes:  # otherwise its cycle of failed starts would never end in a pause
         case.new.failed_nodes.append(case.old.target)
     elif case.old.state == "relocate":  # a busy mount used to stop the healthy members of its group again and again
-        case.new.is_move_held = case.answer in FAILED_STOP_ANSWERS
+        has_clients = not case.round_state.placement.standbys.lacks_network(case.sid, case.old.node)
+        case.new.is_move_held = has_clients and case.answer in FAILED_STOP_ANSWERS
 
 
 def _record_failure(case: ServiceStep) -> None:

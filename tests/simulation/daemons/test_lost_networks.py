@@ -56,6 +56,15 @@ def test_address_stays_until_another_node_is_ready() -> None:
     assert cluster.find_nodes(SERVER) == ["n1"]
 
 
+def test_address_leaves_later_if_its_first_stop_fails() -> None:
+    cluster = SimulatedCluster(SID)
+    cluster.block_stops(SID)
+    cut_off(cluster, "n1")
+    cluster.wait_until(30, lambda: cluster.read_record(SID).get("failed_target"))
+    cluster.services.stuck.clear()
+    cluster.wait_for_recovery(SID, "n1", cluster.timing.failback_delay_s + 30)
+
+
 def test_other_lacks_move_no_running_service() -> None:
     cluster = SimulatedCluster(SID)
     cluster.configure(SERVER, Resource("n1"))
