@@ -107,6 +107,11 @@ class Standbys(Struct, frozen=True):
             return checked
         return Standby(Prospect.START_FAILED, _explain_failed_start(sid, failures[node]))
 
+    def has_lack(self, sid: str, node: str) -> bool:
+        """Whether the node reports a lack, including one that a companion might provide."""
+        lack = self.reports.get(node, {}).get(sid)
+        return isinstance(lack, Lack) and not lack.is_provided
+
     def lacks_network(self, sid: str, node: str) -> bool:
         """Whether the node reports that it has lost the network of the service's address."""
         lack = self.reports.get(node, {}).get(sid)

@@ -188,7 +188,14 @@ def return_disk(cluster: ObservedCluster, node: str) -> None:
     del cluster.services.lacks[node, APP]
 
 
-@pytest.mark.parametrize("order", [{}, {"order": StartOrder([DB], [APP], restart=True)}], ids=["together", "requires"])
+ORDERS = {
+    "together": {},
+    "requires": {"order": StartOrder([DB], [APP], restart=True)},
+    "dependent": {"order": StartOrder([APP], [DB], restart=True)},
+}
+
+
+@pytest.mark.parametrize("order", ORDERS.values(), ids=ORDERS)
 def test_service_returns_to_a_repaired_node_when_each_loses_the_disk_in_turn(order: dict[str, Rule]) -> None:
     cluster = make_pair(**order)
     for _ in range(5):
@@ -197,6 +204,16 @@ def test_service_returns_to_a_repaired_node_when_each_loses_the_disk_in_turn(ord
         cluster.wait_for_recovery(APP, node, 20)
         return_disk(cluster, node)
         cluster.run(5)
+
+
+def test_service_and_its_needed_companion_leave_a_lack_for_a_node_on_which_it_has_failed() -> None:
+    cluster = make_pair(order=StartOrder([APP], [DB], restart=True))
+    break_application(cluster)
+    cluster.wait_until(60, lambda: cluster.read_record(APP).get("failed_cycles"))
+    [node] = cluster.find_nodes(DB)
+    lose_disk(cluster, node)
+    cluster.services.failing.clear()
+    cluster.wait_for_recovery(APP, node, 70)
 
 
 def test_node_with_a_lack_gets_no_second_attempt_while_another_is_ready() -> None:

@@ -15,7 +15,8 @@ order, and a step that would leave no candidate is skipped, so a preference neve
 
 A service that has failed to start or to move tries other nodes alone. Its companions follow when it runs there, unless
 it starts after them. Then each attempt interrupts them, so a node on which it has failed recently gets one only if it
-is known to be ready. After each cycle through the nodes, the service returns to its companions, and pauses there.
+is known to be ready, or if only the present node reports a lack. After each cycle through the nodes, the service
+returns to its companions, and pauses there.
 A failback to a node on which a service has failed begins with that service alone, too.
 
 Without ``failback``, a service that may stay moves only to join its companions. The same holds while a strict start
@@ -110,9 +111,11 @@ def _keep_worth_trying(sid: str, current: str, nodes: frozenset[str], placement:
     if not placement.would_move_companions(sid):
         return nodes
     failed = {failure.node for failure in placement.recent_failures if failure.sid == sid}
+    if placement.standbys.has_lack(sid, current):
+        # The companion is here, and has not provided what is missing. A node that has it is better, despite a failure.
+        return nodes - {node for node in failed if placement.standbys.has_lack(sid, node)}
     # No check shows why a service keeps crashing, so a node that passes its checks promises nothing.
-    is_unexplained = placement.standbys.judge(sid, current).prospect < Prospect.LIKELY_LACK
-    if sid in placement.crashing and is_unexplained:
+    if sid in placement.crashing:
         return nodes - failed
     return (nodes - failed) | placement.keep_ready(sid, nodes)
 
