@@ -9,7 +9,8 @@ from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.rules import Rule, StartOrder
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Migrate, Start, Stop
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
+from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin, prefer, together
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -114,6 +115,15 @@ def test_cleanup_backs_off() -> None:
     cluster.wait_for_running(APP, within_s=70)
 
 
+def test_start_on_the_wrong_node_backs_off() -> None:
+    cluster = ObservedCluster(APP, home=pin(APP, "n1"))
+    cluster.change(APP, node="n2")
+    cluster.run(5)
+    cluster.stop_by_hand(APP, "n1")
+    cluster.run(30)
+    assert 1 <= cluster.read_record(APP)["failed_cycles"] <= 8
+
+
 def make_pair(**rules: Rule) -> ObservedCluster:
     return ObservedCluster(APP, DB, pair=together(APP, DB), **rules)
 
@@ -178,7 +188,14 @@ def return_disk(cluster: ObservedCluster, node: str) -> None:
     del cluster.services.lacks[node, APP]
 
 
-@pytest.mark.parametrize("order", [{}, {"order": StartOrder([DB], [APP], restart=True)}], ids=["together", "requires"])
+ORDERS = {
+    "together": {},
+    "requires": {"order": StartOrder([DB], [APP], restart=True)},
+    "dependent": {"order": StartOrder([APP], [DB], restart=True)},
+}
+
+
+@pytest.mark.parametrize("order", ORDERS.values(), ids=ORDERS)
 def test_service_returns_to_a_repaired_node_when_each_loses_the_disk_in_turn(order: dict[str, Rule]) -> None:
     cluster = make_pair(**order)
     for _ in range(5):
@@ -187,6 +204,16 @@ def test_service_returns_to_a_repaired_node_when_each_loses_the_disk_in_turn(ord
         cluster.wait_for_recovery(APP, node, 20)
         return_disk(cluster, node)
         cluster.run(5)
+
+
+def test_service_and_its_needed_companion_leave_a_lack_for_a_node_on_which_it_has_failed() -> None:
+    cluster = make_pair(order=StartOrder([APP], [DB], restart=True))
+    break_application(cluster)
+    cluster.wait_until(60, lambda: cluster.read_record(APP).get("failed_cycles"))
+    [node] = cluster.find_nodes(DB)
+    lose_disk(cluster, node)
+    cluster.services.failing.clear()
+    cluster.wait_for_recovery(APP, node, 70)
 
 
 def test_node_with_a_lack_gets_no_second_attempt_while_another_is_ready() -> None:
@@ -207,6 +234,31 @@ def test_pause_after_failures_on_one_node_ends_when_another_one_returns() -> Non
     cluster.boot("n2")
     cluster.wait_until(60, lambda: cluster.status["nodes"]["n2"] == "online")
     cluster.wait_for_start(APP, "n2", 10)
+
+
+def fail_over_from_preferred_node(**rules: Rule) -> ObservedCluster:
+    cluster = make_pair(home=prefer(DB, "n1"), **rules)
+    cluster.services.missing_images.add(("n1", DB))
+    cluster.crash(DB)
+    cluster.wait_for_recovery(DB, "n1")
+    cluster.wait_for_recovery(APP, "n1")
+    cluster.services.missing_images.clear()
+    cluster.calls.clear()
+    return cluster
+
+
+def test_required_companion_returns_to_a_node_on_which_it_has_failed() -> None:
+    cluster = fail_over_from_preferred_node(order=StartOrder([APP], [DB], restart=True))
+    cluster.run(cluster.timing.failback_delay_s + 20)
+    assert cluster.list_nodes(Start, DB) == ["n1"]
+    assert (cluster.is_running(APP, DB), cluster.find_nodes(APP)) == (True, ["n1"])
+
+
+def test_slow_start_of_a_failback_is_not_aborted_to_join_a_companion() -> None:
+    cluster = fail_over_from_preferred_node()
+    cluster.inject("n1", DB, "start", "times_out")
+    cluster.wait_until(cluster.timing.failback_delay_s + 20, lambda: cluster.list_calls(Start, DB))
+    cluster.assert_state(AGENT_TIMEOUT_S - 1, DB, "started")
 
 
 @pytest.mark.thorough
