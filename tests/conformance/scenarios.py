@@ -181,6 +181,15 @@ def give_up_drain(cluster: ComparedCluster) -> None:
     cluster.sim.run(3)
 
 
+def give_up_stops(cluster: ComparedCluster) -> None:
+    """A node shuts down, and the stop of its service keeps failing."""
+    cluster.sim.write(SETTINGS, {"shutdown_policy": "failover"})
+    cluster.sim.services.stuck.add(SID)
+    cluster.sim.run(3)
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.await_event("watchdog_reset")
+
+
 def fail_to_disable(cluster: ComparedCluster) -> None:
     cluster.sim.services.stuck.add(SID)
     cluster.request(SID, "disabled")
@@ -462,6 +471,7 @@ SCENARIOS = (
     move_by_hand,
     refuse_moves,
     lose_node_in_maintenance,
+    give_up_stops,
     give_up_drain,
     fail_to_disable,
     add_service_that_runs_elsewhere,

@@ -76,6 +76,7 @@ UNREACHABLE_ROWS = {
         *(row.id for row in PVE_TABLES["worker"].rows if {"sending", "busy"} & {row.state, row.target}),
     ),
     "as in Proxmox VE HA, no restart is paused": ("worker.begin.hold_repair", "worker.begin.hold_start"),
+    "as in Proxmox VE HA, a shutdown tries each stop once, and then goes on": ("lrm.active.stops_failed",),
     "no record stays in state new": ("worker.begin.guard",),
 }
 """Rows that no scenario can fire in the lockstep simulator, by the reason."""
