@@ -109,8 +109,8 @@ BUGS = {
     ),
     "a failed drain is repeated": (
         services._record_failed_move,
-        "held = case",
-        "held = False and case",
+        "held = has_clients",
+        "held = False",
         "Calm",
         "drain",
     ),
