@@ -83,7 +83,7 @@ def _make_base(tree: Path) -> None:
     for name in ("dev", "proc", "sys", "run", "tmp", "root", "var"):
         (tree / name).mkdir(parents=True)
     python = Path(sys.executable).resolve()
-    library = Path(sysconfig.get_path("stdlib"))
+    library = Path(sysconfig.get_path("stdlib")).resolve()
     shutil.copytree(library, _path_in(tree, library), ignore=_excluded_names)
     for source in locate_libraries():
         if source.is_dir():

@@ -12,6 +12,7 @@ import queue
 import re
 import socket
 import subprocess
+import sys
 import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -110,9 +111,8 @@ class VirtualMachine:
             self.events.append(moment)
             if moment.name in names:
                 return moment
-            assert moment.name not in {"SHUTDOWN", "GONE", "failed"}, (
-                f"it went down before '{name}':\n{self.format_events()}"
-            )
+            is_down = moment.name in {"SHUTDOWN", "GONE", "failed"} or "Attempted to kill init" in moment.detail
+            assert not is_down, f"it went down before '{name}':\n{self.format_events()}"
 
     def _parse_line(self, line: str) -> MachineEvent:
         if match := EVENT_LINE.search(line):
@@ -171,7 +171,9 @@ def run_machine(
     command += ["-device", "ipmi-bmc-sim,id=bmc", "-device", "isa-ipmi-kcs,bmc=bmc"]
     command += ["-action", "watchdog=reset", "-serial", "stdio", "-qmp", f"unix:{monitor},server=on,wait=off"]
     command += ["-kernel", str(fetch_kernel()[0]), "-initrd", str(initramfs)]
-    command += ["-append", "console=ttyS0 quiet panic=0 no_timer_check"]
+    # Without /proc, the loader cannot find libraries that Python names by a relative path, as conda-forge's builds do.
+    origin = f"LD_ORIGIN_PATH={Path(sys.executable).resolve().parent}"
+    command += ["-append", f"console=ttyS0 quiet panic=0 no_timer_check {origin}"]
     # The guest's time also jumps while it waits for the host's disk, so its flushes must not reach that disk.
     command += ["-drive", f"file={disk},format=qcow2,if=virtio,cache=unsafe"]
     for file in shared_disks:
