@@ -91,7 +91,9 @@ def _make_base(tree: Path) -> None:
         else:
             shutil.copy(source, tree / "app")
     compile_tree(tree)
-    _add_programs(tree, (python, *map(Path, PROGRAMS), _thread_exit_library(), *tree.rglob("*.so")))
+    # The originals, because a module may name its libraries by a relative path.
+    modules = [module for module in library.glob("lib-dynload/*.so") if _path_in(tree, module).exists()]
+    _add_programs(tree, (python, *map(Path, PROGRAMS), _thread_exit_library(), *modules, *tree.glob("app/**/*.so")))
     programs = [file for file in tree.rglob("*") if file.is_file() and file.read_bytes()[:4] == b"\x7fELF"]
     run_command("strip", "--strip-unneeded", *programs)
 
