@@ -108,7 +108,7 @@ test-failover: setup
 test-basic: setup
 	@$(PYTEST) tests/system -m basic
 
-test-all: ## Run all tests, in up to 150 minutes; as root, it installs the programs that they need
+test-all: ## Run all tests, in some hours; as root, it installs the programs that they need
 	@.ci/run $(or $(addprefix part-,$(PARTS)),all)
 
 # Its parts. Each takes at most 40 minutes on two cores, and can run alone.
