@@ -13,12 +13,14 @@ from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.schema import (
     UNREADABLE,
     Admitted,
+    CrashLoop,
     Disarm,
     LrmStatus,
     Resource,
     ServiceRecord,
     Settings,
     Status,
+    StuckNode,
 )
 from hacore.core.protocol.requests import PACKAGE_UPGRADE, Busy, Job
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
@@ -307,6 +309,45 @@ def test_planned_stop_awaits_dependents_up_to_their_timeouts(state: str, restart
     assert not duties.find_earlier_stops(replace(job, sid="proc:1"))
 
 
+@pytest.mark.parametrize("working", ["proc:1", "proc:indirect"])
+def test_planned_stop_awaits_a_working_stop_without_a_limit(working: str) -> None:
+    duties = replace(make_duties_with_dependents(LrmStatus()), extended_stops=frozenset({working}))
+    duties.status.dependent_stops["proc:indirect"] = "proc:1"
+    assert duties.find_earlier_stops(Job("7", "proc:0", "request_stop", {})) == {"proc:1": inf, "proc:2": 20}
+
+
+def test_recovery_awaits_a_service_that_has_failed_here_and_all_of_an_evacuated_node() -> None:
+    assert duties_in("relocate", failed_nodes=["n1"]).is_awaited_by_recovery("proc:0")
+    assert not duties_in("relocate", failed_nodes=["n2"]).is_awaited_by_recovery("proc:0")
+    assert not duties_in("request_stop", failed_nodes=["n1"]).is_awaited_by_recovery("proc:0")
+    duties = duties_in("relocate")
+    duties.status.stuck["n1"] = StuckNode(["proc:other"])
+    assert duties.is_awaited_by_recovery("proc:0")
+    assert not duties.is_awaited_by_recovery("proc:removed")
+
+
+@pytest.mark.parametrize(
+    ("required", "has_crashed", "is_awaited"),
+    [
+        (STARTED, True, True),
+        (STARTED, False, False),
+        (record_in("started", running=True), True, False),
+        (record_in("request_stop"), True, False),
+        (record_in("started", recovered=True), False, True),
+        (record_in("started", failed_cycles=1), False, True),
+        (record_in("fence"), False, True),
+        (record_in("recovery"), False, True),
+    ],
+)
+def test_recovery_awaits_the_dependents_of_a_failed_service(
+    required: ServiceRecord, has_crashed: bool, is_awaited: bool
+) -> None:
+    duties = node_duties(record_in("request_stop"), required)
+    duties.status.dependent_stops.update({"proc:0": "proc:removed", "proc:removed": "proc:1"})
+    duties.status.crash_loops.update({"proc:1": CrashLoop()} if has_crashed else {})
+    assert duties.is_awaited_by_recovery("proc:0") is is_awaited
+
+
 def test_check_awaits_no_dependents() -> None:
     assert not make_duties_with_dependents(LrmStatus()).find_earlier_stops(Job("7", "proc:0", "watch", {}))
 
@@ -346,6 +387,19 @@ def test_each_job_has_what_its_service_holds_and_what_is_unrelated_to_it() -> No
     duties = node_duties(STARTED, lrm_status=appeared, configured=configured)
     for job in (make_job(duties), *duties.shutdown_jobs):
         assert (job.holds, job.unrelated) == (("container:own",), ("mount:/dismissed", "mount:/of-another"))
+
+
+def test_job_tolerates_declared_mounts_if_its_record_tolerates_any() -> None:
+    configured = {"proc:0": Resource("n1", holds=["mount:/declared"])}
+    duties = node_duties(record_in("relocate", tolerated_mounts=["mount:/known"]), configured=configured)
+    assert make_job(duties).tolerated_mounts == ("mount:/declared", "mount:/known")
+    assert make_job(node_duties(record_in("relocate"), configured=configured)).tolerated_mounts is None
+
+
+def test_shared_late_mount_freezes_the_services_at_a_shutdown() -> None:
+    duties = node_duties(STARTED, settings=Settings(shutdown_policy="migrate"))
+    assert duties.shutdown_policy == "migrate"
+    assert replace(duties, has_shared_late_mount=True).shutdown_policy == "freeze"
 
 
 def test_job_has_the_holds_that_are_proposed_for_its_service() -> None:
