@@ -17,7 +17,9 @@ needs_compiler = needs("cc")
 
 SOURCE = r"""
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <fcntl.h>
+#include <semaphore.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
@@ -47,6 +49,13 @@ int gettimeofday(struct timeval *restrict now, void *restrict zone) {
     now->tv_sec = it.tv_sec;
     now->tv_usec = it.tv_nsec / 1000;
     return 0;
+}
+
+/* The kernel has no offset. A Python without sem_clockwait names the end of a wait by the wall clock. */
+int sem_timedwait(sem_t *restrict semaphore, const struct timespec *restrict end) {
+    int (*wait)(sem_t *, const struct timespec *) = dlsym(RTLD_NEXT, "sem_timedwait");
+    struct timespec real_end = {end->tv_sec - offsets_s[0], end->tv_nsec};
+    return wait(semaphore, &real_end);
 }
 
 time_t time(time_t *now) {
