@@ -80,7 +80,6 @@ pmxcfs._spawn = lambda mode, path, *pipes: spawn(mode, str(path).replace("/pve1"
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @needs_fuse
-@pytest.mark.once("cut")
 @pytest.mark.parametrize("end", ["stop", "cut"])
 def test_no_service_runs_twice_after_pmxcfs_ran_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
