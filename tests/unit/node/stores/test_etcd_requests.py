@@ -95,9 +95,10 @@ class FakeEtcd:
 def server(monkeypatch: pytest.MonkeyPatch) -> FakeEtcd:
     fake = FakeEtcd()
     monkeypatch.setattr(etcd_gateway, "ConnectionPool", lambda it, _: SimpleNamespace(lend=lambda _: fake.connect(it)))
-    monkeypatch.setattr(
-        etcd_gateway, "BackgroundTask", lambda run, *_, **__: SimpleNamespace(finish=lambda _: run(), start=run)
-    )
+    for module in (etcd_gateway, etcd_ranking):  # with threads, the order of the requests would vary
+        monkeypatch.setattr(
+            module, "BackgroundTask", lambda run, *_, **__: SimpleNamespace(finish=lambda _: run(), start=run)
+        )
     monkeypatch.setattr(etcd_ranking, "PROBE_INTERVAL_S", 1000)
     monkeypatch.setattr(EtcdEndpoint, "_resolve", lambda *_: None)
     for module in (etcd, etcd_gateway, etcd_ranking):
@@ -226,9 +227,10 @@ def test_member_that_has_answered_is_asked_before_those_that_have_failed(store: 
     for _ in range(3):
         store.read(("",))
     assert [MEMBERS.index(url) for url, _ in server.sent] == [0, 1, 0, 1, 1]
+    server.sent.clear()
     server.now_s += 1000  # a probe is due
     store.read(("",))
-    assert server.sent[-1][0] == MEMBERS[0]
+    assert [url for url, _ in server.sent] == [MEMBERS[0], MEMBERS[0]]  # the probe, and then the read
 
 
 @pytest.mark.parametrize(
