@@ -6,9 +6,9 @@ import compileall
 import subprocess
 from pathlib import Path
 
-from tests.support.clusters.process_cluster import ROOT
 from tests.support.plugins import write_metadata
 from tests.support.processes import run_command
+from tests.support.repository import ROOT
 
 LAST_RELEASE = "4a59b715"
 """The commit of version 0.3.0."""

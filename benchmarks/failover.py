@@ -1,7 +1,7 @@
 """Measure the time of failovers on etcd.
 
-Each of the three nodes has its own network and PID namespace with an etcd member, the daemons, an emulated watchdog
-that resets it, and a service with an overlap detector. A second network connects the nodes, but not their etcd members.
+Each of the three nodes is a machine in namespaces, with an etcd member, the daemons, an emulated watchdog that resets
+it, and a service with an overlap detector. A second network connects the nodes, but not their etcd members.
 
 A failover lasts from the fault to the start of the last service elsewhere. Faults in turn: all cables unplugged, every
 process stopped, `hacore daemon node` killed, power loss; every third on the master's node. Any may hit etcd's leader.
@@ -29,7 +29,7 @@ from hacore.core.protocol.durations import PRESETS
 from tests.support.bmc import attach_bmcs
 from tests.support.clusters import outages
 from tests.support.clusters.namespace_cluster import BOOT_S, NamespaceCluster
-from tests.support.clusters.process_cluster import ROOT
+from tests.support.repository import ROOT
 
 FAULTS = ("unplug", "suspend", "kill_node", "power_off")
 

@@ -12,7 +12,6 @@ keeps growing, a command fails, or a process ends that should not. Run it as roo
 
 from __future__ import annotations
 
-import compileall
 import json
 import os
 import signal
@@ -39,7 +38,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.procfs import read_file, read_process
 from hacore.node.trace.writer import MAX_FILE_BYTES
 from tests.support.cluster_operator import CommandError
-from tests.support.clusters.process_cluster import ROOT
+from tests.support.repository import ROOT
 
 MIB = 1024 * 1024
 QUIET_COUNT = 24
@@ -125,13 +124,13 @@ def format_report(report: SoakReport) -> str:
 
 
 def _measure_directories(label: str, top: Path) -> dict[str, float]:
-    """Return the size and the number of the entries in each directory. console.log stands in for the journal."""
+    """Return the size and the number of the entries in each directory."""
     figures = {}
     for directory, _, _ in os.walk(top):
         sizes = []
         for path in Path(directory).iterdir():
             with suppress(FileNotFoundError):
-                sizes.append(0 if path.name == "console.log" else path.lstat().st_size)
+                sizes.append(path.lstat().st_size)
         name = f"{label}{directory.removeprefix(str(top))}/"
         figures |= {f"{name}: MiB": sum(sizes) / MIB, f"{name}: files": len(sizes)}
     return figures
@@ -207,8 +206,7 @@ class Soak:
             figures[f"{node}: processes"] = len(cluster.list_pids(node))
             figures |= _measure_directories(f"{node} state", cluster.home(node))
             figures |= _measure_directories(f"{node} etcd", cluster.config_dir(node) / "etcd")
-            if cgroup := cluster.find_cgroup():
-                figures[f"{node}: control groups"] = len([*os.walk(cgroup / node)])
+            figures[f"{node}: control groups"] = len([*os.walk(f"/proc/{cluster.find_init(node)}/root/sys/fs/cgroup")])
         return figures
 
 
@@ -221,7 +219,6 @@ def main() -> int:
 def measure_all(options: Namespace, output: JsonOutput) -> int:
     duration_s = 60 * options.minutes
     samples: list[dict[str, float]] = []
-    compileall.compile_dir(ROOT / "hacore", quiet=1)  # as in an installation
     SAMPLES_FILE.parent.mkdir(exist_ok=True)
     with (
         SAMPLES_FILE.open("w") as log,

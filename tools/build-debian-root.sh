@@ -6,7 +6,7 @@
 #   tools/build-debian-root.sh engines      Debian 13 with Docker, Podman and libvirt, for `make test-engines`; 1 GB
 #   tools/build-debian-root.sh servers      Debian 12 with its server packages, for `make test-packages`; 1 GB
 #   tools/build-debian-root.sh drbd         Debian 12 with User-mode Linux, DRBD and PostgreSQL, for `make test-vm`; 700 MB
-#   tools/build-debian-root.sh pacemaker    Debian 13 with Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
+#   tools/build-debian-root.sh sbd          Debian 13 with systemd, Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
 #   tools/build-debian-root.sh switch       Debian 13 with systemd, Pacemaker and PostgreSQL, for `make test-deploy`; 900 MB
 #   tools/build-debian-root.sh network      Debian 13 with systemd-networkd and NetworkManager, for `make test-deploy`; 500 MB
 #   tools/build-debian-root.sh sites        Debian 13 with PostgreSQL, HAProxy, Docker and Podman, for `make sites`; 1.2 GB
@@ -44,7 +44,7 @@ resource-agents ipmitool fence-agents-ipmilan postgresql python3-psycopg haproxy
 busybox-static docker.io docker-cli docker-compose podman crun catatonit nftables"
     [ "$1" = sites ] || packages="$packages pacemaker pacemaker-cli-utils pacemaker-resource-agents corosync sbd pcs keepalived"
     downloads="etcd-server etcd-client" ;;
-pacemaker) packages="pacemaker pacemaker-cli-utils corosync sbd python3" ;;
+sbd) packages="systemd systemd-sysv dbus pacemaker pacemaker-cli-utils corosync sbd python3" ;;
 switch)
     packages="systemd systemd-sysv dbus iproute2 procps psmisc kmod gawk e2fsprogs openssh-server python3
 pacemaker pacemaker-cli-utils corosync sbd resource-agents postgresql"
@@ -68,7 +68,7 @@ zfs)
 lvm2 zfsutils-linux zfs-dkms linux-source gcc libc6-dev bc bison flex libelf-dev xz-utils
 nfs-kernel-server samba cifs-utils targetcli-fb open-iscsi
 python3 python3-click python3-cryptography python3-msgspec python3-tomli-w python3-transitions" ;;
-*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch|network|sites|rivals|nfs|agents|zfs" >&2 && exit 2 ;;
+*) echo "usage: $0 debian12|debian13|engines|servers|drbd|sbd|switch|network|sites|rivals|nfs|agents|zfs" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0

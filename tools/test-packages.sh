@@ -13,7 +13,7 @@
 set -eu
 case ${1:-} in deploy | engines | servers | pacemaker | sites | rivals)
     apt-get install -y --no-install-recommends mmdebstrap debian-archive-keyring
-    for root in $(echo "$1" | sed 's/deploy/debian12 debian13 switch network/; s/sites/sites nfs/; s/rivals/sites rivals/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
+    for root in $(echo "$1" | sed 's/deploy/debian12 debian13 switch network/; s/pacemaker/sbd/; s/sites/sites nfs/; s/rivals/sites rivals/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
     exit
 esac
 basic="

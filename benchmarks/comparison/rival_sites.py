@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import ClassVar
 
 from benchmarks.comparison.rival_managers import KeepalivedManager, PacemakerManager
-from tests.support.processes import compile_library
-from tests.support.repository import ROOT
+from benchmarks.pacemaker.installation import INSTALL_PACEMAKER, PROTECT_HOST, write_installation
 from tests.system.sites.haproxy_site import HaproxySite
 from tests.system.sites.manager import Manager
 from tests.system.sites.namespace_site import SITES_ROOT, NamespaceSite, SiteCluster
@@ -22,20 +20,12 @@ PREPARE_RIVALS = """
 if [ ! -e etc/systemd/network/eth0.network ]; then
     systemctl --quiet --root=. disable corosync pacemaker sbd pcsd pcsd-ruby logd keepalived
 fi
-# Through this file, sbd and Pacemaker would reset the real machine. They then call reboot(2), which ends only this one.
-[ ! -e proc/sysrq-trigger ] || mount --bind /dev/null proc/sysrq-trigger
 """
 
-# The library lets corosync start without the right to raise its limits, and keeps sbd from syncing the real disks.
 START_PACEMAKER = """
-install -m 644 corosync.conf /etc/corosync
-install -m 400 authkey /etc/corosync
-cat sbd.conf >> /etc/default/sbd
-install emulated_hardware.so /opt
-echo LD_PRELOAD=/opt/emulated_hardware.so | tee -a /etc/default/corosync /etc/default/sbd
 mkdir /etc/systemd/system/sbd.service.d
 printf '[Service]\\nExecStartPre=modprobe softdog\\n' > /etc/systemd/system/sbd.service.d/watchdog.conf
-systemctl enable sbd corosync pacemaker
+systemctl daemon-reload
 systemctl start pacemaker
 """
 
@@ -44,7 +34,7 @@ class RivalCluster(SiteCluster):
     """The machines of the sites, which also have the packages of Pacemaker and keepalived."""
 
     roots = {13: RIVALS_ROOT}  # noqa: RUF012 - as in the base class
-    prepare = PREPARE_RIVALS + SiteCluster.prepare
+    prepare = PREPARE_RIVALS + PROTECT_HOST + SiteCluster.prepare
 
     def describe(self) -> str:
         script = "journalctl -n 80 -u corosync -u sbd -u pacemaker -u keepalived | cut -c -300"
@@ -67,15 +57,12 @@ class PacemakerSite(RivalSite, PostgresqlSite):
     """The PostgreSQL site under Pacemaker, corosync and sbd."""
 
     services = ("postgresql", "shop")
-    files = ("corosync.conf", "sbd.conf", "pacemaker.sh")
+    files = ("corosync.conf", "pacemaker.sh")
 
     def set_up_manager(self) -> Manager:
         self.copy_configuration()
-        checkout = self.cluster.checkout
-        source = ROOT / "benchmarks/pacemaker/emulated_hardware.c"
-        compile_library("-DTIMEOUT_S=0", "-o", checkout / "emulated_hardware.so", source)
-        (checkout / "authkey").write_bytes(os.urandom(256))
-        self.run_on(self.nodes, START_PACEMAKER)
+        write_installation(self.cluster.checkout)
+        self.run_on(self.nodes, INSTALL_PACEMAKER + START_PACEMAKER)
         manager = PacemakerManager(self)
         self.cluster.wait_for("Pacemaker's nodes", manager.are_nodes_online)
         return manager

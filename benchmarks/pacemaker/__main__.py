@@ -41,7 +41,7 @@ from hacore.admin.cli.json_output import JsonOutput
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from tests.support.bmc import attach_bmcs
-from tests.support.clusters.process_cluster import ROOT
+from tests.support.repository import ROOT
 
 NAMES = {THIS: "this build", DEVICES: "with BMCs", PACEMAKER: "Pacemaker"}
 MISSED_EXIT_CODE, DOUBLE_RUN_EXIT_CODE = 1, 3

@@ -16,6 +16,7 @@ from xml.sax.saxutils import quoteattr
 
 import tomlkit
 
+from benchmarks.pacemaker.installation import FILES, INSTALL_PACEMAKER, PROTECT_HOST, write_installation
 from hacore.admin.machine.credentials import create_credentials
 from hacore.admin.machine.etcd_setup import list_users, set_up_users
 from hacore.admin.machine.template import format_config, write_config
@@ -23,15 +24,17 @@ from hacore.node.config.machine import open_store
 from hacore.node.runtime.member_host import load_backend, open_admin
 from hacore_lab.local import overlap_detector
 from tests.support.cluster_operator import Operator
-from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
-from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
-from tests.support.processes import compile_library, run_command, try_command
+from tests.support.clusters.namespace_cluster import NamespaceCluster
+from tests.support.clusters.namespace_machines import NamespaceMachines
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.machine import Machine
+from tests.support.processes import run_command, try_command
+from tests.support.repository import ROOT
 
-FILES = Path(__file__).parent
-PACEMAKER_ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "hacore/pacemaker"
+PACEMAKER_ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "hacore/sbd"
 MONITOR_S = 5
 WATCHDOG_S = 5
-"""sbd's default. Pacemaker waits twice as long for a lost node, as its manual recommends."""
+"""As in sbd.conf. Pacemaker waits twice as long for a lost node, as its manual recommends."""
 
 _COROSYNC_CONF = """
 totem {{
@@ -41,7 +44,7 @@ totem {{
     crypto_hash: sha256
 }}
 logging {{
-    to_stderr: yes
+    to_syslog: yes
 }}
 quorum {{
     provider: corosync_votequorum
@@ -53,7 +56,7 @@ nodelist {{
 
 def build_pacemaker_root() -> None:
     """Install Pacemaker into PACEMAKER_ROOT, unless it is there."""
-    run_command(ROOT / "tools/build-debian-root.sh", "pacemaker", stdout=sys.stderr)
+    run_command(ROOT / "tools/build-debian-root.sh", "sbd", stdout=sys.stderr)
 
 
 def _describe_resource(sid: str, command: str) -> str:
@@ -117,7 +120,6 @@ class SecureCluster(HacoreCluster):
             directory = self.config_dir(node)
             config = tomlkit.parse(format_config(directory, node=node, endpoints=self._list_endpoints(node)))
             config["state"] = str(self.home(node))
-            config["watchdog"]["device"] = ""
             write_config(directory, config.as_string())
             with tarfile.open(credentials.home / f"{node}.tar") as archive:
                 for entry in archive:
@@ -134,8 +136,15 @@ class SecureCluster(HacoreCluster):
         return open_admin(self.config_dir("node1"), [url]).retry(f"call {path}", lambda call: call(path, message))
 
 
+class _MeteredMachine(Machine):
+    """A machine whose files are on this computer's disk, because writes to a tmpfs would not be counted."""
+
+    def _mount_disk(self, disk: Path) -> None:
+        """Leave the directory as it is."""
+
+
 class PacemakerCluster(NamespaceMachines):
-    """Pacemaker, corosync and diskless sbd. Each node has an overlay of PACEMAKER_ROOT as its disk."""
+    """Pacemaker, corosync and diskless sbd, on machines that boot PACEMAKER_ROOT."""
 
     def start(self) -> None:
         """Power on all nodes, configure the cluster, and wait until every service runs."""
@@ -145,22 +154,25 @@ class PacemakerCluster(NamespaceMachines):
             for number, node in enumerate(self.nodes)
         )
         (self.directory / "corosync.conf").write_text(_COROSYNC_CONF.format(nodes=nodes))
-        (self.directory / "authkey").write_bytes(os.urandom(256))
-        compile_library(
-            f"-DTIMEOUT_S={WATCHDOG_S}", "-o", self.directory / "emulated_hardware.so", FILES / "emulated_hardware.c"
-        )
+        write_installation(self.directory)
         self.bring_up()
+        for machine in self.machines.values():
+            machine.run_ok(f"cd {self.directory}{INSTALL_PACEMAKER}systemctl start --no-block pacemaker")
         self.wait_for("Pacemaker to elect a DC", self.find_leader)
         self._run("crm_attribute", "--name=stonith-watchdog-timeout", f"--update={2 * WATCHDOG_S}")
         for sid, node in self.services.items():
             self.add_service(sid, node)
         self.restore_placement()
 
-    def _boot_command(self, node: str) -> list[str]:
-        values = {"node": node, "root": PACEMAKER_ROOT, "cluster": self.directory, "files": FILES}
-        values |= {"detector": overlap_detector.__file__, "locks": self.detector_dir, "watchdog_s": WATCHDOG_S}
-        variables = (f"{name}={value}" for name, value in values.items())
-        return ["env", *variables, "sh", str(FILES / "boot.sh")]
+    def _create_machine(self, node: str, path: Path, command_prefix: list[str], prepare: str) -> Machine:
+        return _MeteredMachine(node, path, command_prefix, PACEMAKER_ROOT, prepare)
+
+    def _format_preparation(self, node: str) -> str:
+        return f"""{PROTECT_HOST}
+            [ -e opt/shared_kernel.so ] || systemctl --quiet --root=. disable corosync pacemaker sbd
+            install "{overlap_detector.__file__}" opt
+            install -D "{FILES}/agent.sh" usr/lib/ocf/resource.d/benchmark/command
+        """
 
     def add_service(self, sid: str, node: str, prelude: str = "") -> None:
         """Add a service that prefers ``node``, and runs the shell commands ``prelude`` when it starts."""
@@ -210,11 +222,11 @@ class PacemakerCluster(NamespaceMachines):
         """Return the status according to the first node; it is empty while that node boots."""
         try:
             return ElementTree.fromstring(self._run("crm_mon", "--output-as=xml"))  # noqa: S314 - our own node
-        except (AssertionError, subprocess.CalledProcessError, ElementTree.ParseError):
+        except (subprocess.CalledProcessError, ElementTree.ParseError):
             return ElementTree.Element("status")
 
     def _run(self, *command: str) -> bytes:
-        enter = ["nsenter", "--all", "--root", "--wd", f"--target={self.find_pid(self.nodes[0], 'pacemakerd')}"]
+        enter = self.enter(self.nodes[0])
         return subprocess.check_output([*enter, *command], stderr=subprocess.PIPE, timeout=MAX_WAIT_S)
 
 

@@ -37,8 +37,8 @@ from benchmarks.pacemaker.table import (
     format_table,
 )
 from hacore.admin.cli.json_output import JsonOutput
-from tests.support.clusters.process_cluster import ROOT
 from tests.support.processes import read_output
+from tests.support.repository import ROOT
 
 TRIALS = (*operations.OPERATIONS, "units")
 UNSET_VARIABLES = {"PYTHONDONTWRITEBYTECODE", "HACORE_RESULTS_DIR", "MAKEFLAGS", "MAKELEVEL"}

@@ -13,14 +13,15 @@ from pathlib import Path
 from hacore_lab.local import overlap_detector
 
 CPUCLOCK_SCHED = 2  # include/linux/posix-timers_types.h
+SYSTEM_PROGRAMS = ("sh\n", "systemd", "dbus-daemon")
 
 
 def _select_processes(pids: Iterable[int]) -> Iterator[tuple[int, bool]]:
-    """Yield the processes that are neither a service nor a boot script, and whether each is etcd."""
+    """Yield the processes that are neither a service nor a part of the operating system, and whether each is etcd."""
     for pid in pids:
         with suppress(OSError):
             name, command = Path(f"/proc/{pid}/comm").read_text(), Path(f"/proc/{pid}/cmdline").read_text()
-            if name != "sh\n" and Path(overlap_detector.__file__).name not in command:
+            if not name.startswith(SYSTEM_PROGRAMS) and Path(overlap_detector.__file__).name not in command:
                 yield pid, name == "etcd\n"
 
 

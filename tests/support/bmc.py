@@ -10,7 +10,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
-from tests.support.clusters.process_cluster import ProcessCluster
+from tests.support.clusters.nodes import HacoreNodes
 from tests.support.needs import needs
 
 USER, PASSWORD = "admin", "correct horse"
@@ -51,7 +51,7 @@ def point_guide_to_bmcs(script: str, address: str, switches: Iterable[PowerSwitc
 
 
 @contextmanager
-def attach_bmcs(cluster: ProcessCluster, address: str = "127.0.0.1") -> Iterator[dict[str, PowerSwitch]]:
+def attach_bmcs(cluster: HacoreNodes, address: str = "127.0.0.1") -> Iterator[dict[str, PowerSwitch]]:
     """Run a controller for each node of a cluster at this address, and configure them as fencing devices."""
     secret = cluster.directory / "ipmi-password"
     secret.write_text(f"{PASSWORD}\n")

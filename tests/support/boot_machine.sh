@@ -45,7 +45,7 @@ if [ "$root" = / ]; then
     for target in basic sysinit network network-online remote-fs nss-lookup multi-user
     do printf '[Unit]\nDefaultDependencies=no\n' > run/units/$target.target; done
     echo Wants=systemd-journald.service >> run/units/sysinit.target
-    echo Wants=sysinit.target >> run/units/multi-user.target
+    echo Wants=sysinit.target basic.target >> run/units/multi-user.target
     for unit in systemd-journald.service systemd-journald.socket systemd-journald-dev-log.socket shutdown.target \
         umount.target final.target reboot.target systemd-reboot.service poweroff.target systemd-poweroff.service
     do cp lib/systemd/system/$unit run/units; done

@@ -1,8 +1,8 @@
 """Finds the daemons that have died of a signal which the test has not sent.
 
 A dead daemon is started again, so a test would pass without these checks. Each death is seen by the daemon's parent:
-a node's main process, systemd and clusters/report_death.sh write a line for it, and the test has the exit code of its
-own children. A power cut or a reset leaves no line, because it kills the parent, too.
+a node's main process and systemd write a line for it, and the test has the exit code of its own children. A power cut
+or a reset leaves no line, because it kills the parent, too.
 """
 
 import re

@@ -5,8 +5,9 @@ client's code is the very same. With ``ipmi`` it is ipmi_watchdog, which has ``d
 module instead. It behaves as the kernel's watchdog core (drivers/watchdog/watchdog_dev.c) does: opening arms it with
 the timeout that it has, a second opener gets EBUSY, only a magic letter in the last write before the close disarms it,
 and with nowayout not even that. When it expires, it kills the process group whose number was written to ``victim``, as
-a machine's reset would, and the file ``expired`` contains the time (``now_s``). ``state`` shows whether it is
-armed. A write to the file ``nowayout`` sets that option, as root may do at any time on a real machine.
+a machine's reset would, and the file ``expired`` contains the time (``now_s``). ``resets`` lists the times at which it
+has killed a victim, and ``state`` shows whether it is armed. A write to the file ``nowayout`` sets that option, as root
+may do at any time on a real machine.
 
     python -m tests.support.fuse_watchdog MOUNTPOINT '{"identity": "iTCO_wdt", "step_s": 2}'
 """
@@ -68,6 +69,7 @@ class FakeWatchdog(mfusepy.Operations):  # type: ignore[misc]
         self.expires_s: float | None = None
         self.expired_s: float | None = None
         self.victim = 0
+        self.resets_s: list[float] = []
         self.changed = threading.Condition()
         threading.Thread(target=self.run_timer, daemon=True).start()
 
@@ -82,6 +84,8 @@ class FakeWatchdog(mfusepy.Operations):  # type: ignore[misc]
                     with suppress(ProcessLookupError):
                         if self.victim:
                             os.killpg(self.victim, signal.SIGKILL)
+                            self.resets_s.append(self.expired_s)
+                            self.victim = 0
                 self.changed.wait(left_s)
 
     def ping(self) -> None:
@@ -108,6 +112,7 @@ class FakeWatchdog(mfusepy.Operations):  # type: ignore[misc]
             directory, shown = IPMI_PARAMETERS, {"nowayout": "NY"[settings.nowayout], "action": "reset"}
         files = {f"{directory}/{name}": text for name, text in shown.items()}
         files |= {"/nowayout": "", "/victim": str(self.victim), "/expired": str(self.expired_s or ""), "/state": state}
+        files["/resets"] = " ".join(map(str, self.resets_s))
         return {path: f"{text}\n" for path, text in files.items()}
 
     def getattr(self, path: str, fh: int | None = None) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import re
 import shlex
 import subprocess
@@ -62,11 +63,11 @@ class Machine:
         self._mount_disk(disk)
         for part in ("upper", "work", "root"):
             (disk / part).mkdir()
-        run_logs = path / name / "run_logs"
+        run_logs = self._run_logs = path / name / "run_logs"
         run_logs.mkdir()
         self._cleanup.enter_context(mount(run_logs, "-t", "tmpfs", "tmpfs"))
         self.deaths = DaemonDeaths()
-        self._cleanup.callback(self._check_deaths, run_logs, disk / "upper/var/log")
+        self._cleanup.callback(lambda: self.deaths.check(self.read_journal()))
         self.watchdog = self._cleanup.enter_context(watchdog_machine(path / name / "hardware"))
         variables |= {"name": name, "disk": disk, "run_logs": run_logs, "root": root, "prepare": prepare}
         variables |= {"checkout": checkout, "shared": self.shared}
@@ -81,11 +82,12 @@ class Machine:
             Machine.close(self)
             raise
 
-    def _check_deaths(self, run_logs: Path, var_log: Path) -> None:
-        """Check the journals of all boots: those in /run/log, and the one on the disk."""
-        journals = [*run_logs.glob("*/journal"), *var_log.glob("journal")]
+    def read_journal(self) -> str:
+        """Return the messages of all boots, also while the machine is off: those in /run/log, and those on the disk."""
+        in_memory = sorted(self._run_logs.glob("*/journal"), key=lambda journal: journal.stat().st_mtime)
+        journals = [*in_memory, *self.disk.glob("upper/var/log/journal")]
         logs = [subprocess.check_output([*READ_JOURNAL, journal], text=True, errors="replace") for journal in journals]
-        self.deaths.check("".join(logs))
+        return "".join(logs)
 
     def _mount_disk(self, disk: Path) -> None:
         self._cleanup.enter_context(mount(disk, "-t", "tmpfs", "tmpfs"))
@@ -115,6 +117,11 @@ class Machine:
             return True
         self.watchdog.set_victim(0)  # the fake driver restarts when its device is closed by the end of all processes
         return False
+
+    def find_parent_pid(self) -> int | None:
+        """Return the process from which all of the machine descend, and which is in its network; None if it is down."""
+        process = self._systemd.unshare_process
+        return process.pid if process.poll() is None else None
 
     def init_pid(self) -> int:
         """Return this computer's number for the machine's systemd. Raises OSError or IndexError if it is down."""
@@ -225,10 +232,16 @@ def freeze_file_system(point: Path) -> Iterator[None]:
             guard.communicate()
 
 
+def format_file(path: str, text: str) -> str:
+    """Return the lines of a script ``prepare`` that write a file of the machine."""
+    return f"mkdir -p .{Path(path).parent}\nprintf %s {shlex.quote(text)} > .{path}\n"
+
+
 class HostMachine(Machine):
     """A machine with this computer's programs, and the hacore that runs the test. It needs no Debian root."""
 
     def __init__(self, name: str, path: Path, command_prefix: Sequence[str], prepare: str = "") -> None:
+        compileall.compile_dir(ROOT / "hacore", quiet=2)  # the machine cannot write there, so each start would compile
         python = [folder for folder in (ROOT, sys.prefix, sys.base_prefix) if not Path(folder).is_relative_to("/usr")]
         install = [
             *(f'mount --mkdir -o bind,ro "{folder}" ".{folder}"' for folder in python),

@@ -75,7 +75,7 @@ def attach_loop(file: Path | str) -> Iterator[str]:
 def run_in_background(stopped: threading.Event, *loops: Callable[[], object]) -> Iterator[None]:
     """Run functions that loop until ``stopped`` is set. Their errors are raised after the block."""
     stopped.clear()
-    with ThreadPoolExecutor() as pool:
+    with ThreadPoolExecutor(len(loops)) as pool:
         tasks = [*map(pool.submit, loops)]
         try:
             yield

@@ -27,6 +27,8 @@ PYTHON_PATH = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPAT
 PYTHON = ("env", f"PYTHONPATH={PYTHON_PATH}", sys.executable, "-B")
 MAX_WAIT_S = 20.0
 MAX_BOOT_S = 120.0
+MAX_END_S = 600.0
+"""A process that waits for a frozen disk ends only when the test thaws that."""
 
 needs_systemd = needs("unshare", "nsenter", "systemctl", SYSTEMD, namespaces=True)
 
@@ -99,13 +101,14 @@ class SystemdMachine:
             os.kill(int(self.init_pids()[0]), 9)
         self.unshare_process.kill()
         self.unshare_process.wait()
-        for _ in range(200):
-            with suppress(OSError):
-                for path, _, _ in os.walk(self.cgroup, topdown=False):
-                    os.rmdir(path)  # noqa: PTH106 - os.walk gives text
-                return
-            time.sleep(0.02)
-        raise AssertionError(f"{self.cgroup} cannot be removed")
+        wait_for(f"the end of all processes in {self.cgroup}", self._try_remove_cgroup, MAX_END_S, interval_s=0.02)
+
+    def _try_remove_cgroup(self) -> bool:
+        with suppress(OSError):
+            for path, _, _ in os.walk(self.cgroup, topdown=False):
+                os.rmdir(path)  # noqa: PTH106 - os.walk gives text
+            return True
+        return False
 
     def run(
         self, *words: str, check: bool = True, text: str | None = None, within_s: float = MAX_WAIT_S

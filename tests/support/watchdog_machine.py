@@ -37,6 +37,10 @@ class WatchdogMachine:
         text = (self.root / "fuse/expired").read_text().strip()
         return float(text) if text else None
 
+    def list_resets_s(self) -> list[float]:
+        """Return when it has reset its machine. It also expires after a loss of power, which is no reset."""
+        return [float(word) for word in (self.root / "fuse/resets").read_text().split()]
+
     def set_victim(self, group: int) -> None:
         """From now on it kills this process group when it expires."""
         (self.root / "fuse/victim").write_text(str(group))

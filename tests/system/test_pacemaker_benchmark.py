@@ -12,11 +12,11 @@ from benchmarks.pacemaker.operations import Figures
 from benchmarks.pacemaker.table import OLD, PACEMAKER, THIS, Comparison
 from benchmarks.pacemaker.trials import TRIALS, Run, Trial
 from hacore_lab.local import overlap_detector
-from tests.support.clusters.process_cluster import ROOT
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs
 from tests.support.processes import run_command, try_command
+from tests.support.repository import ROOT
 
 pytestmark = [needs_etcd, needs_namespaces, pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(600)]
 

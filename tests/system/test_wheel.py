@@ -14,8 +14,8 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from hacore.admin.cli import main
-from tests.support.clusters.process_cluster import ROOT
 from tests.support.processes import run_command, try_command
+from tests.support.repository import ROOT
 from tests.support.variant_tutorial import follow_commands, save_files
 
 Run = Callable[..., str]

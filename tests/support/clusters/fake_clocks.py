@@ -81,6 +81,6 @@ class NodeClocks:
         with self._paths[node].open("r+b") as file:
             file.write(struct.pack("ll", wall_s, boottime_s))
 
-    def command_prefix(self, node: str) -> list[str]:
-        """Return the prefix of a command that uses these clocks."""
-        return ["env", f"LD_PRELOAD={self._library}", f"NODE_CLOCKS={self._paths[node]}"]
+    def make_environment(self, node: str) -> dict[str, Path]:
+        """Return the variables of a process that uses these clocks."""
+        return {"LD_PRELOAD": self._library, "NODE_CLOCKS": self._paths[node]}

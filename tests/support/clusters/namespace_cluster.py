@@ -1,7 +1,6 @@
-"""Whole nodes for tests: each has namespaces, an etcd member, the daemons, a watchdog and a service.
+"""Whole nodes for tests: machines with hacore's unit, an etcd member and a service, from this checkout.
 
-A node's watchdog and power supply are those of a local cluster, which runs outside all of them: when a watchdog
-expires, every process of its node is killed, etcd included, and nothing else; then the node boots again.
+When a watchdog expires, every process of its machine is killed, etcd included; then the machine boots again.
 """
 
 from __future__ import annotations
@@ -11,13 +10,9 @@ import os
 import re
 import shlex
 import signal
-import subprocess
 import sys
-import time
-import uuid
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, Self
@@ -26,25 +21,39 @@ from hacore.admin.api.cluster_settings import SETTINGS as OPERATOR_SETTINGS
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, ETCD_DIRECTORY, format_settings, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.durations import PRESETS, Timing
-from hacore.linux.clock import now_s
-from hacore.linux.control_group import ControlGroup, find_cgroup
-from hacore.linux.procfs import descendants, read_file, read_process
+from hacore.linux.procfs import read_process
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores.etcd import EtcdStore
+from hacore.node.watchdogs.watchdog_info import LOG_PATH
+from hacore_lab.local.emulated_cluster import NODE_VARIABLE
 from tests.support.cluster_operator import CommandError, Operator
 from tests.support.clusters.fake_clocks import NodeClocks
-from tests.support.clusters.process_cluster import ROOT, Machines, ProcessCluster
+from tests.support.clusters.namespace_machines import NamespaceMachines
+from tests.support.clusters.nodes import HacoreNodes
 from tests.support.etcd.cluster import call_member
-from tests.support.etcd.network import Network
 from tests.support.etcd.releases import ETCD
-from tests.support.processes import run_captured, signal_all
+from tests.support.machine import HostMachine, Machine, format_file
+from tests.support.processes import run_captured
+from tests.support.repository import ROOT
+from tests.support.watchdog_machine import format_passed_test
 
-UNSHARE = ("unshare", "--pid", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child", "--mount-proc")
-BOOT_SCRIPT = str(Path(__file__).with_name("boot_namespaces.sh"))
-REPORT_SCRIPT = str(Path(__file__).with_name("report_death.sh"))
 BOOT_S = 14.0
 """Longer than a lock's lifetime: a node that reboots faster keeps its lock and its service, without a failover."""
+ETCD_UNIT = """
+[Unit]
+StartLimitIntervalSec=0
+[Service]
+ExecStart=/bin/sh /opt/etcd.sh
+Restart=always
+RestartSec=1
+"""
+
+
+def format_unit(name: str, text: str) -> str:
+    """Return the lines of a machine's preparation that write NAME.service, and let each boot start it."""
+    wanted = f"echo Wants={name}.service >> run/units/multi-user.target\n"
+    return format_file(f"/opt/units/{name}.service", text) + wanted
 
 
 def _is_retransmitting(pid: int, port: int) -> bool:
@@ -56,138 +65,7 @@ def _is_retransmitting(pid: int, port: int) -> bool:
     )
 
 
-class NamespaceMachines(Machines, ABC):
-    """Machines that share this computer's files, and their faults. Each is the home of one service.
-
-    Each has its own name, network, processes, mounts and control group.
-    """
-
-    def __init__(self, path: Path, boot_s: float, node_count: int = 3) -> None:
-        Machines.__init__(self, path, boot_s, node_count)  # not ProcessCluster's, which creates a store in SQLite
-        self.services = {f"proc:service{number}": node for number, node in enumerate(self.nodes, 1)}
-        self.net, self._cgroup = Network(node_count), f"hacore-test-{uuid.uuid4().hex}"
-        self._cleanup = ExitStack()
-        """What must go after the processes."""
-        self._cleanup.callback(self._remove_namespaces)
-
-    def close(self) -> None:
-        with self._cleanup:
-            super().close()
-
-    def _remove_namespaces(self) -> None:
-        self.net.close()
-        if cgroup := self.find_cgroup():
-            ControlGroup(cgroup).remove()
-
-    def find_cgroup(self) -> Path | None:
-        """Return the control group that has one for each node; None if this computer does not show it."""
-        parent = find_cgroup("self")
-        return parent and parent / self._cgroup
-
-    def bring_up(self) -> None:
-        plan = self.directory / "plan.json"
-        commands = {
-            node: [
-                *self.net.command_prefix(number),
-                *UNSHARE,
-                "sh",
-                BOOT_SCRIPT,
-                node,
-                self._cgroup,
-                *self._boot_command(node),
-            ]
-            for number, node in enumerate(self.nodes)
-        }
-        plan.write_text(json.dumps({"directory": str(self.directory), "boot_s": self.boot_s, "commands": commands}))
-        with self.stderr_path.open("ab") as errors:
-            command = [sys.executable, "-m", "tests.support.clusters.local_cluster", str(plan)]
-            self.up_processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=errors, cwd=ROOT))
-        self.wait_for("the emulated hardware to start", self.is_up)
-
-    @abstractmethod
-    def _boot_command(self, node: str) -> list[str]:
-        """Return the command of the node's first process."""
-
-    def find_init(self, node: str) -> str:
-        """Return the pid of the node's first process; "" if the node is off."""
-        pid = self.host_status()[node]["pid"]
-        children = read_file(f"/proc/{pid}/task/{pid}/children") if pid else None
-        return (children or b"").decode().strip()
-
-    def enter(self, node: str) -> list[str]:
-        """Return the prefix of a command that runs on the node."""
-        return ["nsenter", "--all", "--target", self.find_init(node)]
-
-    def unplug(self, node: str, *, all_cables: bool = True) -> None:
-        """Unplug the node's network cables, or only that of etcd's network, until :meth:`heal`."""
-        if all_cables:
-            self.net.unplug_second(self.nodes.index(node))
-        self.net.unplug(self.nodes.index(node))
-
-    def unplug_all_briefly(self, duration_s: float) -> None:
-        """Unplug every cable for a while, as when the switch restarts."""
-        for node in self.nodes:
-            self.unplug(node)
-        time.sleep(duration_s)
-        self.heal()
-
-    def heal(self) -> None:
-        self.net.heal()
-
-    def suspend(self, node: str) -> None:
-        """Stop every process of the node, while its watchdog keeps running."""
-        signal_all(self.list_pids(node), signal.SIGSTOP)
-
-    def suspend_briefly(self, node: str, duration_s: float) -> None:
-        """Stop every process of the node for a while, as a hypervisor may. The watchdog keeps running."""
-        pids = self.list_pids(node)
-        self.suspend(node)
-        time.sleep(duration_s)
-        signal_all(pids, signal.SIGCONT)
-
-    def power_off(self, node: str) -> None:
-        """Cut the node's power; it stays off until it is powered on."""
-        self.set_power(node, "off")
-
-    def time_failover(self, node: str, fault: Callable[[str], None]) -> float:
-        """Inject a fault, wait until all services run elsewhere, and return after how many seconds the last was up."""
-        began_s = now_s()
-        fault(node)
-        self.wait_for(f"the services of {node} to run elsewhere", lambda: self.has_failed_over(node))
-
-        def find_starts_s() -> list[float]:
-            return [float(event["t"]) for event in self.detector_events("up") if event["t"] > began_s]
-
-        self.wait_for("a service to log its start", find_starts_s)  # it takes its lock before that
-        return max(find_starts_s()) - began_s
-
-    def fail_over(self, node: str, fault: Callable[[str], None]) -> float:
-        """Like :meth:`time_failover`, and check that the services of other nodes keep running."""
-        before = self.running_services()
-        took_s = self.time_failover(node, fault)
-        others = {sid: at for sid, at in before.items() if at[0] != node}
-        assert others.items() <= self.running_services().items(), (
-            f"services of other nodes were touched{self.format_timeline()}"
-        )
-        return took_s
-
-    def has_failed_over(self, node: str) -> bool:
-        running = self.running_services()
-        return running.keys() == self.services.keys() and node not in {where for where, _ in running.values()}
-
-    def list_pids(self, node: str) -> list[int]:
-        init = self.host_status()[node]["pid"]
-        return descendants(init) if init else []
-
-    def find_pid(self, node: str, name: str) -> int:
-        """Return the node's process with this name."""
-        for pid in self.list_pids(node):
-            if read_file(f"/proc/{pid}/comm") == f"{name}\n".encode():
-                return pid
-        raise AssertionError(f"{node} has no {name}")
-
-
-class NamespaceCluster(NamespaceMachines, ProcessCluster):
+class NamespaceCluster(HacoreNodes, NamespaceMachines):
     """Nodes in ``path``, of which the first three have an etcd member. They use etcd's timing, changed by ``timing``.
 
     etcd has the settings of `hacore cluster create`, changed by ``etcd_settings``, but neither TLS nor users.
@@ -246,21 +124,28 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         self._configure_nodes()
         self.bring_up()
         self.wait_for("etcd to answer", self._try_create)
-        (self.directory / "created").touch()
+        for machine in self.machines.values():  # without a cluster, the daemons would start and exit in a loop
+            machine.run_ok("systemctl enable --now --no-block hacore")
 
-    def _boot_command(self, node: str) -> list[str]:
-        clocks = self._clocks.command_prefix(node) if self._clocks else []
-        run = [*clocks, *self.hacore_command(node, "daemon", "node", node)]
-        boot = f"until {shlex.join(run)}; do report_death node; sleep 1; done"
-        # Until there is a cluster, the daemons would start and exit in a loop, which takes all CPU with many nodes.
-        boot = f"until [ -e {shlex.quote(str(self.directory / 'created'))} ]; do sleep 0.2; done; {boot}"
+    def _create_machine(self, node: str, path: Path, command_prefix: list[str], prepare: str) -> Machine:
+        self.home(node).mkdir(mode=0o700, parents=True, exist_ok=True)
+        return HostMachine(node, path, command_prefix, prepare)
+
+    def _format_preparation(self, node: str) -> str:
+        variables = "".join(f'Environment="{name}={value}"\n' for name, value in self._make_environment(node).items())
+        script = f'mount --mkdir --bind "{self.config_dir(node)}" etc/hacore\n'
+        script += format_file(f"/{LOG_PATH}", format_passed_test("FUSE watchdog"))
+        script += format_file("/opt/units/hacore.service.d/test.conf", f"[Service]\n{variables}")
         if node in self.members:
-            boot = f"while :; do {shlex.join(self._etcd_command(node))}; report_death etcd; sleep 1; done & {boot}"
-        return ["sh", "-c", f"cd {shlex.quote(str(ROOT))}; . {shlex.quote(REPORT_SCRIPT)}; {boot}"]
+            script += f'mount --mkdir -o bind,ro "{Path(ETCD).parent}" ".{Path(ETCD).parent}"\n'
+            script += format_file("/opt/etcd.sh", f"exec {shlex.join(self._etcd_command(node))}")
+            script += format_unit("etcd", ETCD_UNIT)
+        return script
 
-    def _read_deaths(self) -> str:
-        """Return only the consoles: here the local cluster is the parent of whole machines, which are no daemons."""
-        return self._read_consoles()
+    def _make_environment(self, node: str) -> dict[str, Path]:
+        """Return the variables of the node's daemons."""
+        clocks = self._clocks.make_environment(node) if self._clocks else {}
+        return {"PYTHONPATH": ROOT, NODE_VARIABLE: self.home(node), **clocks}
 
     def _etcd_command(self, node: str) -> list[str]:
         delay = f"--inject=fsync,fdatasync:delay_exit={self.fsync_delay_s}s"
@@ -295,6 +180,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
             (self.config_dir(node) / CONFIG_NAME).write_text(
                 f'node = "{node}"\nstate = "{self.home(node)}"\naccepted_risks = ["plain-http", "no-authentication"]\n'
                 f'[store]\nengine = "etcd"\nendpoints = {json.dumps(self._list_endpoints(node))}\n'
+                '[watchdog]\ndevice = "auto"\n'
             )
 
     def _try_create(self) -> bool:
@@ -302,7 +188,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         names = {field.name: name for name, field in OPERATOR_SETTINGS.items()}
         timing = {names.get(name, name): value for name, value in self.settings.items()}
         try:
-            self.operator.create_cluster(*self.nodes, timing=timing)
+            self.machines["node1"].operator.create_cluster(*self.nodes, timing=timing)
         except CommandError:
             return False
         return True
@@ -333,8 +219,11 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
 
     def operate(self, node: str) -> Operator:
         """Return an operator who has the configuration of this node, but is outside of its namespaces."""
-        describe = partial(Machines.format_timeline, self)
+        describe = partial(NamespaceMachines.format_timeline, self)
         return Operator(lambda words: run_captured(self.hacore_command(node, *words)), describe)
+
+    def has_failed_over(self, node: str) -> bool:
+        return NamespaceMachines.has_failed_over(self, node)  # that needs no store
 
     def timing(self) -> Timing:
         return timing_of(read_settings(self.config_dir("node1")))
@@ -347,7 +236,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         self._clocks.set(node, wall_s, boottime_s)
 
     def kill_node(self, node: str) -> None:
-        """Kill `daemon node`, and so every daemon; its service keeps running until the watchdog resets the node."""
+        """Kill `daemon node`, and so every daemon. The watchdog then resets the node."""
         self.send_signal(self.find_main_pid(node), signal.SIGKILL)
 
     def find_main_pid(self, node: str) -> int:

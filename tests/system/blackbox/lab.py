@@ -129,7 +129,8 @@ class Lab:
             node_mib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2**20
             definition["memory"] = f"{node_mib * service.memory_percent // 100}M"
         if service.has_health_check:
-            command = "stat /run/nas" if service.uses_file_server else f"touch {self.path}/state/$(uname -n)"
+            own_home = self.machines.home("$(uname -n)")
+            command = "stat /run/nas" if service.uses_file_server else f"touch {own_home}"
             definition["health"] = {"command": command, "interval": 2, "timeout": 5, "retries": 2}
         return definition
 
@@ -230,9 +231,11 @@ class Lab:
 
     def begin_shutdown(self, node: str, *, for_reboot: bool = False) -> None:
         self._add_fault(node, Fault.SHUTTING_DOWN)
-        number = signal.SIGUSR1 if for_reboot else signal.SIGTERM
-        self.machines.deaths.expect(number)  # a main process that is just starting has no handler yet
-        self._run_shell(node, f"touch /run/shutdown; kill -{number} $(cat /run/hacore.pid)")
+        self.machines.power[node].prevent_boot()
+        deaths = self.machines.machines[node].deaths
+        deaths.expect(signal.SIGUSR1 if for_reboot else signal.SIGTERM)  # a starting main process has no handler yet
+        target = "reboot" if for_reboot else "poweroff"
+        self._run_shell(node, f"systemctl start --no-block --job-mode replace-irreversibly {target}.target")
 
     def shut_down(self, node: str, *, for_reboot: bool = False) -> None:
         """Shut a node down in order. It stays off until :meth:`power_on`."""
@@ -304,8 +307,7 @@ class Lab:
         flag = self.path / "flags/no-etcd"
         flag.touch()
         for node in self.machines.members:
-            self.machines.deaths.expect()
-            self._run_shell(node, "kill -KILL $(cat /run/etcd.pid)")
+            self._run_shell(node, "systemctl kill --signal KILL etcd")
         yield
         flag.unlink()
 

@@ -1,23 +1,39 @@
-"""The machines of the black-box test. Each has its own boot id and state directory, and restarts what exits."""
+"""The machines of the black-box test, and their faults."""
 
 from __future__ import annotations
 
-import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-from hacore.linux.procfs import descendants, read_file
-from tests.support.clusters.namespace_cluster import NamespaceCluster
+from hacore.linux.procfs import descendants
+from tests.support.clusters.namespace_cluster import NamespaceCluster, format_unit
 from tests.support.machine import freeze_file_system
 from tests.support.needs import needs
 from tests.support.process_limit import forbid_new_processes
 from tests.support.processes import mount, run_captured, run_command
+from tests.support.repository import ROOT
 from tests.system.blackbox.programs import SCRIPTS, install_programs
 
 needs_disks = needs("mkfs.ext4", "fsfreeze", "fallocate", "/dev/loop-control")
+
+
+LAB_UNIT = """
+[Unit]
+Before=hacore.service
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+Environment=LAB={lab}
+WorkingDirectory={root}
+ExecStart={script} {python} -m tests.support.fuse_file
+"""
+PREPARE = """
+cp -a /dev/fuse dev
+[ ! -e "{flag}" ] || mount -t tmpfs tmpfs sys/class/watchdog
+"""
 
 
 class LabMachines(NamespaceCluster):
@@ -25,13 +41,9 @@ class LabMachines(NamespaceCluster):
 
     def __init__(self, path: Path, node_count: int) -> None:
         super().__init__(path, boot_s=1.0, node_count=node_count, has_second_network=False)
-        self._path = path
-        self._environment = ["env", f"LAB={path}", f"OCF_ROOT={path / 'ocf'}"]
+        self._variables = {"LAB": path, "OCF_ROOT": path / "ocf"}
         install_programs(path)
         self._mount(self.directory / "etc", "-t", "tmpfs", "etcd")  # so that a busy disk causes no elections
-        for node in self.nodes:
-            self.home(node).mkdir(mode=0o700, parents=True)
-            self.connect_watchdog(node)
 
     def check_traces(self) -> None:
         """Check nothing, because hacore does not judge itself here."""
@@ -41,20 +53,33 @@ class LabMachines(NamespaceCluster):
         return "".join(f"\n--- {node}\n{self.read_log(node)[-3000:]}" for node in self.nodes)
 
     def read_log(self, node: str) -> str:
-        return (super().home(node) / "console.log").read_text(errors="replace")
+        return self.machines[node].read_journal()
 
-    def _boot_command(self, node: str) -> list[str]:
-        etcd = self._etcd_command(node) if node in self.members else ["sleep", "infinity"]
-        file_server = [sys.executable, "-m", "tests.support.fuse_file"]
-        commands = etcd, self.hacore_command(node, "daemon", "node"), file_server
-        return [*self._environment, str(SCRIPTS / "boot.sh"), *map(shlex.join, commands)]
+    def _format_preparation(self, node: str) -> str:
+        unit = LAB_UNIT.format(lab=self.path, root=ROOT, script=SCRIPTS / "boot.sh", python=sys.executable)
+        devices = PREPARE.format(flag=self._locate_watchdog_flag(node))
+        return super()._format_preparation(node) + format_unit("lab", unit) + devices
+
+    def _make_environment(self, node: str) -> dict[str, Path]:
+        return super()._make_environment(node) | self._variables
+
+    def _etcd_command(self, node: str) -> list[str]:
+        flag = self.path / "flags/no-etcd"
+        return ["sh", "-c", '[ -e "$0" ] || exec "$@"', str(flag), *super()._etcd_command(node)]
 
     def wait_for_boot(self, node: str) -> None:
-        self.wait_for(f"{node} to boot", lambda: read_file(f"/proc/{self.find_init(node)}/root/run/hacore.pid"))
+        """Wait until hacore's main process runs."""
+
+        def has_started() -> bool:
+            is_up = self.power[node].is_up()
+            return is_up and self.machines[node].has_process("hacore -C /etc/hacore daemon node")
+
+        self.wait_for(f"{node} to boot", has_started)
 
     def spawn(self, node: str, *command: str) -> subprocess.Popen[str]:
         """Start a command on a node."""
-        enter = [*self._environment, *self.enter(node)]
+        variables = [f"{name}={value}" for name, value in self._variables.items()]
+        enter = ["env", *variables, *self.enter(node)]
         pipe = subprocess.PIPE
         return subprocess.Popen([*enter, *command], stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, text=True)
 
@@ -63,25 +88,26 @@ class LabMachines(NamespaceCluster):
         main = self.find_main_pid(node)
         return forbid_new_processes([main, *descendants(main)])
 
-    def connect_watchdog(self, node: str) -> None:
-        (self.home(node) / "watchdog.sock").symlink_to(super().home(node) / "watchdog.sock")
-
     def remove_watchdog(self, node: str) -> None:
-        (self.home(node) / "watchdog.sock").unlink()
+        """Let the node boot without a watchdog."""
+        self._locate_watchdog_flag(node).touch()
+
+    def connect_watchdog(self, node: str) -> None:
+        self._locate_watchdog_flag(node).unlink()
+        if self.power[node].is_up():
+            self.machines[node].run("[ -e /sys/class/watchdog/watchdog0 ] || umount /sys/class/watchdog")
+
+    def _locate_watchdog_flag(self, node: str) -> Path:
+        return self.path / f"flags/no-watchdog.{node}"
 
     # ------------------------------------------------------------------------------------------------------- disks
 
-    def home(self, node: str) -> Path:
-        """Return the node's state directory. The files of the emulated hardware are elsewhere."""
-        return self._path / "state" / node
-
     def add_disk(self, node: str) -> None:
         """Give the state directory a file system of its own, before the first boot."""
-        image = self._path / f"{node}.img"
+        image = self.path / f"{node}.img"
         run_command("mkfs.ext4", "-q", "-m", "0", image, "320M")
         self._cleanup.callback(image.unlink)
         self._mount(self.home(node), "-o", "loop", str(image))
-        self.connect_watchdog(node)
 
     def _mount(self, point: Path, *arguments: str) -> None:
         point.mkdir(parents=True, exist_ok=True)

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.clusters.process_cluster import ROOT
+from tests.support.repository import ROOT
 
 
 def start_hacore(directory: Path, line: str, *words: bytes) -> subprocess.Popen[str]:

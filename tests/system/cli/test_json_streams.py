@@ -5,8 +5,10 @@ import subprocess
 from pathlib import Path
 
 from hacore.admin.cli.results import Change
-from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, hacore_command
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.clusters.process_cluster import hacore_command
 from tests.support.json_answers import decode_answer
+from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import run_hacore
 
 

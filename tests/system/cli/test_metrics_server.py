@@ -12,8 +12,9 @@ import pytest
 
 from hacore.admin.web.metrics_server import MAX_CONNECTIONS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from tests.support.clusters.process_cluster import ROOT, hacore_command
+from tests.support.clusters.process_cluster import hacore_command
 from tests.support.needs import needs
+from tests.support.repository import ROOT
 from tests.support.waiting import wait_until
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 

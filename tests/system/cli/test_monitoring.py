@@ -13,10 +13,10 @@ from hacore.admin.api.status_reader import build_status
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT
 from hacore.core.documents.schema import RESOURCES, STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from tests.support.clusters.process_cluster import ROOT
 from tests.support.condition_examples import EXAMPLES
 from tests.support.needs import needs
 from tests.support.processes import run_captured
+from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_check_report, make_report
 
 ALERTS = ROOT / "packaging/monitoring/alerts.yml"

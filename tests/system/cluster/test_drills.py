@@ -11,7 +11,9 @@ from hacore.admin.api.cluster import Cluster
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
 from hacore.core.documents.schema import RESOURCES, RULES, Resource, dump, resources_of
-from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, ProcessCluster, hacore_command
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.clusters.process_cluster import ProcessCluster, hacore_command
+from tests.support.repository import ROOT
 
 WEB, DB = "proc:web", "proc:db"
 

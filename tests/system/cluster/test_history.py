@@ -10,7 +10,7 @@ from hacore.core.protocol.requests import HISTORY
 from hacore.node.history.observer import SILENCE
 from tests.support.cluster_operator import quote
 from tests.support.clusters.namespace_cluster import NamespaceCluster
-from tests.support.clusters.process_cluster import SECRET
+from tests.support.clusters.nodes import SECRET
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.store_locations import read_snapshot

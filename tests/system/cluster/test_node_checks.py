@@ -7,7 +7,8 @@ import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
 from tests.support.cluster_operator import expect_error
-from tests.support.clusters.process_cluster import PATIENT_TIMING, SECRET, ProcessCluster
+from tests.support.clusters.nodes import SECRET
+from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 
 SID = "proc:web"
 

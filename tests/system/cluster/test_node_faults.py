@@ -15,11 +15,11 @@ from tests.support.bmc import attach_bmcs, needs_ipmi
 from tests.support.clusters.fake_clocks import needs_compiler
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.outages import expect_impact, maintain_etcd, pause_etcd, unplug_until_failover
-from tests.support.clusters.process_cluster import ROOT
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.processes import run_command
 from tests.support.protocol_command import run_protocol
+from tests.support.repository import ROOT
 
 pytestmark = [needs_etcd, needs_namespaces, needs_compiler, pytest.mark.timed, pytest.mark.timeout(300)]
 

@@ -30,7 +30,7 @@ def test_outage_of_the_whole_network(cluster: NamespaceCluster) -> None:
     with expect_impact(cluster):
         cluster.unplug_all_briefly(DEFAULT["outage_s"])
     for node in cluster.nodes:
-        log = (cluster.home(node) / "console.log").read_text()
+        log = cluster.machines[node].read_journal()
         assert "lrm: store_unavailable reason=http://" in log
         assert "lrm: store_recovered" in log
 

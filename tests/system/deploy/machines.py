@@ -16,7 +16,7 @@ import pytest
 
 from hacore.admin.explain.vocabulary import ServiceState
 from tests.support.cluster_operator import Operator
-from tests.support.clusters.process_cluster import check_traces
+from tests.support.clusters.nodes import check_traces
 from tests.support.clusters.systemd_cluster import SystemdCluster
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.network import needs_namespaces

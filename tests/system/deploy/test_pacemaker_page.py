@@ -44,7 +44,7 @@ mknod {disk} b {numbers}
 ln -s {disk} /dev/disk/by-id/SHARED
 modprobe softdog
 echo '{corosync}' > /etc/corosync/corosync.conf
-echo LD_PRELOAD=/srv/shared/emulated_hardware.so >> /etc/default/corosync
+echo LD_PRELOAD=/srv/shared/shared_kernel.so >> /etc/default/corosync
 printf 'SBD_%s\\n' WATCHDOG_DEV=/dev/watchdog0 WATCHDOG_TIMEOUT=30 MOVE_TO_ROOT_CGROUP=no >> /etc/default/sbd
 systemctl start --no-block pacemaker
 """
@@ -60,8 +60,8 @@ class SwitchingCluster(DeployedCluster):
     """The number of rows that the database has confirmed."""
 
     def start_pacemaker(self) -> None:
-        source, image = ROOT / "benchmarks/pacemaker/emulated_hardware.c", self.shared / "disk"
-        compile_library("-DTIMEOUT_S=0", "-o", self.shared / "emulated_hardware.so", source)
+        source, image = ROOT / "benchmarks/pacemaker/shared_kernel.c", self.shared / "disk"
+        compile_library("-o", self.shared / "shared_kernel.so", source)
         run_command("truncate", "--size", DISK_SIZE, image)
         corosync = format_corosync_config([self.net.address(number) for number in range(len(self.machines))])
         for number, name in enumerate(self.machines, 1):

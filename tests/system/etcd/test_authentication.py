@@ -26,7 +26,8 @@ from hacore.node.stores import Store, StoreError, etcd_connection
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_connection import EtcdEndpoint, TlsFiles, connect_socket
 from tests.support.cluster_operator import expect_error
-from tests.support.clusters.process_cluster import MAX_WAIT_S, hacore_command
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.clusters.process_cluster import hacore_command
 from tests.support.etcd.cluster import call_member, commit, read_snapshot
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, one_tls_member, wait_for_answer
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates

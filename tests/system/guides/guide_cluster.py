@@ -1,4 +1,4 @@
-"""Nodes on which the guides of docs/howto/ can be typed: each has its own /etc, /srv, /var and /dev, and a shared disk.
+"""Nodes on which the guides of docs/howto/ can be typed: each has this computer's programs, and a shared disk.
 
 The disk is one file with a loop device per node. So each node has its own cache, and two mounts destroy the file
 system, as on a SAN.
@@ -19,7 +19,7 @@ from hacore.core.protocol.requests import Snapshot
 from hacore.linux import procfs
 from tests.support.cluster_operator import Operator
 from tests.support.clusters.namespace_cluster import NamespaceCluster
-from tests.support.clusters.process_cluster import MAX_WAIT_S
+from tests.support.clusters.nodes import MAX_WAIT_S
 from tests.support.disk_faults import shut_file_system_down
 from tests.support.doc_commands import read_steps
 from tests.support.etcd.member import wait_for_answer
@@ -28,25 +28,18 @@ from tests.support.processes import attach_loop, run_captured, run_command
 
 DISK_SIZE = "512M"
 
-BOOT_SCRIPT = """
-for tree in etc srv var/lib var/log; do
-    mkdir -p $files/$tree/upper $files/$tree/work
-    mount -t overlay overlay -o lowerdir=/$tree,upperdir=$files/$tree/upper,workdir=$files/$tree/work /$tree
-done
-mount -t tmpfs -o mode=755 tmpfs /run
-install -d /run/resource-agents /run/dev /run/dev/disk/by-id
-install -d -m 1777 /run/postgresql /run/dev/shm
-cp -a /dev/null /dev/zero /dev/random /dev/urandom /dev/fd /dev/std* $disk /run/dev
-ln -s $disk /run/dev/disk/by-id/SHARED
-mount --bind /run/dev /dev
-ip address flush to $address
-exec "$@"
+PREPARE = """
+install -d run/resource-agents dev/disk/by-id
+install -d -m 1777 run/postgresql dev/shm
+cp -a {disk} dev
+ln -s {disk} dev/disk/by-id/SHARED
+ip address flush to {address}
 """
 STAND_INS = """
 apt-get() { shift 2; dpkg --status "$@" > /dev/null; }
 systemctl() { test -e "/lib/systemd/system/$3.service"; }
 """
-"""The nodes have neither a package mirror nor systemd, so these only check the names."""
+"""The nodes have neither a package mirror nor the packages' units, so these only check the names."""
 
 
 class GuideCluster(NamespaceCluster):
@@ -54,7 +47,7 @@ class GuideCluster(NamespaceCluster):
 
     def __init__(self, path: Path, interface: str = "eth0") -> None:
         super().__init__(path, boot_s=0.5)
-        self.path, self.services = path, {}
+        self.services = {}
         subnet = self.net.subnet if interface == "eth0" else "192.0.2"
         self.address = f"{subnet}.50"
         self._names = {"10.0.0.": f"{subnet}.", "eth0": interface, "alpha": "node1", "beta": "node2"}
@@ -72,10 +65,8 @@ class GuideCluster(NamespaceCluster):
         seen = self.read()
         return all(read_schema_level(seen, node) == SCHEMA_LEVEL for node in self.nodes)
 
-    def _boot_command(self, node: str) -> list[str]:
-        values = {"files": self.path / node, "disk": self.disks[node], "address": self.address}
-        script = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in values.items()) + BOOT_SCRIPT
-        return ["sh", "-ec", script, "boot", *super()._boot_command(node)]
+    def _format_preparation(self, node: str) -> str:
+        return super()._format_preparation(node) + PREPARE.format(disk=self.disks[node], address=self.address)
 
     # -------------------------------------------------------------------------------------------- operating it
 

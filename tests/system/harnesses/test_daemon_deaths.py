@@ -9,7 +9,6 @@ import pytest
 
 from hacore.admin.machine.processes import is_waiting_spare
 from hacore.linux.procfs import children
-from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import ProcessCluster, find_processes
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.daemon_deaths import DEATH
@@ -60,22 +59,6 @@ def test_process_cluster_fails(tmp_path: Path) -> None:
         failure = close_with_failure(cleanup)
     assert "has not sent 3 of" in failure
     for daemon, number in (("watchdog", 9), ("lrm", 11), ("node", 9)):
-        assert f"daemon {daemon} was killed by signal {number}" in failure
-
-
-def test_namespace_cluster_fails(tmp_path: Path) -> None:
-    with ExitStack() as cleanup:
-        cluster = cleanup.enter_context(closing(NamespaceCluster(tmp_path)))
-        cluster.start()
-        kill_and_wait(cluster.daemon_pid("node1", "crm"), signal.SIGKILL)
-        kill_and_wait(cluster.etcd_pid("node2"), signal.SIGKILL)
-        kill_and_wait(cluster.find_main_pid("node2"), signal.SIGSEGV)
-        cluster.wait_for("new daemons", lambda: cluster.daemon_pids("node1", "crm") and cluster.daemon_pids("node2"))
-        for node in cluster.nodes:
-            cluster.power_off(node)
-        failure = close_with_failure(cleanup)
-    assert "has not sent 3 of" in failure
-    for daemon, number in (("crm", 9), ("etcd", 9), ("node", 11)):
         assert f"daemon {daemon} was killed by signal {number}" in failure
 
 

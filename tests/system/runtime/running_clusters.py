@@ -10,7 +10,8 @@ import pytest
 
 from hacore_lab.local.demo import TIMING
 from hacore_lab.local.sqlite import store_path
-from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ProcessCluster
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 
 QUICK_TIMING = {**PATIENT_TIMING, "round_s": 0.3, "monitor_s": 0.5}
 OUTAGE_TIMING = {**TIMING, "watchdog_s": 7.0, "offline_s": 5.0}

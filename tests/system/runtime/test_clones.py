@@ -16,14 +16,9 @@ from hacore.admin.machine.processes import lock_holder_pid
 from hacore_lab.local.demo import TIMING
 from hacore_lab.local.sqlite import store_path
 from tests.support.cluster_operator import expect_error, quote
-from tests.support.clusters.process_cluster import (
-    MAX_WAIT_S,
-    ROOT,
-    ProcessCluster,
-    hacore_command,
-    kill_processes,
-    operate,
-)
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.clusters.process_cluster import ProcessCluster, hacore_command, kill_processes, operate
+from tests.support.repository import ROOT
 from tests.system.runtime.running_clusters import (
     count_events,
     run_cluster,

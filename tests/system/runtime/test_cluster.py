@@ -15,9 +15,11 @@ from hacore.admin.explain.vocabulary import ServiceState
 from hacore.core.documents.schema import lrm_of, resources_of
 from hacore_lab.local.demo import SERVICES
 from tests.support.cluster_operator import ServiceOptions, expect_error, quote
-from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster, hacore_command
 from tests.support.needs import needs, needs_priority
 from tests.support.processes import python_words, run_captured
+from tests.support.repository import ROOT
 from tests.system.runtime.running_clusters import (
     WAIT_S,
     run_cluster,

@@ -17,8 +17,10 @@ from hacore_lab.local import demo, overlap_detector
 from hacore_lab.local.demo import NODES, SERVICES, Demo, FaultResult
 from hacore_lab.local.event_feed import narrate
 from tests.support.cluster_operator import quote
-from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
+from tests.support.clusters.nodes import MAX_WAIT_S, Event
+from tests.support.clusters.process_cluster import kill_processes
 from tests.support.protocol_command import run_protocol
+from tests.support.repository import ROOT
 from tests.support.simulated_incidents import ask
 
 ACTORS = {

@@ -9,7 +9,8 @@ from hacore.admin.api.store_access import update
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import RESOURCES, Resource
 from tests.support.cluster_operator import quote
-from tests.support.clusters.process_cluster import SECRET, ProcessCluster
+from tests.support.clusters.nodes import SECRET
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.worker_node import install_agent
 
 AGENT = """

@@ -8,7 +8,8 @@ import pytest
 
 from hacore.linux.clock import now_s
 from hacore_lab.local.demo import SERVICES, TIMING
-from tests.support.clusters.process_cluster import Event, ProcessCluster
+from tests.support.clusters.nodes import Event
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.running_clusters import (
     share_cluster,
 )

@@ -14,7 +14,7 @@ from hacore.core.documents.checks import HEALTHY
 from hacore.core.protocol.requests import ExitNotice, Health
 from hacore.linux import procfs
 from tests.support.cluster_operator import quote
-from tests.support.clusters.process_cluster import SECRET
+from tests.support.clusters.nodes import SECRET
 from tests.support.waiting import wait_until
 from tests.system.runtime.agent_group import CONFIG, SID, make_group, node
 from tests.system.runtime.running_clusters import (

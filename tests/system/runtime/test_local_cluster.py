@@ -14,8 +14,9 @@ import pytest
 from hacore.admin.api.node_queries import ClusterNotRunningError, LocalClusterError, call_cluster
 from hacore.linux.clock import read_slew_s
 from hacore.linux.procfs import read_file
-from tests.support.clusters.process_cluster import ROOT, Machines
+from tests.support.clusters.process_cluster import ProcessNodes
 from tests.support.processes import python_words
+from tests.support.repository import ROOT
 from tests.support.waiting import wait_until
 
 CLUSTER_SOURCE = """
@@ -73,7 +74,7 @@ kill_descendants(os.getpid())
 """
 
 
-class LocalClusterProcess(Machines):
+class LocalClusterProcess(ProcessNodes):
     """A local cluster in its own process."""
 
     def start(self, *nodes: str, init: str = INIT_SOURCE) -> subprocess.Popen[bytes]:

@@ -13,7 +13,8 @@ from hacore.linux.procfs import read_file
 from hacore.node.config.machine import CONFIG_NAME, URLS_FILE
 from hacore.node.reports import log
 from hacore.node.reports.log import Notifier
-from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.etcd.member import free_port
 from tests.support.etcd.stand_in import write_store_config
 from tests.support.processes import run_captured

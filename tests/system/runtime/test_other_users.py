@@ -11,7 +11,7 @@ from hacore.linux.file_locks import ProcessLock
 from hacore.linux.unix_socket import listen
 from hacore.node.config.machine import CONFIG_NAME, Config, ConfigError, load_config
 from hacore.node.trace.recorder import Trace
-from tests.support.clusters.process_cluster import SECRET
+from tests.support.clusters.nodes import SECRET
 from tests.support.needs import needs
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
 from tests.support.processes import run_process

@@ -40,7 +40,8 @@ from hacore.node.runtime.lease_messages import (
 )
 from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.support.cluster_operator import Operator, quote
-from tests.support.clusters.process_cluster import MAX_WAIT_S, operate
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.clusters.process_cluster import operate
 from tests.support.damaged_input import damage_json
 from tests.support.waiting import wait_until
 from tests.system.runtime.running_clusters import block_writes, run_cluster

@@ -13,9 +13,8 @@ from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.node.config.directory import read_settings, timing_of
 from hacore_lab.local.emulated_cluster import NODE_VARIABLE
 from hacore_lab.trace_check.checker import check
+from tests.support.clusters.nodes import MAX_WAIT_S
 from tests.support.clusters.process_cluster import (
-    MAX_WAIT_S,
-    ROOT,
     ProcessCluster,
     find_processes,
     hacore_command,
@@ -24,6 +23,7 @@ from tests.support.clusters.process_cluster import (
 )
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
+from tests.support.repository import ROOT
 from tests.support.waiting import wait_for
 
 

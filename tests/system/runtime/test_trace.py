@@ -35,7 +35,8 @@ from hacore.node.trace.recorder import Trace
 from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.trace_check.checker import check
 from hacore_lab.trace_check.reader import read_traces
-from tests.support.clusters.process_cluster import SECRET, Event, ProcessCluster
+from tests.support.clusters.nodes import SECRET, Event
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.running_clusters import run_cluster
 
 DAEMONS = ("watchdog", "crm", "lrm")

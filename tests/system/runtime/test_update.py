@@ -17,9 +17,11 @@ from hacore.core.documents.schema import UPDATE, Update, update_of
 from hacore.linux.own_process import own_command
 from hacore.node.config.machine import CONFIG_NAME
 from tests.support.cluster_operator import Operator, expect_error, quote
-from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command
+from tests.support.clusters.nodes import MAX_WAIT_S
+from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster, hacore_command
 from tests.support.plugins import write_metadata
 from tests.support.processes import python_words, run_captured, run_process
+from tests.support.repository import ROOT
 from tests.system.runtime.running_clusters import (
     run_cluster,
     share_cluster,

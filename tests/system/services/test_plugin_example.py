@@ -12,9 +12,10 @@ import pytest
 
 from hacore.admin.api.store_access import update
 from hacore.core.documents.schema import RESOURCES
-from tests.support.clusters.process_cluster import ROOT, ProcessCluster
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import check_needs, needs
 from tests.support.processes import run_captured, run_command
+from tests.support.repository import ROOT
 
 EXAMPLE = ROOT / "docs/examples/hacore-site"
 

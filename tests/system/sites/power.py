@@ -1,46 +1,26 @@
-"""The power supply and the firmware of a machine."""
+"""The power of a site's machine, which needs the mains as well as its switch."""
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from tests.support.machine import Machine
+from tests.support.power_supply import PowerSupply
 
 FIRMWARE_S = 5.0
 """How long a machine stays down after a reset, by default. A short time exposes whatever its boot starts."""
 
 
-class Power:
-    """Boots a machine whenever it has power but is down, as after a reset or a reboot.
-
-    ``cut`` ends the machine at once, with all that it has not written.
-    """
+class Power(PowerSupply):
+    """A power supply whose mains can fail."""
 
     def __init__(self, machine: Machine, cut: Callable[[], None]) -> None:
-        self.firmware_s = FIRMWARE_S
-        self._machine = machine
-        self._cut = cut
-        self._is_switched_on = True
+        super().__init__(machine, cut, FIRMWARE_S)
         self._has_mains = True
-        self._lock = threading.Lock()
 
     def is_switched_on(self) -> bool:
-        return self._is_switched_on and self._has_mains
-
-    def is_up(self) -> bool:
-        """Whether the machine has booted. During a boot, this waits for its end."""
-        with self._lock:
-            return self._machine.is_on()
-
-    def switch_off(self) -> None:
-        with self._lock:
-            self._is_switched_on = False
-            self._cut()
-
-    def switch_on(self) -> None:
-        self._is_switched_on = True
+        return super().is_switched_on() and self._has_mains
 
     @contextmanager
     def interrupt(self) -> Iterator[None]:
@@ -51,16 +31,3 @@ class Power:
         yield
         self._has_mains = True
         self.switch_on()
-
-    def run_firmware(self, stopped: threading.Event) -> None:
-        """Keep booting the machine until ``stopped`` is set."""
-        while not stopped.wait(0.1):
-            with self._lock:
-                if self._machine.is_on() or not self.is_switched_on():
-                    continue
-                self._cut()
-            if stopped.wait(self.firmware_s):
-                return
-            with self._lock:
-                if self.is_switched_on():
-                    self._machine.boot("basic.target")  # the default target would wait for etcd's quorum

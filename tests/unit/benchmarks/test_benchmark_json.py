@@ -10,7 +10,7 @@ import pytest
 from benchmarks import availability, rounds
 from benchmarks.command_line import make_parser, run_benchmark
 from hacore.admin.cli.json_output import ErrorAnswer, ErrorKind, JsonOutput
-from tests.support.clusters.process_cluster import ROOT
+from tests.support.repository import ROOT
 
 INTERNAL_PROGRAMS = {"benchmarks.pacemaker.idle_units", "benchmarks.pacemaker.operations"}
 """Only a benchmark runs them."""

@@ -25,9 +25,9 @@ from hacore.admin.cli.timing_commands import TimingReport
 from hacore.core.documents.schema import STATUS, UPDATE
 from hacore.core.protocol.requests import Unavailable
 from hacore_lab.local.sqlite import SqliteStore
-from tests.support.clusters.process_cluster import ROOT
 from tests.support.command_tree import ARGUMENTS
 from tests.support.json_answers import decode_answer, decode_error
+from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, run_hacore
 
 WITHOUT_JSON = {

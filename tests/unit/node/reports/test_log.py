@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from hacore.node.history.event_types import ERROR, INFO, NOTICE, WARNING, format_event, severity
-from tests.support.clusters.process_cluster import ROOT
 from tests.support.processes import run_command
+from tests.support.repository import ROOT
 
 LOG_EVENT_SOURCE = """
 from hacore.core.protocol.requests import EmitEvent
