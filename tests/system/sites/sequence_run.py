@@ -21,16 +21,20 @@ PATIENCE_S = 180.0
 UNDO_WAIT_S = 30.0
 """How long the verdict waits for a step to be undone. That may need the machine that the lasting fault keeps down."""
 EXPLAIN = "exec 2>&1; hacore status || true; hacore history | tail -n 50"
+READ_JOURNAL = "journalctl --since @{since:.0f} --output short-precise | cut -c -400"
 
 
 def play_sequence(site: NamespaceSite, site_name: str, name: str, steps: Sequence[Step]) -> Result:
     """Return what the sequence has cost. After a failure, the site may need a person."""
     earlier = len(site.list_notifications())
+    began = time.time()
     run = _SequenceRun(site, steps)
     with run.watch.run():
         run.play()
         outages = run.watch.measure_outages()
     lost_writes = 0 if Failure.NEEDED_PERSON in run.watch.evidence else check_data(site, run.watch)
+    for node in site.nodes:  # also after a success, because a later sequence may fail for a cause in this one
+        print(site.try_on(node, READ_JOURNAL.format(since=began)).stdout)
     return Result(site_name, name, outages, lost_writes, run.watch.evidence, site.list_notifications()[earlier:], None)
 
 
