@@ -143,8 +143,8 @@ def judge_networks(
     cannot tell which of them is cut off. So a node has lost a network only if two others reach each other there. The
     verdict stays in the status when one of these goes, and ends only with evidence.
 
-    The node then reports a lack for the services that have an address in that network. So it is no ready standby for
-    them, and gives them up if another node is.
+    If its own next pings agree, the node reports a lack for the services that have an address in that network. So it is
+    no ready standby for them, and gives them up if another node is.
     """
     lost = {(node, network) for node, networks in earlier.items() for network in networks}
     working: set[tuple[str, str]] = set()

@@ -6,7 +6,7 @@ A check may hang, as on a broken disk. So the checks run in further threads, and
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address, ip_network
@@ -215,10 +215,10 @@ def _find_upgrades(host: LocalHost, resources: Mapping[str, Resource]) -> dict[s
     }
 
 
-def _find_lost_networks(duties: NodeDuties) -> dict[str, Lack]:
-    """Return a lack for each service with an address in a network that this node has lost."""
+def _find_lost_networks(duties: NodeDuties, networks: Sequence[str]) -> dict[str, Lack]:
+    """Return a lack for each service with an address in one of these networks, which this node has lost."""
     lacks = {}
-    for network in duties.status.lost_networks.get(duties.node, ()):
+    for network in networks:
         for sid, resource in duties.resources.items():
             holds = (*describe_service(sid, resource.config).holds, *resource.holds)
             if any(_is_address_in(name, network) for name in holds):
@@ -244,9 +244,17 @@ class PrerequisiteCollector(Collector[Lacks]):
     report = PREREQUISITES_REPORT
     interval_s = COLLECTION_PAUSE_S
 
-    def __init__(self, home: Path, disk_guard: DiskGuard = LocalHost.disk_guard) -> None:
+    def __init__(
+        self,
+        home: Path,
+        disk_guard: DiskGuard = LocalHost.disk_guard,
+        list_lost_networks: Callable[[NodeDuties], list[str]] = lambda _: [],
+    ) -> None:
         self._home = home
         self._disk_guard = disk_guard
+        self._list_lost_networks = list_lost_networks
+        self._lost_networks: list[str] = []
+        """Those of the last collection."""
         self._checks: dict[str, _ServiceCheck] = {}
         self._failing: set[str] = set()
         """The services whose last operation here had failed at the last collection."""
@@ -255,14 +263,16 @@ class PrerequisiteCollector(Collector[Lacks]):
         return bool(duties.resources)
 
     def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
+        if self._list_lost_networks(duties) != self._lost_networks:
+            return True
         if duties is collected:
             return False
         has_new_failure = not duties.lrm_status.problems.keys() <= collected.lrm_status.problems.keys()
-        has_new_verdict = collected.status.lost_networks != duties.status.lost_networks
-        return has_new_failure or has_new_verdict or _list_definitions(collected) != _list_definitions(duties)
+        return has_new_failure or _list_definitions(collected) != _list_definitions(duties)
 
     def collect(self, duties: NodeDuties) -> Lacks:
         began_s = now_s()
+        self._lost_networks = self._list_lost_networks(duties)
         host = LocalHost(self._home, duties.node)
         host.disk_guard = self._disk_guard
         self._follow_configurations(host, duties.resources)
@@ -279,7 +289,7 @@ class PrerequisiteCollector(Collector[Lacks]):
         for sid, check in self._checks.items():
             check.add_to(report, duties.resources[sid].version)
         report |= _find_upgrades(host, duties.resources)
-        report |= _find_lost_networks(duties)
+        report |= _find_lost_networks(duties, self._lost_networks)
         self.interval_s = now_s() - began_s + COLLECTION_PAUSE_S
         return report
 

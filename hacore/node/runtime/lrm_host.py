@@ -140,6 +140,7 @@ class LrmHost(DaemonHost[Lrm]):
 
     def _list_collectors(self, directory: Path, timing: Timing) -> list[Collector[Any]]:
         home = self.home
+        reach = ReachCollector(home, timing.outage_s)
         collectors: list[Collector[Any]] = [
             self.disk,
             BootStarterCollector(home),
@@ -152,12 +153,12 @@ class LrmHost(DaemonHost[Lrm]):
             PinCollector(home),
             PoolCollector(shares_machine=self.config.is_local),
             SeenDiskCollector(home),
-            PrerequisiteCollector(home, self.identities),
+            PrerequisiteCollector(home, self.identities, reach.list_lost_networks),
             SpaceCollector(home),
             *list_plain_collectors(directory, home, self.config),
         ]
         if not self.config.is_local:  # the nodes of a local cluster never boot, and have no network
-            collectors += AutostartCollector(home), NetworkCollector(home), ReachCollector(home, timing.outage_s)
+            collectors += AutostartCollector(home), NetworkCollector(home), reach
         return collectors
 
     def _require_current(self, parts: Iterable[Part]) -> None:

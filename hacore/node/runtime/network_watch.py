@@ -19,6 +19,7 @@ import msgspec
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import NETWORKS_REPORT, REACH_REPORT, LostPath, NetworkReach
+from hacore.core.manager.node_checks import judge_networks
 from hacore.linux import netlink
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import replace_private
@@ -94,8 +95,28 @@ class ReachCollector(Collector[Reach]):
     def __init__(self, home: Path, outage_s: float) -> None:
         self._home = home
         self._watch = CutOffWatch(outage_s)
+        self._confirmed: list[str] | None = None
+        """The verdicts about this node that its last pings have not refuted; None before the first pings."""
+
+    def list_lost_networks(self, duties: NodeDuties) -> list[str]:
+        """Return the networks that this node has lost, according to the master and to its own pings since then.
+
+        The master's verdict alone is not enough. It rests on reports that may be older than a repair, and a master of
+        release 0.4.0 keeps it unchanged for ever.
+        """
+        confirmed = self._confirmed
+        return [network for network in _list_verdicts(duties) if confirmed is None or network in confirmed]
+
+    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
+        return _list_verdicts(collected) != _list_verdicts(duties)
 
     def collect(self, duties: NodeDuties) -> Reach:
+        report = self._probe(duties)
+        self._confirmed = judge_networks(duties.status.lost_networks, {duties.node: report}).get(duties.node, [])
+        self.interval_s = SUSPECT_INTERVAL_S if self._watch.has_suspects else PING_INTERVAL_S
+        return report
+
+    def _probe(self, duties: NodeDuties) -> Reach:
         directory = PeerDirectory.load(self._home)
         networks = _list_networks()
         listed = {peer: listener.addresses for peer, listener in directory.listeners.items() if peer != duties.node}
@@ -106,9 +127,7 @@ class ReachCollector(Collector[Reach]):
             # Without a listed address there, the node gets no ping that could end a verdict about that network.
             networks = {network for network in networks if _select_peers({duties.node: own.addresses}, network)}
         answers = _ping(directory, duties.node, lambda answers: _have_answered(listed, answers)) if listed else {}
-        report = self._watch.observe(networks, listed, answers, now_s())
-        self.interval_s = SUSPECT_INTERVAL_S if self._watch.has_suspects else PING_INTERVAL_S
-        return report
+        return self._watch.observe(networks, listed, answers, now_s())
 
 
 class NetworkCollector(Collector[list[LostPath]]):
@@ -142,6 +161,10 @@ class NetworkCollector(Collector[list[LostPath]]):
         with suppress(FileNotFoundError, msgspec.DecodeError):
             return msgspec.json.decode(self._file.read_bytes(), type=Paths)
         return {}
+
+
+def _list_verdicts(duties: NodeDuties) -> list[str]:
+    return duties.status.lost_networks.get(duties.node, [])
 
 
 def _ping(directory: PeerDirectory, node: str, is_complete: Callable[[Addresses], bool]) -> Addresses:

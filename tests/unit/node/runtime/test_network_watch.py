@@ -1,0 +1,158 @@
+"""From the pings of all nodes to the master's verdict, and to the lack that a node reports for an address."""
+
+from pathlib import Path
+
+import pytest
+
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.node_reports import Lack
+from hacore.core.documents.schema import Listener, LrmStatus, Resource, Settings, Status
+from hacore.core.manager.node_checks import judge_networks
+from hacore.node.reports.prerequisites import PrerequisiteCollector
+from hacore.node.runtime import network_watch
+from hacore.node.runtime.lease_messages import PeerDirectory, PeerReport
+from hacore.node.runtime.network_watch import ReachCollector
+
+OWN = "10.0.0.0/24"
+CLIENTS = "198.51.100.0/24"
+NUMBERS = {"alpha": 1, "beta": 2, "gamma": 3}
+OUTAGE_S = 8.0
+SID = "ip:public"
+RESOURCES = {SID: Resource("gamma", config={"ip": "198.51.100.50/24"})}
+LOST = {"gamma": [CLIENTS]}
+
+
+class Site:
+    """The real collectors of each node, in two fake networks."""
+
+    def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch, nodes=("alpha", "beta", "gamma")) -> None:
+        self.home = home
+        self.now_s = 0.0
+        self.online = [*nodes]
+        self.addresses = {node: [f"10.0.0.{NUMBERS[node]}", f"198.51.100.{NUMBERS[node]}"] for node in nodes}
+        self.networks = {node: {OWN, CLIENTS} for node in nodes}
+        self.unplugged = set()
+        """The machines that have lost the clients' network."""
+        self.blocked = set()
+        """The pairs of nodes between which only the pings in that network are dropped."""
+        self.reports = {}
+        self.verdicts = {}
+        self.collectors = {node: self.make_collector() for node in nodes}
+        self._node = ""
+        monkeypatch.setattr(network_watch, "now_s", lambda: self.now_s)
+        monkeypatch.setattr(network_watch, "_list_networks", lambda: {*self.networks[self._node]})
+        monkeypatch.setattr(network_watch, "ping_peers", self._ping)
+
+    def make_collector(self) -> ReachCollector:
+        return ReachCollector(self.home, OUTAGE_S)
+
+    def _ping(self, directory: PeerDirectory, node: str) -> dict[str, PeerReport]:
+        reports = {}
+        for peer in self.online:
+            addresses = directory.listeners[peer].addresses
+            if self.unplugged & {node, peer} or frozenset({node, peer}) in self.blocked:
+                addresses = [address for address in addresses if address.startswith("10.")]
+            reports[peer] = PeerReport(addresses, set())
+        return reports
+
+    def make_duties(self, node: str) -> NodeDuties:
+        return NodeDuties(node, Status(lost_networks=self.verdicts), RESOURCES, LrmStatus(), Settings())
+
+    def enter(self, node: str) -> NodeDuties:
+        """Let the next collection run on this node, and return its duties."""
+        self._node = node
+        PeerDirectory(listeners={name: Listener(own, 1) for name, own in self.addresses.items()}).save(self.home)
+        return self.make_duties(node)
+
+    def collect(self, *nodes: str) -> None:
+        for node in nodes:
+            self.reports[node] = self.collectors[node].collect(self.enter(node))
+
+    def judge(self) -> None:
+        self.verdicts = judge_networks(self.verdicts, {node: self.reports.get(node, {}) for node in self.online})
+
+    def run(self, *nodes: str) -> None:
+        """Let these nodes, or else all, ping until a verdict has reached its node."""
+        for _ in range(3):
+            self.collect(*nodes or self.online)
+            self.judge()
+            self.now_s += OUTAGE_S
+
+    def make_prerequisites(self, node: str) -> PrerequisiteCollector:
+        return PrerequisiteCollector(self.home, list_lost_networks=self.collectors[node].list_lost_networks)
+
+    def reports_lack(self, node: str) -> bool:
+        lack = self.make_prerequisites(node).collect(self.make_duties(node)).get(SID)
+        return isinstance(lack, Lack) and lack.is_network
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    return Site(tmp_path, monkeypatch)
+
+
+@pytest.fixture
+def judged(site):
+    """A site in which gamma has lost the clients' network."""
+    site.unplugged.add("gamma")
+    site.run()
+    assert site.verdicts == LOST
+    assert site.reports_lack("gamma")
+    return site
+
+
+def test_lack_ends_under_a_master_that_keeps_the_verdict_unread(judged):
+    judged.collect("gamma")
+    assert judged.reports_lack("gamma")
+    judged.unplugged.clear()
+    judged.collect("gamma")
+    assert not judged.reports_lack("gamma")
+
+
+def test_node_that_has_the_network_again_reports_no_lack_for_an_old_verdict(site):
+    site.run()
+    site.unplugged.add("gamma")
+    site.reports["gamma"] = {}  # without the store, it is offline for the master
+    site.run("alpha", "beta")
+    assert site.verdicts == LOST
+    site.unplugged.clear()
+    assert not site.reports_lack("gamma")
+    site.collect("gamma")
+    assert not site.reports_lack("gamma")
+
+
+def test_one_broken_path_is_no_lack_while_the_other_reports_are_older(site):
+    site.unplugged = {*site.online}
+    site.run()
+    site.unplugged.clear()
+    site.blocked.add(frozenset({"alpha", "gamma"}))
+    site.run("alpha")
+    assert not site.reports_lack("gamma")
+    site.collect("gamma")
+    assert not site.reports_lack("gamma")
+
+
+def test_verdict_counts_after_a_boot_until_the_first_pings(judged):
+    judged.collectors["gamma"] = judged.make_collector()
+    assert judged.reports_lack("gamma")
+
+
+def test_new_verdict_is_checked_and_reported_at_once(site):
+    site.unplugged.add("gamma")
+    site.collect("gamma")
+    before = site.make_duties("gamma")
+    site.run("alpha", "beta")
+    duties = site.make_duties("gamma")
+    prerequisites = site.make_prerequisites("gamma")
+    prerequisites.collect(duties)
+    assert site.collectors["gamma"].is_outdated(before, duties)
+    assert not prerequisites.is_outdated(duties, duties)
+    site.collect("gamma")
+    assert prerequisites.is_outdated(duties, duties)
+
+
+def test_no_node_reports_a_lack_if_the_switch_fails(site):
+    site.run()
+    site.unplugged = {*site.online}
+    site.run()
+    assert site.verdicts == {}
