@@ -22,6 +22,7 @@ from hacore.core.documents.node_reports import NETWORKS_REPORT, REACH_REPORT, Lo
 from hacore.core.manager.node_checks import judge_networks
 from hacore.linux import netlink
 from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.error_log import ErrorLog
 from hacore.linux.file_access import replace_private
 from hacore.node.reports.collectors import Collector
 from hacore.node.runtime.lease_messages import PeerDirectory, ping_peers
@@ -95,6 +96,7 @@ class ReachCollector(Collector[Reach]):
     def __init__(self, home: Path, outage_s: float) -> None:
         self._home = home
         self._watch = CutOffWatch(outage_s)
+        self._errors = ErrorLog("ping the other nodes")
         self._confirmed: list[str] | None = None
         """The verdicts about this node that its last pings have not refuted; None before the first pings."""
 
@@ -111,7 +113,11 @@ class ReachCollector(Collector[Reach]):
         return _list_verdicts(collected) != _list_verdicts(duties)
 
     def collect(self, duties: NodeDuties) -> Reach:
-        report = self._probe(duties)
+        try:
+            report = self._probe(duties)
+        except Exception as problem:  # the last report must not remain as evidence
+            self._errors.add(problem)
+            report = self._watch.observe((), {}, {}, now_s())
         self._confirmed = judge_networks(duties.status.lost_networks, {duties.node: report}).get(duties.node, [])
         self.interval_s = SUSPECT_INTERVAL_S if self._watch.has_suspects else PING_INTERVAL_S
         return report

@@ -156,3 +156,32 @@ def test_no_node_reports_a_lack_if_the_switch_fails(site):
     site.unplugged = {*site.online}
     site.run()
     assert site.verdicts == {}
+
+
+def fail_to_ping(*_):
+    raise OSError("no buffer space available")
+
+
+def test_failing_pings_withdraw_the_old_report_and_make_no_verdict(site, monkeypatch, capsys):
+    site.run()
+    monkeypatch.setattr(network_watch, "ping_peers", fail_to_ping)
+    site.run()
+    assert site.reports == dict.fromkeys(site.online, {})
+    assert site.verdicts == {}
+    assert "no buffer space" in capsys.readouterr().err
+
+
+def test_failing_pings_end_no_verdict(judged, monkeypatch):
+    monkeypatch.setattr(network_watch, "ping_peers", fail_to_ping)
+    judged.run()
+    assert judged.reports_lack("gamma")
+
+
+def test_time_with_failing_pings_is_no_part_of_the_outage(site, monkeypatch):
+    site.unplugged.add("gamma")
+    site.collect("alpha")
+    with monkeypatch.context() as patch:
+        patch.setattr(network_watch, "ping_peers", fail_to_ping)
+        site.run("alpha")
+    site.collect("alpha")
+    assert site.reports["alpha"][CLIENTS].cut_off == []
