@@ -124,16 +124,21 @@ class ReachCollector(Collector[Reach]):
 
     def _probe(self, duties: NodeDuties) -> Reach:
         directory = PeerDirectory.load(self._home)
-        networks = _list_networks()
-        listed = {peer: listener.addresses for peer, listener in directory.listeners.items() if peer != duties.node}
-        if len(networks) <= 1 and not duties.status.lost_networks:  # only a ping can end a verdict
-            networks = set()
-            listed = {}
-        if own := directory.listeners.get(duties.node):
-            # Without a listed address there, the node gets no ping that could end a verdict about that network.
-            networks = {network for network in networks if _select_peers({duties.node: own.addresses}, network)}
+        own_networks = _list_networks()
+        addresses = {node: listener.addresses for node, listener in directory.listeners.items()}
+        if len(own_networks) <= 1 and not duties.status.lost_networks:  # only a ping can end a verdict
+            addresses = {}
+        # Where no node lists an address, no ping could end a verdict. So the report leaves such a network out.
+        networks = [network for network in own_networks if _select_peers(addresses, network)]
+        listed = {peer: addresses[peer] for peer in addresses.keys() - {duties.node}}
         answers = _ping(directory, duties.node, lambda answers: _have_answered(listed, answers)) if listed else {}
-        return self._watch.observe(networks, listed, answers, now_s())
+        report = self._watch.observe(networks, listed, answers, now_s())
+        for network in _list_verdicts(duties):
+            # A network manager may remove the node's address while a cable is out. That must not end the verdict.
+            has_address = any(ip_network(own).overlaps(ip_network(network)) for own in own_networks)
+            if not has_address and _select_peers(listed, network):
+                report[network] = NetworkReach([], [])
+        return report
 
 
 class NetworkCollector(Collector[list[LostPath]]):

@@ -185,3 +185,33 @@ def test_time_with_failing_pings_is_no_part_of_the_outage(site, monkeypatch):
         site.run("alpha")
     site.collect("alpha")
     assert site.reports["alpha"][CLIENTS].cut_off == []
+
+
+@pytest.mark.parametrize("is_still_listed", [False, True])
+def test_verdict_outlasts_a_time_without_the_address_after_the_third_node_has_gone(judged, is_still_listed):
+    judged.online.remove("alpha")
+    judged.networks["gamma"] = {OWN}  # a network manager removes the address while the cable is out
+    if not is_still_listed:
+        judged.addresses["gamma"] = ["10.0.0.3"]
+    judged.run()
+    judged.networks["gamma"] = {OWN, CLIENTS}  # its CRM lists the address a little later
+    judged.run()
+    assert judged.reports_lack("gamma")
+    judged.unplugged.clear()
+    judged.run()
+    assert judged.verdicts == {}
+
+
+def test_verdict_ends_when_the_network_is_retired(judged):
+    for node, addresses in judged.addresses.items():
+        judged.networks[node] = {OWN}
+        del addresses[1:]
+    judged.run()
+    assert judged.verdicts == {}
+
+
+def test_verdict_ends_when_the_network_gets_another_prefix(judged):
+    judged.networks = {node: {OWN, "198.51.100.0/23"} for node in judged.online}
+    judged.unplugged.clear()
+    judged.run()
+    assert judged.verdicts == {}
