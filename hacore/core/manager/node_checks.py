@@ -139,9 +139,9 @@ def judge_networks(
 ) -> dict[str, list[str]]:
     """Return which nodes have lost a network, such as the clients' VLAN, while they still work in another one.
 
-    ``reports`` are those of the nodes that are online, by node and network. Two nodes that do not reach each other
-    cannot tell which of them is cut off. So a node has lost a network only if two others reach each other there. The
-    verdict stays in the status when one of these goes, and ends only with evidence.
+    ``reports`` are those of the online nodes without a defect, by node and network. Two nodes that do not reach each
+    other cannot tell which of them is cut off. So a node has lost a network only if two other machines reach each other
+    there. The verdict stays in the status when one of these goes, and ends only with evidence.
 
     If its own next pings agree, the node reports a lack for the services that have an address in that network. So it is
     no ready standby for them, and gives them up if another node is.

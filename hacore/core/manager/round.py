@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.instructions import MigrateService, RelocateService
-from hacore.core.documents.node_reports import REACH_REPORT
+from hacore.core.documents.node_reports import DEFECTS_REPORT, REACH_REPORT
 from hacore.core.documents.schema import (
     ADMITTED,
     COMMANDS,
@@ -201,7 +201,10 @@ def _update_records(round_state: RoundState) -> None:
 def _note_lost_networks(round_state: RoundState) -> None:
     status = round_state.status
     earlier = {node: networks for node, networks in status.lost_networks.items() if node in round_state.node_names}
-    reports = {node: REACH_REPORT.read(round_state.snapshot, node) for node in round_state.observations.online}
+    snapshot = round_state.snapshot
+    # A node stays online while its LRM or its disk hangs, and its last report would then count for ever.
+    observers = (node for node in round_state.observations.online if not DEFECTS_REPORT.read(snapshot, node))
+    reports = {node: REACH_REPORT.read(snapshot, node) for node in observers}
     status.lost_networks = judge_networks(earlier, reports)
 
 

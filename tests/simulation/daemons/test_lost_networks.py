@@ -72,3 +72,14 @@ def test_other_lacks_move_no_running_service() -> None:
     cluster.services.lacks["n1", SERVER] = Lack("its image is missing", is_per_node=True)
     cut_off(cluster, "n1")
     cluster.assert_running(60, SERVER)
+
+
+def test_old_report_of_a_stalled_lrm_prevents_no_verdict() -> None:
+    cluster = SimulatedCluster(SID)
+    report_reach(cluster, "n2", ["n1", "n3"], [])
+    cluster.run(5)
+    cluster.pause("n2", "lrm", 1000)
+    report_reach(cluster, "n1", ["n2"], ["n3"])
+    report_reach(cluster, "n3", [], [])
+    cluster.wait_until(90, lambda: cluster.status.get("lost_networks") == {"n3": [CLIENTS]})
+    assert cluster.status["nodes"]["n2"] == "online"

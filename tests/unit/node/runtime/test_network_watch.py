@@ -166,7 +166,7 @@ def test_failing_pings_withdraw_the_old_report_and_make_no_verdict(site, monkeyp
     site.run()
     monkeypatch.setattr(network_watch, "ping_peers", fail_to_ping)
     site.run()
-    assert site.reports == dict.fromkeys(site.online, {})
+    assert site.reports == {node: {} for node in site.online}
     assert site.verdicts == {}
     assert "no buffer space" in capsys.readouterr().err
 
