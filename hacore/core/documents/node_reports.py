@@ -242,9 +242,9 @@ class NetworkReach(Struct, frozen=True):
     """What a node's pings show of one of its networks."""
 
     reached: list[str]
-    """The other nodes that answer there."""
+    """The other nodes that answer there; if none does, a witness that does."""
     cut_off: list[str]
-    """Those that have answered only in other networks for ``outage_s``, while another node has answered there."""
+    """Those that have answered only in other networks for ``outage_s``, while another machine has answered there."""
 
 
 class PinnedDisk(Struct, frozen=True):

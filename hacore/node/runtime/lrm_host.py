@@ -140,7 +140,7 @@ class LrmHost(DaemonHost[Lrm]):
 
     def _list_collectors(self, directory: Path, timing: Timing) -> list[Collector[Any]]:
         home = self.home
-        reach = ReachCollector(home, timing.outage_s)
+        reach = ReachCollector(home, timing.outage_s, lambda: self.daemon.snapshot)
         collectors: list[Collector[Any]] = [
             self.disk,
             BootStarterCollector(home),

@@ -9,17 +9,22 @@ That is only a warning. For placement, the master's ``judge_networks`` needs to 
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_interface, ip_network
 from pathlib import Path
 from typing import TypeAlias
+from urllib.parse import urlsplit
 
 import msgspec
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import NETWORKS_REPORT, REACH_REPORT, LostPath, NetworkReach
+from hacore.core.documents.schema import node_names_of
+from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.node_checks import judge_networks
+from hacore.core.protocol.requests import Snapshot
 from hacore.linux import netlink
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.error_log import ErrorLog
@@ -31,6 +36,8 @@ PINGS = 3
 """How often a peer is pinged before a network counts as lost."""
 PING_INTERVAL_S = 10.0
 SUSPECT_INTERVAL_S = 2.0
+CONNECT_TIMEOUT_S = 1.5
+"""How long a connection to a witness may take. The kernel repeats a lost packet after a second."""
 
 Addresses: TypeAlias = Mapping[str, Collection[str]]
 """By peer."""
@@ -56,7 +63,7 @@ def update_paths(known: Paths, networks: Collection[str], answers: Addresses, at
 
 
 class CutOffWatch:
-    """Measures for how long each peer has been cut off from a network in which another peer answers."""
+    """Measures for how long each peer has been cut off from a network in which another machine answers."""
 
     def __init__(self, outage_s: float) -> None:
         self._outage_s = outage_s
@@ -88,13 +95,17 @@ class CutOffWatch:
 
 
 class ReachCollector(Collector[Reach]):
-    """Pings the other nodes at all their addresses, if this node is in several networks."""
+    """Pings the other nodes at all their addresses, if this node is in several networks.
+
+    A witness answers no pings. A connection to its member of etcd stands for them, in the one network where it listens.
+    """
 
     report = REACH_REPORT
     interval_s = PING_INTERVAL_S
 
-    def __init__(self, home: Path, outage_s: float) -> None:
+    def __init__(self, home: Path, outage_s: float, get_snapshot: Callable[[], Snapshot]) -> None:
         self._home = home
+        self._get_snapshot = get_snapshot
         self._watch = CutOffWatch(outage_s)
         self._errors = ErrorLog("ping the other nodes")
         self._confirmed: list[str] | None = None
@@ -132,6 +143,9 @@ class ReachCollector(Collector[Reach]):
         networks = [network for network in own_networks if _select_peers(addresses, network)]
         listed = {peer: addresses[peer] for peer in addresses.keys() - {duties.node}}
         answers = _ping(directory, duties.node, lambda answers: _have_answered(listed, answers)) if listed else {}
+        silent = [name for name in networks if _select_peers(listed, name) and not _select_peers(answers, name)]
+        if silent:  # only then, because etcd logs each connection that ends without a handshake
+            answers = {**answers, **_reach_witnesses(self._get_snapshot(), silent)}
         report = self._watch.observe(networks, listed, answers, now_s())
         for network in _list_verdicts(duties):
             # A network manager may remove the node's address while a cable is out. That must not end the verdict.
@@ -186,6 +200,20 @@ def _ping(directory: PeerDirectory, node: str, is_complete: Callable[[Addresses]
             answers.get(peer, set()).update(report.addresses)
         if is_complete(answers):
             break
+    return answers
+
+
+def _reach_witnesses(snapshot: Snapshot, networks: Collection[str]) -> Addresses:
+    """Return the witnesses whose member of etcd accepts a connection in one of these networks, with that address."""
+    urls = etcd_urls_of(snapshot)
+    answers = {}
+    for witness in urls.keys() - node_names_of(snapshot):
+        with suppress(OSError, ValueError):  # a witness that has yet to join has no address
+            url = urlsplit(urls[witness])
+            address = ip_address(url.hostname or "")
+            if any(address in ip_network(network) for network in networks):
+                socket.create_connection((str(address), url.port), CONNECT_TIMEOUT_S).close()
+                answers[witness] = [str(address)]
     return answers
 
 

@@ -6,6 +6,7 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import NetworkReach
 from hacore.core.documents.schema import Listener
 from hacore.core.manager.node_checks import judge_networks
+from hacore.core.protocol.requests import Snapshot
 from hacore.node.runtime import network_watch
 from hacore.node.runtime.lease_messages import PeerDirectory, PeerReport
 from hacore.node.runtime.network_watch import CutOffWatch, ReachCollector
@@ -70,5 +71,5 @@ def test_verdict_ends_when_the_nodes_no_longer_list_an_address_in_the_network(tm
     PeerDirectory(listeners=listeners).save(tmp_path)
     monkeypatch.setattr(network_watch, "_list_networks", lambda: {OWN, CLIENTS})
     monkeypatch.setattr(network_watch, "ping_peers", lambda *_: {"beta": PeerReport(["10.0.0.2"], set())})
-    report = ReachCollector(tmp_path, 8.0).collect(NodeDuties.of_started("gamma", {}))
+    report = ReachCollector(tmp_path, 8.0, lambda: Snapshot({}, 0)).collect(NodeDuties.of_started("gamma", {}))
     assert judge_networks(LOST, {"gamma": report}) == {}

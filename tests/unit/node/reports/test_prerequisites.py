@@ -13,6 +13,7 @@ from hacore.core.documents.attachments import STORED_KEYS
 from hacore.core.documents.node_reports import Lack, checked_entry
 from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
 from hacore.core.operations.driver import MissingDeviceError
+from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s
 from hacore.node.reports import prerequisites
 from hacore.node.reports.prerequisites import NO_RESULT, Lacks, PrerequisiteCollector, find_lack
@@ -211,7 +212,8 @@ def test_lost_network_is_a_lack_of_the_services_with_an_address_in_it(tmp_path: 
         "ip:v6": Resource("n1", config={"ip": "2001:db8::50/64"}),
     }
     status = Status(lost_networks={"n2": ["198.51.100.0/24"], "n3": ["192.0.2.0/24"]})
-    collector = PrerequisiteCollector(tmp_path, list_lost_networks=ReachCollector(tmp_path, 8.0).list_lost_networks)
+    reach = ReachCollector(tmp_path, 8.0, lambda: Snapshot({}, 0))
+    collector = PrerequisiteCollector(tmp_path, list_lost_networks=reach.list_lost_networks)
     report = collector.collect(NodeDuties("n2", status, resources, LrmStatus(), Settings()))
     lacking = [sid for sid in resources if getattr(report.get(sid), "is_network", False)]
     assert lacking == ["ip:public", "proc:web", "ocf:public", "proc:script"]

@@ -1,17 +1,23 @@
 """From the pings of all nodes to the master's verdict, and to the lack that a node reports for an address."""
 
+import io
+import socket
 from pathlib import Path
 
 import pytest
 
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.node_conditions import check_networks
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.node_reports import Lack
-from hacore.core.documents.schema import Listener, LrmStatus, Resource, Settings, Status
+from hacore.core.documents.node_reports import NETWORKS_REPORT, Lack
+from hacore.core.documents.schema import MEMBERS, STATUS, Listener, LrmStatus, Resource, Settings, Status, dump
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.manager.node_checks import judge_networks
+from hacore.core.protocol.requests import Document, Snapshot
 from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.runtime import network_watch
 from hacore.node.runtime.lease_messages import PeerDirectory, PeerReport
-from hacore.node.runtime.network_watch import ReachCollector
+from hacore.node.runtime.network_watch import NetworkCollector, ReachCollector
 
 OWN = "10.0.0.0/24"
 CLIENTS = "198.51.100.0/24"
@@ -35,6 +41,10 @@ class Site:
         """The machines that have lost the clients' network."""
         self.blocked = set()
         """The pairs of nodes between which only the pings in that network are dropped."""
+        self.witness = ""
+        """Its address, while it runs."""
+        self.connections = []
+        self.etcd_urls = {node: f"https://{own[0]}:2379" for node, own in self.addresses.items()}
         self.reports = {}
         self.verdicts = {}
         self.collectors = {node: self.make_collector() for node in nodes}
@@ -42,9 +52,23 @@ class Site:
         monkeypatch.setattr(network_watch, "now_s", lambda: self.now_s)
         monkeypatch.setattr(network_watch, "_list_networks", lambda: {*self.networks[self._node]})
         monkeypatch.setattr(network_watch, "ping_peers", self._ping)
+        monkeypatch.setattr(socket, "create_connection", self._connect)
+
+    def add_witness(self, address: str) -> None:
+        self.witness = address
+        self.etcd_urls["witness"] = f"https://{address}:2379"
+
+    def _read_snapshot(self) -> Snapshot:
+        return Snapshot({MEMBERS: Document([*self.addresses], 1), ETCD_KEY: Document(self.etcd_urls, 1)}, 1)
+
+    def _connect(self, endpoint: tuple[str, int], _timeout_s: float) -> io.BytesIO:
+        self.connections.append(endpoint)
+        if endpoint != (self.witness, 2379) or self._node in self.unplugged:
+            raise TimeoutError
+        return io.BytesIO()
 
     def make_collector(self) -> ReachCollector:
-        return ReachCollector(self.home, OUTAGE_S)
+        return ReachCollector(self.home, OUTAGE_S, self._read_snapshot)
 
     def _ping(self, directory: PeerDirectory, node: str) -> dict[str, PeerReport]:
         reports = {}
@@ -215,3 +239,57 @@ def test_verdict_ends_when_the_network_gets_another_prefix(judged):
     judged.unplugged.clear()
     judged.run()
     assert judged.verdicts == {}
+
+
+WITNESS = "198.51.100.9"
+
+
+@pytest.fixture
+def two_nodes(tmp_path, monkeypatch):
+    return Site(tmp_path, monkeypatch, ("alpha", "gamma"))
+
+
+def test_witness_in_the_network_is_the_third_machine(two_nodes):
+    two_nodes.add_witness(WITNESS)
+    two_nodes.run()
+    assert two_nodes.connections == []
+    two_nodes.unplugged.add("gamma")
+    two_nodes.run()
+    assert two_nodes.verdicts == LOST
+    two_nodes.witness = ""
+    two_nodes.run()
+    assert two_nodes.reports_lack("gamma")
+
+
+def test_witness_ends_a_verdict_while_the_other_node_is_off(two_nodes):
+    two_nodes.add_witness(WITNESS)
+    two_nodes.verdicts = LOST
+    two_nodes.online.remove("alpha")
+    two_nodes.run()
+    assert two_nodes.verdicts == {}
+
+
+def test_no_node_has_lost_the_network_if_both_reach_the_witness(two_nodes):
+    two_nodes.add_witness(WITNESS)
+    two_nodes.blocked.add(frozenset({"alpha", "gamma"}))
+    two_nodes.run()
+    assert two_nodes.verdicts == {}
+
+
+@pytest.mark.parametrize("url", [None, "", "https://10.0.0.9:2379", "https://witness.example:2379", "https://[:x"])
+def test_two_nodes_without_a_witness_in_the_network_only_get_the_warning(two_nodes, url):
+    if url is not None:
+        two_nodes.etcd_urls["witness"] = url
+    collector = NetworkCollector(two_nodes.home)
+    assert collector.collect(two_nodes.enter("alpha")) == []
+    two_nodes.unplugged.add("gamma")
+    two_nodes.run()
+    assert two_nodes.reports["alpha"][OWN].reached == ["gamma"]
+    assert two_nodes.verdicts == {}
+    assert two_nodes.connections == []
+    paths = collector.collect(two_nodes.enter("alpha"))
+    status = dump(Status(nodes={"alpha": "online", "gamma": "online"}))
+    documents = {MEMBERS: ["alpha", "gamma"], STATUS: status, NETWORKS_REPORT.key("alpha"): dump(paths)}
+    snapshot = Snapshot({key: Document(value, 1) for key, value in documents.items()}, 1)
+    (warning,) = check_networks(ClusterView(snapshot, 0.0))
+    assert (warning.subject, warning.cause) == (CLIENTS, "alpha and gamma reach each other only in another network")
