@@ -108,21 +108,25 @@ class Standbys(Struct, frozen=True):
         return Standby(Prospect.START_FAILED, _explain_failed_start(sid, failures[node]))
 
     def has_lack(self, sid: str, node: str) -> bool:
-        """Whether the node reports a lack, including one that a companion might provide."""
+        """Whether the node's current report has a lack, including one that a companion might provide."""
         lack = self.reports.get(node, {}).get(sid)
-        return isinstance(lack, Lack) and not lack.is_provided
+        return isinstance(lack, Lack) and not lack.is_provided and not self._is_old(sid, node)
 
     def lacks_network(self, sid: str, node: str) -> bool:
         """Whether the node reports that it has lost the network of the service's address."""
         lack = self.reports.get(node, {}).get(sid)
-        return isinstance(lack, Lack) and lack.is_network and node not in self.booted
+        return isinstance(lack, Lack) and lack.is_network and not self._is_old(sid, node)
+
+    def _is_old(self, sid: str, node: str) -> bool:
+        """Whether the node's report is from before its boot, or about an earlier configuration of the service."""
+        checked_version = self.reports.get(node, {}).get(checked_entry(sid))
+        version = str(self.resources[sid].version) if sid in self.resources else ""
+        return node in self.booted or checked_version not in {None, version}
 
     def _judge_report(self, sid: str, node: str) -> Standby:
         report = self.reports.get(node, {})
         lack = report.get(sid)
-        checked_version = report.get(checked_entry(sid))
-        version = str(self.resources[sid].version) if sid in self.resources else ""
-        is_old = node in self.booted or checked_version not in {None, version}
+        is_old = self._is_old(sid, node)
         if isinstance(lack, Lack) and not lack.is_provided:
             prospect = self._weigh(sid, lack)
             if is_old:
@@ -130,7 +134,7 @@ class Standbys(Struct, frozen=True):
             return Standby(prospect, lack.explain())
         if isinstance(lack, str):
             return Standby(Prospect.UNDECIDED, Reason(Cause.OTHER, "", lack))
-        return _UNREPORTED if is_old or checked_version is None else READY
+        return _UNREPORTED if is_old or checked_entry(sid) not in report else READY
 
     def _weigh(self, sid: str, lack: Lack) -> Prospect:
         """Return how far a lack counts, given that a companion may start first, and provide what is missing."""
