@@ -146,7 +146,7 @@ class ServiceStep:
         return self.old.state == "started" and wait is not None and wait.reason.code in _PAUSES
 
     def _find_refuges(self) -> frozenset[str]:
-        """Return the ready nodes, if the service cannot work on its own one."""
+        """Return the nodes that are worth a try, if the service cannot work on its own one."""
         if self.old.state != "started" or not (self.is_pausing or self.condition.has_lost_network):
             return frozenset()
         placement = self.round_state.placement
@@ -155,8 +155,11 @@ class ServiceStep:
         if self.is_pausing and placement.standbys.judge(self.sid, self.old.node).prospect >= hopeless:
             return placement.keep_ready(self.sid, placement.candidates(self.sid))
         if placement.standbys.lacks_network(self.sid, self.old.node):
-            ready = placement.keep_ready(self.sid, placement.candidates(self.sid))
-            return keep_without_outage(self.sid, ready, placement)
+            usable = keep_without_outage(self.sid, placement.candidates(self.sid), placement)
+            # Only another start shows whether the cause of a failed one is gone. Each failure doubles the wait for it.
+            overcome = usable - placement.find_failed_nodes(self.sid, self.old)
+            checked = frozenset(node for node in overcome if placement.standbys.passes_checks(self.sid, node))
+            return placement.keep_ready(self.sid, usable) or checked
         return frozenset()
 
     @property

@@ -6,7 +6,7 @@ node's present boot, the answer is unknown.
 
 The status, the metrics, plans and placement all ask :meth:`Standbys.judge`. The answer only ranks and excludes the
 targets of a move, and a service that is down is tried on any node, as the last choice. A running service is stopped
-only if its node has lost the network of its address, and another node is ready.
+only if its node has lost the network of its address, and another node passes its checks.
 """
 
 from __future__ import annotations
@@ -106,6 +106,10 @@ class Standbys(Struct, frozen=True):
         if node not in failures or checked.prospect > Prospect.START_FAILED:
             return checked
         return Standby(Prospect.START_FAILED, _explain_failed_start(sid, failures[node]))
+
+    def passes_checks(self, sid: str, node: str) -> bool:
+        """Whether the node has found all that the service needs, even if the last start there has failed."""
+        return self._judge_report(sid, node).prospect is Prospect.CHECKED
 
     def has_lack(self, sid: str, node: str) -> bool:
         """Whether the node's current report has a lack, including one that a companion might provide."""

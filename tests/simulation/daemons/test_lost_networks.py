@@ -1,7 +1,11 @@
 """A node that has lost the network of an address gives the address up, and is no standby for it."""
 
+import pytest
+
 from hacore.core.documents.node_reports import REACH_REPORT, Lack
+from hacore.core.documents.rules import Rule, StartOrder
 from hacore.core.documents.schema import Resource
+from hacore.core.protocol.requests import Start
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
 
 SID = "ip:public"
@@ -63,6 +67,41 @@ def test_address_leaves_later_if_its_first_stop_fails() -> None:
     cluster.wait_until(30, lambda: cluster.read_record(SID).get("failed_target"))
     cluster.services.stuck.clear()
     cluster.wait_for_recovery(SID, "n1", cluster.timing.failback_delay_s + 30)
+
+
+def fail_on_only_standby(**rules: Rule) -> SimulatedCluster:
+    """Return a cluster in which the address runs on n1, cannot start on n2, and lacks something on n3."""
+    cluster = SimulatedCluster(SID)
+    cluster.add(SERVER)
+    cluster.set_rules(**rules)
+    cluster.services.lacks["n3", SID] = Lack("the program ip is missing", is_per_node=True)
+    cluster.services.missing_images.update({("n2", SID), ("n3", SID)})
+    cluster.give_command(f"relocate {SID} n2")
+    cluster.wait_until(30, lambda: SID in cluster.status.get("failed_starts", ()))
+    cluster.wait_for_start(SID, "n1", 60)
+    cluster.run(5)
+    return cluster
+
+
+@pytest.mark.parametrize("order", [{}, {"order": StartOrder([SID], [SERVER])}], ids=["together", "ordered"])
+def test_address_leaves_for_a_node_on_which_an_old_start_has_failed(order: dict[str, Rule]) -> None:
+    cluster = fail_on_only_standby(near=together(SID, SERVER), **order)
+    cluster.services.missing_images.remove(("n2", SID))
+    cut_off(cluster, "n1")
+    cluster.wait_for_start(SID, "n2", cluster.timing.failback_delay_s + 30)
+    cluster.wait_for_start(SERVER, "n2", 30)
+
+
+@pytest.mark.thorough
+def test_address_that_cannot_start_elsewhere_waits_longer_before_each_attempt() -> None:
+    cluster = fail_on_only_standby(near=together(SID, SERVER))
+    cluster.record_calls(Start)
+    cut_off(cluster, "n1")
+    cluster.wait_until(600, lambda: cluster.list_nodes(Start, SID).count("n1") == 3)
+    first_s, second_s, third_s = (call.at_s for call in cluster.list_calls(Start, SID) if call.node == "n1")
+    assert second_s - first_s >= 120
+    assert third_s - second_s >= 240
+    assert cluster.list_nodes(Start, SERVER) == []
 
 
 def test_other_lacks_move_no_running_service() -> None:
