@@ -401,6 +401,22 @@ def test_stops_whose_attempts_overlap_end_in_a_reset_without_another_start() -> 
     assert cluster.log.count(f"stop {DB} on n1") == cluster.log.count(f"stop {APP} on n1") == 1
 
 
+@pytest.mark.parametrize("policy", ["migrate", "failover"])
+@pytest.mark.parametrize("symptom", ["fails", "times_out"])
+def test_failed_stop_of_a_move_from_before_the_shutdown_costs_no_reset(policy: str, symptom: Symptom) -> None:
+    cluster = ShutdownCluster(policy=policy, timing=DEFAULT_TIMING)
+    cluster.services.hanging.clear()
+    cluster.sim.ends_slow_shutdowns = False
+    cluster.inject("n1", DB, "stop", symptom)
+    cluster.give_command(f"relocate {DB} n2")
+    cluster.run(AGENT_TIMEOUT_S - 3)
+    cluster.sim.schedule(STUCK_AFTER_S / 2, cluster.services.faults.operations.clear)
+    cluster.shut_down("n1")
+    cluster.wait_for_power_off("n1", 120)
+    assert "n1 off: watchdog" not in cluster.log
+    assert cluster.log.count(f"stop {DB} on n1") >= 2
+
+
 def test_stop_that_has_failed_only_once_for_a_move_is_repeated_after_a_slow_move() -> None:
     cluster = ShutdownCluster(policy="migrate", timing=DEFAULT_TIMING)
     cluster.services.hanging.clear()
