@@ -64,7 +64,7 @@ from tests.pve.pve_variant import PVE_TABLES
 
 
 def choose_pve_node(
-    strategy: Strategy, sid: str, record: ServiceRecord, placement: Placement, *, failback: bool = True
+    strategy: Strategy, sid: str, record: ServiceRecord, placement: Placement, *, failback: bool = True, **_: bool
 ) -> str:
     """Return the node for a service, or "" if there is none. The arguments are those of ``choose_node``.
 

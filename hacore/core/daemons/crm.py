@@ -27,6 +27,7 @@ from hacore.core.documents.schema import (
     NodeFailure,
     PowerRecord,
     Status,
+    StatusSummary,
     dump,
     node_names_of,
     settings_of,
@@ -46,6 +47,7 @@ from hacore.core.manager.remedies import (
     may_fence_for_stop,
     select_faults,
     select_service_failures,
+    sum_service_failures,
 )
 from hacore.core.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.core.manager.round_state import Event, NodeObservations
@@ -156,6 +158,8 @@ class NodeWatch:
         self._failure_timer = FailureTimer()
         self._pause_timer = FailureTimer()
         """For the pause after a failed move, which ends also during a crash loop: the service may be down meanwhile."""
+        self._retry_timer = FailureTimer()
+        """For the wait since a service has last left any node after a failure."""
         self.outage_since_s: float | None = None
         """If the last heartbeat was not written: when its round began."""
         self._last_outage_s = -inf
@@ -199,11 +203,20 @@ class NodeWatch:
             fresh_failures=self._pause_timer.find_running(partial(start_pause_s, timing), online, now_s),
             overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s) - suspects,
             forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s) - suspects - remembered,
+            due_retries=self._observe_retries(status, now_s),
             lost=silent | switched_off | found_off,
             overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
             gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
             expired=frozenset(node for node in nodes if self._has_expired(snapshot, node, now_s)),
         )
+
+    def _observe_retries(self, status: StatusSummary, now_s: float) -> frozenset[str]:
+        """Return the services whose wait is over. Each failure on any node restarts that wait, and doubles it."""
+        all_nodes = ""
+        self._retry_timer.observe({all_nodes: sum_service_failures(status)}, {all_nodes}, now_s)
+        # The failure on the service's present node is counted only when the service leaves.
+        elapsed = self._retry_timer.find_elapsed(lambda count: find_retry_wait_s(count + 1), now_s)
+        return frozenset(failure.sid for failure in elapsed)
 
     def _measure_silence_s(self, node: str, now_s: float) -> float:
         """Return the time since the node's last heartbeat, without outages, or since its lease was last extended."""

@@ -13,6 +13,7 @@ No safety property depends on this module: the tables allow any start to be late
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
@@ -259,7 +260,7 @@ def collect_crash_loops(
 
 
 def find_lasting_failures(snapshot: Snapshot) -> set[NodeFailure]:
-    """Return the failures that time does not overcome yet, because the crash loop or the fault goes on elsewhere."""
+    """Return the failures that time does not overcome yet, because the service or the fault has not recovered."""
     status = status_summary_of(snapshot)
     crashing = {sid for sid, loop in status.crash_loops.items() if loop.is_looping}
     lasting = set()
@@ -267,9 +268,15 @@ def find_lasting_failures(snapshot: Snapshot) -> set[NodeFailure]:
         is_stuck_elsewhere = any(other != node for other in status.stuck)
         for sid in counts:
             is_lasting_fault = status.spared and sid.startswith(FAULT_PREFIX)
-            if sid in crashing or is_lasting_fault or (is_stuck_elsewhere and sid == FAILED_STOP):
+            is_failing = sid in crashing or _has_failed_cycle(status.services.get(sid))
+            if is_failing or is_lasting_fault or (is_stuck_elsewhere and sid == FAILED_STOP):
                 lasting.add(NodeFailure(node, sid))
     return lasting
+
+
+def _has_failed_cycle(record: object) -> bool:
+    """Whether a record of ``StatusSummary.services`` is that of a service whose starts keep failing."""
+    return isinstance(record, dict) and record.get("state") == "started" and bool(record.get("failed_cycles"))
 
 
 # ------------------------------------------------------------------------------------------------------------ failback
@@ -281,6 +288,14 @@ RETRY_WAIT_S = 60.0
 def select_service_failures(status: StatusSummary) -> set[NodeFailure]:
     """Return those entries of ``Status.failures`` that stand for failed starts or moves of a service."""
     return {NodeFailure(node, sid) for node, sids in status.failures.items() for sid in sids if sid in status.services}
+
+
+def sum_service_failures(status: StatusSummary) -> Counter[str]:
+    """Return, by service, its failed starts and moves on all nodes together."""
+    totals = Counter[str]()
+    for failure in select_service_failures(status):
+        totals[failure.sid] += status.failures[failure.node][failure.sid]
+    return totals
 
 
 def find_retry_wait_s(failures: int) -> float:

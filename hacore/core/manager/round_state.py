@@ -91,6 +91,8 @@ class NodeObservations(Struct, frozen=True):
     """Failures after which the node has been online for long enough that services may return to it."""
     forgotten_failures: frozenset[NodeFailure] = frozenset()
     """Failures after which the node has been online for so long that they no longer count."""
+    due_retries: frozenset[str] = frozenset()
+    """The services that may take healthy companions to a node on which they have failed, because their wait is over."""
     failing_checks: frozenset[NodeFailure] = frozenset()
     """The node checks that are failing on online nodes."""
     votes: Votes | None = None

@@ -128,7 +128,8 @@ class ServiceStep:
         can_start = placement.can_start_again(self.sid)
         failback = placement.wants_failback(self.sid) and can_start and self.sid not in placement.crashing
         failback = failback and not self.round_state.has_slow_start(self.sid)
-        node = choose(strategy, self.sid, record, placement, failback=failback)
+        is_retry_due = self.sid in self.round_state.observations.due_retries
+        node = choose(strategy, self.sid, record, placement, failback=failback, is_retry_due=is_retry_due)
         if (strategy, node) == ("stay", "") and self.is_found_stopped:
             node = choose("best", self.sid, record, placement)  # it was stopped for a shutdown, so no doubt may hold it
         would_stay_down = strategy == "stay" and not can_start and START_ORDER.explain(placement, self.sid, node)
@@ -345,10 +346,6 @@ def _record_running(case: ServiceStep) -> None:
 def _record_failed_cycle(case: ServiceStep) -> None:
     case.new.failed_nodes = []
     case.new.failed_cycles += 1
-    state = case.round_state
-    if state.placement.would_move_companions(case.sid):  # so these nodes stay avoided while it keeps failing
-        for node in [node for node, counts in state.status.failures.items() if case.sid in counts]:
-            state.add_failure(node, case.sid)
 
 
 def _has_move_interrupted(case: ServiceStep) -> bool:

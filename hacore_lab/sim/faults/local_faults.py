@@ -45,6 +45,10 @@ BLOCKED_WORKER_S = 60.0
 """The longest silence of a worker that does not count as a hang."""
 TRIAL_S = 20.0
 """How soon a service that is down must run on a node that is ready for it, whatever has failed before."""
+FIRST_RETRY_S, LONGEST_RETRY_S = 60.0, 3600.0
+"""The wait before an attempt that interrupts a companion, if no check reports a repair. It doubles with each move."""
+ATTEMPTS_S = 400.0
+"""How long the starts or crashes on one node may take after that wait, with their pauses."""
 EARLIER_OUTAGES_S = (5.0, 20.0, 150.0)
 CROWD = 5
 """So many sick services on one node are more than it has workers, by default."""
@@ -78,6 +82,7 @@ class LocalFaults(FaultInjector):
             "companion": self._add_companion,
             "second_fault": self._bind_companion,
             "late_standby": self._bind_companion,
+            "unreported_repair": self._bind_companion,
             "crowd": self._add_crowd,
             "stuck_beside_others": self._add_neighbor,
             "stuck_beside_pinned": self._add_pinned_neighbor,
@@ -91,6 +96,7 @@ class LocalFaults(FaultInjector):
             "refusing_standby": self._refuse_on_standby,
             "second_fault": self._fail_again,
             "late_standby": self._repair_one_standby,
+            "unreported_repair": self._repair_unreported,
             "failback": self._fail_preferred_node,
             "monitor": self._fail_monitor,
             "stop": self._fail_stop,
@@ -234,6 +240,27 @@ class LocalFaults(FaultInjector):
         self._return_disk(standby)
         self.trial_s = TRIAL_S
         return f"all nodes lack the disk of {self.sid}; after {outage_s:g} s, it returns to {standby}"
+
+    def _repair_unreported(self) -> str:
+        """Let the service fail on all nodes for a cause that no check reports, and later repair one standby."""
+        faults = self.services.faults
+        has_crashes = self._flip_coin()
+        self.sick.add(COMPANION)
+        for name in self.nodes:
+            if has_crashes:
+                self.begin_crash_loop(name, self.sid, self.part)
+            else:
+                self._break(name, "start", ["fails"])
+        self.crash(self.sid, self.part)
+        self.sim.run(SHORT_WATCH_S * 2)
+        standby = self.rng.choice(sorted(self.nodes.keys() - {self.resources[self.sid].node}) or [self.home])
+        faults.crash_loops.pop((standby, self.sid, self.part), None)
+        faults.operations.pop((standby, self.sid, self.part, "start"), None)
+        standbys = len(self.nodes) - 1
+        waits_s = (FIRST_RETRY_S * 2**moves for moves in range(standbys - 1, 2 * standbys - 1))
+        self.trial_s = sum(min(wait_s, LONGEST_RETRY_S) + ATTEMPTS_S for wait_s in waits_s)
+        fault = "keeps crashing" if has_crashes else "cannot start"
+        return f"{self.sid} {fault} on all nodes; later {standby} is repaired, which no check reports"
 
     def _fail_preferred_node(self) -> str:
         self.watch_s = LONG_WATCH_S
@@ -421,10 +448,14 @@ class LocalFaults(FaultInjector):
 
     def check_trial(self, checker: OperationChecker) -> None:
         """Check that the service is soon tried on a node that could run it."""
-        if not self.trial_s or self.sim.run(self.trial_s, lambda: self.is_up(self.sid)):
+        if not self.trial_s or self.sim.run(self.trial_s, self._is_up_for_good):
             return
+        self.sim.run(LAST_MINUTE_S, lambda: not self.is_up(self.sid))  # a crash loop may be between two crashes
         if checker.is_needlessly_down(self.read_view(), self.sid):
             self.fail(AVAILABILITY, f"{self.sid} is down, and was not tried on a ready node within {self.trial_s:g} s")
+
+    def _is_up_for_good(self) -> bool:
+        return self.is_up(self.sid) and all(self.can_run(name, self.sid) for name in self.find_nodes(self.sid))
 
     def check_return(self) -> None:
         """Check that the service runs again, if nothing excuses hacore from bringing it back by itself."""

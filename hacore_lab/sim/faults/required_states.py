@@ -327,6 +327,7 @@ LOCAL_KINDS: Mapping[str, RequiredState] = {
     "refusing_standby": _warns(WarningCode.STANDBY_NOT_READY),
     "second_fault": _fires("service.started.start_elsewhere"),
     "late_standby": _fires("service.started.retry"),
+    "unreported_repair": _fires("service.started.start_elsewhere"),
     "failback": _warns(WarningCode.RETURN_DELAYED),
     "monitor": _for_a_service("a monitor fails", lambda service: service.unmonitored == "monitor fails"),
     "stop": _fires("worker.cleaning.stuck"),

@@ -9,7 +9,7 @@ from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.rules import Rule, StartOrder
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Migrate, Start, Stop
-from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S
+from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, ANY
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin, prefer, together
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -157,10 +157,10 @@ def test_companion_follows_when_the_service_runs_elsewhere() -> None:
 
 
 @pytest.mark.thorough
-def test_needed_companion_comes_along_once_per_node() -> None:
+def test_needed_companion_comes_along_once_per_node_at_first() -> None:
     cluster = make_pair(order=StartOrder([APP], [DB]))
     break_application(cluster)
-    cluster.run(400)
+    cluster.run(120)
     assert cluster.list_nodes(Start, DB) == ["n2", "n3"]
     assert cluster.list_nodes(Start, APP) == sorted(cluster.list_nodes(Start, APP))
     for call in cluster.list_calls(Start, DB):
@@ -168,13 +168,50 @@ def test_needed_companion_comes_along_once_per_node() -> None:
 
 
 @pytest.mark.thorough
-def test_needed_companion_of_a_crash_loop_comes_along_once_per_node() -> None:
+def test_needed_companion_of_a_crash_loop_comes_along_once_per_node_at_first() -> None:
     cluster = make_pair(order=StartOrder([APP], [DB]))
-    for _ in range(50):
+    for _ in range(18):
         for node in cluster.find_nodes(APP):
             cluster.stop_by_hand(APP, node)
         cluster.run(8)
     assert cluster.list_nodes(Start, DB) == ["n2", "n3"]
+
+
+def fail_everywhere(cluster: ObservedCluster, fault: str, *, but: str = "") -> None:
+    """Let the starts of APP fail, or let it crash after each, for a cause that no check reports."""
+    faults = cluster.services.faults
+    faults.operations.clear()
+    faults.crash_loops.clear()
+    for node in sorted(cluster.nodes.keys() - {but}):
+        if fault == "start":
+            cluster.inject(node, APP, "start", "fails")
+        else:
+            faults.crash_loops[node, APP, ANY] = 2.0
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("fault", "repaired", "requires"), [("start", "n2", True), ("crash", "n1", False)])
+def test_service_and_its_needed_companion_find_a_repaired_node(fault: str, repaired: str, requires: bool) -> None:
+    cluster = make_pair(order=StartOrder([APP], [DB], restart=requires), home=prefer(DB, "n1"))
+    fail_everywhere(cluster, fault)
+    cluster.crash(APP)
+    cluster.wait_until(100, lambda: cluster.list_nodes(Start, DB) == ["n2", "n3"])
+    fail_everywhere(cluster, fault, but=repaired)
+    cluster.wait_for_start(APP, repaired, 800)
+    cluster.assert_running(30, APP, DB)
+    assert cluster.find_nodes(DB) == [repaired]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["start", "crash"])
+def test_needed_companion_comes_along_to_each_node_in_turn_after_growing_waits(fault: str) -> None:
+    cluster = make_pair(order=StartOrder([APP], [DB]), home=prefer(DB, "n1"))
+    fail_everywhere(cluster, fault)
+    cluster.crash(APP)
+    cluster.wait_until(2000, lambda: len(cluster.list_calls(Start, DB)) == 5)
+    assert cluster.list_nodes(Start, DB) == ["n2", "n3", "n1", "n2", "n3"]
+    for pause_s, least_s in zip(cluster.list_pauses_s(Start, DB)[1:], [120, 240, 480], strict=True):
+        assert pause_s >= least_s
 
 
 def lose_disk(cluster: ObservedCluster, node: str) -> None:

@@ -657,6 +657,12 @@ class Placement(Struct, dict=True):
         )
         return Counter(node for companion in counted if companion != sid for node in self.nodes_of(companion)[-1:])
 
+    def find_awaiting_nodes(self, sid: str) -> set[str]:
+        """Return the nodes that failing companions try, if these start after the service, so that it must follow."""
+        later = self.records.keys() & self.rules.needed_by.get(sid, ()) & {*self.rules.companions(sid)}
+        failing = (other for other in later if self.records[other].has_failed_starts or other in self.crashing)
+        return {node for other in failing for node in self.nodes_of(other)[-1:]}
+
     def would_move_companions(self, sid: str) -> bool:
         """Whether a healthy companion follows the service to each node that it tries, because that starts first."""
         earlier = (other for other in self.rules.companions(sid) if sid in self.rules.needed_by.get(other, ()))

@@ -15,8 +15,8 @@ order, and a step that would leave no candidate is skipped, so a preference neve
 
 A service that has failed to start or to move tries other nodes alone. Its companions follow when it runs there, unless
 it starts after them. Then each attempt interrupts them, so a node on which it has failed recently gets one only if it
-is known to be ready, or if only the present node reports a lack. After each cycle through the nodes, the service
-returns to its companions, and pauses there.
+is known to be ready, or if only the present node reports a lack. The other nodes get theirs in turn, after a wait that
+doubles each time. After each cycle through the nodes, the service returns to its companions, and pauses there.
 A failback to a node on which a service has failed begins with that service alone, too.
 
 Without ``failback``, a service that may stay moves only to join its companions. The same holds while a strict start
@@ -51,17 +51,26 @@ from hacore.core.manager.standbys import Prospect
 
 
 def choose_node(
-    strategy: Strategy, sid: str, record: ServiceRecord, placement: Placement, *, failback: bool = True
+    strategy: Strategy,
+    sid: str,
+    record: ServiceRecord,
+    placement: Placement,
+    *,
+    failback: bool = True,
+    is_retry_due: bool = False,
 ) -> str:
     """Return the node for a service, or "" if there is none. The steps are explained at the top of this file.
 
     With ``next``, the record's ``failed_nodes`` must include the node on which the service has just failed.
+    ``is_retry_due``: the service has waited for long enough to interrupt its companions for another attempt.
     """
     current = record.node
     companions = placement.companion_counts(sid)
     candidates = placement.candidates(sid)
     if strategy == "next":
-        untried = _keep_worth_trying(sid, current, candidates.difference(record.failed_nodes), placement)
+        others = candidates.difference(record.failed_nodes)
+        due = _keep_next_in_turn(sid, others, placement) if is_retry_due else frozenset()
+        untried = _keep_worth_trying(sid, current, others, placement) or due
         if not untried and current not in companions:
             return most_frequent(companions, candidates)
         candidates = untried
@@ -71,7 +80,7 @@ def choose_node(
         candidates = placement.keep_least_failed(sid, candidates)
     if strategy == "stay":
         # The failback delay may end before the service has had its try on this node.
-        avoided = placement.avoided_nodes(sid).union(record.failed_nodes)
+        avoided = (placement.avoided_nodes(sid) - placement.find_awaiting_nodes(sid)).union(record.failed_nodes)
         if placement.can_stay(sid, current):
             # A database once left the only node with its disk again, to join a job that was waiting for it.
             failed = placement.find_failed_nodes(sid, record)
@@ -107,7 +116,7 @@ def _join_companions(sid: str, record: ServiceRecord, nodes: frozenset[str], pla
 
 
 def _keep_worth_trying(sid: str, current: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
-    """Keep the nodes on which a failed service is tried: all, unless each attempt interrupts a healthy companion."""
+    """Keep the nodes that a failed service tries at once: all, unless each attempt interrupts a healthy companion."""
     if not placement.would_move_companions(sid):
         return nodes
     failed = {failure.node for failure in placement.recent_failures if failure.sid == sid}
@@ -118,6 +127,11 @@ def _keep_worth_trying(sid: str, current: str, nodes: frozenset[str], placement:
     if sid in placement.crashing:
         return nodes - failed
     return (nodes - failed) | placement.keep_ready(sid, nodes)
+
+
+def _keep_next_in_turn(sid: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
+    """Keep the nodes on which the service has failed least often. Those that report a lack come last."""
+    return placement.keep_least_failed(sid, placement.keep_readiest(sid, nodes, Prospect.START_FAILED))
 
 
 def _awaits_neighbor(sid: str, node: str, targets: frozenset[str], placement: Placement) -> bool:
