@@ -128,7 +128,8 @@ class ServiceStep:
         can_start = placement.can_start_again(self.sid)
         failback = placement.wants_failback(self.sid) and can_start and self.sid not in placement.crashing
         failback = failback and not self.round_state.has_slow_start(self.sid)
-        node = choose(strategy, self.sid, record, placement, failback=failback)
+        is_retry_due = self.sid in self.round_state.observations.due_retries
+        node = choose(strategy, self.sid, record, placement, failback=failback, is_retry_due=is_retry_due)
         if (strategy, node) == ("stay", "") and self.is_found_stopped:
             node = choose("best", self.sid, record, placement)  # it was stopped for a shutdown, so no doubt may hold it
         would_stay_down = strategy == "stay" and not can_start and START_ORDER.explain(placement, self.sid, node)
@@ -146,7 +147,7 @@ class ServiceStep:
         return self.old.state == "started" and wait is not None and wait.reason.code in _PAUSES
 
     def _find_refuges(self) -> frozenset[str]:
-        """Return the ready nodes, if the service cannot work on its own one."""
+        """Return the nodes that are worth a try, if the service cannot work on its own one."""
         if self.old.state != "started" or not (self.is_pausing or self.condition.has_lost_network):
             return frozenset()
         placement = self.round_state.placement
@@ -155,8 +156,11 @@ class ServiceStep:
         if self.is_pausing and placement.standbys.judge(self.sid, self.old.node).prospect >= hopeless:
             return placement.keep_ready(self.sid, placement.candidates(self.sid))
         if placement.standbys.lacks_network(self.sid, self.old.node):
-            ready = placement.keep_ready(self.sid, placement.candidates(self.sid))
-            return keep_without_outage(self.sid, ready, placement)
+            usable = keep_without_outage(self.sid, placement.candidates(self.sid), placement)
+            # Only another start shows whether the cause of a failed one is gone. Each failure doubles the wait for it.
+            overcome = usable - placement.find_failed_nodes(self.sid, self.old)
+            checked = frozenset(node for node in overcome if placement.standbys.passes_checks(self.sid, node))
+            return placement.keep_ready(self.sid, usable) or checked
         return frozenset()
 
     @property
@@ -342,10 +346,6 @@ def _record_running(case: ServiceStep) -> None:
 def _record_failed_cycle(case: ServiceStep) -> None:
     case.new.failed_nodes = []
     case.new.failed_cycles += 1
-    state = case.round_state
-    if state.placement.would_move_companions(case.sid):  # so these nodes stay avoided while it keeps failing
-        for node in [node for node, counts in state.status.failures.items() if case.sid in counts]:
-            state.add_failure(node, case.sid)
 
 
 def _has_move_interrupted(case: ServiceStep) -> bool:
