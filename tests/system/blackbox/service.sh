@@ -14,7 +14,8 @@ case $? in
 *) exit 1 ;;
 esac
 sleep infinity 8>&- 9>&- &
-trap 'kill $!; exit 0' TERM
+# No message: with the log on a frozen disk, it would keep this process alive through an emulated reset.
+trap 'kill $! 2> /dev/null; exit 0' TERM
 echo $$ > "/run/$name.pid"
 echo "$run $name $node $copy" >> "$LAB/runs"
 if [ -e "$LAB/flags/crashes.$name" ]; then
