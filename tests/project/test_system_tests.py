@@ -16,7 +16,6 @@ EXEMPT_SUITES = {"importing"}
 UNTYPED_CALLS = {"run_hacore", "start_hacore", "hacore_command", "run_refused", "run_json", "CliRunner"}
 UNTYPED_FILES = {
     "blackbox/lab.py": "it builds its operator",
-    "blackbox/machines.py": "it runs a daemon",
     "cli/test_corosync.py": "it runs a daemon",
     "cli/test_json_streams.py": "it follows a stream",
     "cli/test_logs.py": "it follows a log",

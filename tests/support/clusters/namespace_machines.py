@@ -18,7 +18,8 @@ from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, read_file
 from tests.support.clusters.nodes import Nodes
 from tests.support.etcd.network import Network
-from tests.support.machine import Machine
+from tests.support.machine import Machine, needs_machines
+from tests.support.needs import check_needs
 from tests.support.power_supply import PowerSupply
 from tests.support.processes import run_in_background, signal_all
 
@@ -27,6 +28,7 @@ class NamespaceMachines(Nodes, ABC):
     """A :class:`Machine` for each node, which is the home of one service. Each sees ``path`` under the same name."""
 
     def __init__(self, path: Path, boot_s: float, node_count: int = 3) -> None:
+        check_needs(*(requirement.mark for requirement in needs_machines))
         super().__init__(path, boot_s, node_count)
         self.path = path
         self.services = {f"proc:service{number}": node for number, node in enumerate(self.nodes, 1)}
