@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix: # the parts of `make test-all`, each on a machine of its own
-        part: [part-code, part-protocol, part-processes, part-timed, part-machines, part-sites, part-kernels]
+        part: [part-protocol, part-timed, part-kernels, part-code, part-processes, part-machines, part-sites]
     container:
       image: python:3.15-bookworm
       options: --privileged --init # tests make namespaces, mounts and control groups

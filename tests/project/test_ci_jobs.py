@@ -1,6 +1,7 @@
 """Each case belongs to `make test-all` or to `make search`, whatever its marks are, and a workflow runs each job."""
 
 import argparse
+import os
 import re
 import shlex
 import subprocess
@@ -13,6 +14,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.support.processes import try_command
 from tests.support.repository import ROOT
 from tools import checked_inputs
 from tools.checked_inputs import CHECKS
@@ -129,6 +131,29 @@ def test_ruff_checks_all_python_code() -> None:
 @pytest.mark.parametrize("part", JOBS["all"])
 def test_test_all_without_a_part_loses_tests(part: str) -> None:
     assert next(list_lost_tests(*(other for other in JOBS["all"] if other != part)), None)
+
+
+@pytest.mark.parametrize("failing", ["", "part-code", "part-timed"])
+def test_part_code_overlaps_with_later_parts_and_each_failure_counts(tmp_path: Path, failing: str) -> None:
+    """The stand-in for make ends the part `code` only when the last part has begun. `id` prevents an installation."""
+    last = tmp_path / JOBS["all"][-1]
+    programs = {
+        "id": "echo 1000",
+        "make": f"""
+            touch {tmp_path}/$1
+            [ $1 != part-code ] || timeout 60 sh -c 'until [ -e {last} ]; do sleep 0.01; done' || exit
+            echo "output of $1"
+            [ $1 != "{failing}" ]
+        """,
+    }
+    for name, script in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}")
+        (tmp_path / name).chmod(0o755)
+    done = try_command("env", f"PATH={tmp_path}:{os.environ['PATH']}", ROOT / ".ci/run", "all")
+    outcomes = dict(re.findall(r"^(part-\w+) +\d+ s  (\w+)$", done.stdout, re.MULTILINE))
+    assert outcomes == {part: "FAILED" if part == failing else "passed" for part in JOBS["all"]}
+    assert "output of part-code" in done.stdout
+    assert done.returncode == (1 if failing else 0)
 
 
 def test_workflows_run_the_jobs() -> None:
