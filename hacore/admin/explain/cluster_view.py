@@ -697,6 +697,8 @@ class ClusterView(Struct, frozen=True, dict=True):
         for node in reasons:
             if self.manager.nodes.get(node) not in HEALTHY_NODE_STATES:
                 reasons[node] = "that node has stopped responding"
+            elif self.manager.old_heartbeats.get(node) == self.snapshot[heartbeat_key(node)].revision:
+                reasons[node] = "that node has not reported since an outage of the store"
             elif not (self._has_lock(node) and is_from_this_boot(self.snapshot, lrm_key(node), node)):
                 reasons[node] = "that node has not reported since its boot, or since it was cut off"
             elif self.is_stalled(node, "lrm"):

@@ -164,10 +164,16 @@ class NodeWatch:
         """If the last heartbeat was not written: when its round began."""
         self._last_outage_s = -inf
         """The beginning of the last round whose heartbeat was not written."""
+        self._unwritten_since_s = inf
+        """The beginning of the first such round in a row; infinite if the last heartbeat was written."""
+        self._old_heartbeats: dict[str, int] = {}
 
     def count_outage(self, round_start_s: float) -> None:
         """Leave the last round out of the nodes' silence, if its heartbeat was not written."""
-        if self.outage_since_s is not None:
+        if self.outage_since_s is None:
+            self._unwritten_since_s = inf
+        else:
+            self._unwritten_since_s = min(self._unwritten_since_s, self.outage_since_s)
             self.tracker.record_outage(self.outage_since_s, round_start_s)
             self._last_outage_s = self.outage_since_s
             self.outage_since_s = None
@@ -180,6 +186,8 @@ class NodeWatch:
         nodes = set(node_names_of(snapshot)) | set(status.nodes)
         keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, nodes), *map(heartbeat_key, nodes)]
         self.tracker.observe(snapshot, keys, now_s)
+        if now_s - self._unwritten_since_s > timing.offline_s:
+            self._old_heartbeats = {node: snapshot[heartbeat_key(node)].revision for node in sorted(nodes)}
         silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
         departed = frozenset(node for node in nodes if has_departed(snapshot, node))
         found_off = self.power.find_off(snapshot, now_s)
@@ -198,6 +206,7 @@ class NodeWatch:
         suspects |= of_services - timer.find_elapsed(find_retry_wait_s, now_s)
         return NodeObservations(
             online=online,
+            old_heartbeats=self._old_heartbeats,
             departed=departed - switched_off,  # a takeover counts as a failure, so that a failback waits
             failing_checks=failing_checks,
             fresh_failures=self._pause_timer.find_running(partial(start_pause_s, timing), online, now_s),

@@ -531,6 +531,12 @@ class Status(Struct, omit_defaults=True):
     """By service and node: why its last start there has failed. See hacore.core.manager.standbys."""
     lost_networks: dict[str, list[str]] = {}
     """By node: the networks in which only the other nodes reach each other. See ``judge_networks``."""
+    old_heartbeats: dict[str, int] = {}
+    """By node: the revision of its heartbeat at the end of the last outage of the store.
+
+    A node stays online for some seconds after an outage, although it may have failed long before. So its reports count
+    only when it has written another heartbeat.
+    """
     left_running: dict[str, dict[str, LeftService]] = {}
     """By node and service."""
     declared_holds: dict[str, list[str]] = {}

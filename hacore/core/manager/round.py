@@ -151,6 +151,8 @@ def run_round(round_state: RoundState) -> Decision:
     removals.mark_obsolete_entries(round_state)
     _note_replicas(round_state)
     _note_lost_networks(round_state)
+    if observations.old_heartbeats:
+        round_state.status.old_heartbeats = observations.old_heartbeats
     round_state.status.crash_loops = collect_crash_loops(round_state.status, round_state.resources, round_state.lrms)
     commands.drain(round_state)
     removals.forget_left_running(round_state)

@@ -71,6 +71,8 @@ class NodeObservations(Struct, frozen=True):
 
     online: frozenset[str] = frozenset()
     """Nodes whose heartbeat was seen to change within ``offline_s``, or that are returning from a store outage."""
+    old_heartbeats: dict[str, int] = {}
+    """See ``Status.old_heartbeats``; empty if this CRM has seen no outage."""
     departed: frozenset[str] = frozenset()
     """Nodes that have shut down in order. They are not online."""
     lost: frozenset[str] = frozenset()

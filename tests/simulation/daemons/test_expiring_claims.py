@@ -8,12 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.admin.api.cluster import Planner
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
 from hacore.core.daemons.defects import LRM_START_S
 from hacore.core.documents.node_reports import describe_defects
 from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.schema import STATUS
+from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.requests import CollectOutcomes, DescribeServices, Facility, Read, Spawn, Transact
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
@@ -21,11 +24,14 @@ from hacore_lab.sim.faults.fault_injection import TIMING
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.part_faults import ANY
 from tests.simulation.daemons.checked_cluster import APP, DB, OTHER, CheckedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]
 EXPIRY_S = 2 * TIMING.monitor_s + TIMING.overdue_s
 """The longest time for which old evidence is shown."""
+FIRST_ROUND_S = 2.0
+"""By then the master has decided after an outage. Before its first round, `status` waits for it."""
 
 
 def assert_shown_as_unknown(cluster: CheckedCluster, sid: str) -> None:
@@ -245,3 +251,47 @@ def test_start_that_waits_for_its_monitor_has_a_warning() -> None:
     cluster.request(APP, "started")
     cluster.run(30)
     assert cluster.list_warnings(APP) == [WarningCode.REPORT_OUTDATED]
+
+
+def start_with_idle_master() -> tuple[SimulatedCluster, str, str]:
+    """Return a cluster with one running service, and its node. An outage does not reset the other nodes."""
+    cluster = SimulatedCluster("ct:1", timing=Timing(**PRESETS["default"]))
+    node = min(cluster.nodes.keys() - {cluster.find_master()})
+    if node != "n1":
+        cluster.move("ct:1", node)
+    cluster.run(30)
+    assert cluster.show("ct:1").running
+    return cluster, "ct:1", node
+
+
+@pytest.mark.parametrize("outage_s", [35, 600])
+def test_report_from_before_an_outage_of_the_store_does_not_count(outage_s: float) -> None:
+    """The master gives the nodes time to reach the store again, but one of them has lost its power meanwhile."""
+    cluster, sid, node = start_with_idle_master()
+    cluster.lose_store()
+    cluster.power_off(node)
+    cluster.run(outage_s)
+    cluster.regain_store()
+    cluster.run(FIRST_ROUND_S)
+
+    assert cluster.status["nodes"][node] == "online"
+    assert cluster.show(sid).observed == "unknown"
+    cluster.assert_never(60, lambda: cluster.show(sid).running and not cluster.is_running_elsewhere(sid, node))
+    assert cluster.show(sid).running
+
+
+def test_report_counts_again_with_the_first_heartbeat_after_an_outage() -> None:
+    """That needs no decision of the master, which may be of an older release by then."""
+    cluster, sid, node = start_with_idle_master()
+    cluster.lose_store()
+    cluster.run(35)
+    cluster.regain_store(*cluster.nodes.keys() - {node})
+    cluster.run(FIRST_ROUND_S)
+    assert cluster.show(sid).observed == "unknown"
+    status = cluster.snapshot[STATUS]
+    cluster.regain_store(node)
+    cluster.run(30)
+
+    assert (cluster.count_resets(), cluster.show(sid).running) == (0, True)
+    snapshot = replace(cluster.snapshot, documents={**cluster.snapshot.documents, STATUS: status})
+    assert ClusterView(snapshot, cluster.sim.now).is_running(sid)
