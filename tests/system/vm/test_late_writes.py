@@ -32,6 +32,7 @@ from tests.support.needs import needs
 from tests.support.processes import run_captured
 from tests.support.repository import ROOT
 from tests.support.store_locations import commit
+from tests.system.vm import local_cluster
 from tests.system.vm.image import needs_qemu
 from tests.system.vm.shared_disks import (
     CREATE_MAP,
@@ -125,7 +126,7 @@ class GuestCluster:
         commands = {"beta": hacore_command(self.directory, "daemon", "node", "beta")}
         plan = self.directory / "plan.json"
         plan.write_text(json.dumps({"directory": str(self.directory), "boot_s": 1, "commands": commands}))
-        self._run_outside(sys.executable, "-m", "tests.support.clusters.local_cluster", str(plan))
+        self._run_outside(sys.executable, "-m", local_cluster.__name__, str(plan))
 
     def start_alpha(self, *, nfs: bool = False) -> None:
         address = self.network.address(ALPHA)
