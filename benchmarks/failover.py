@@ -12,7 +12,6 @@ An overlap or an invalid trace ends the run. The exit code is 1, too, if a failo
 
 from __future__ import annotations
 
-import compileall
 import sys
 import tempfile
 import time
@@ -29,7 +28,6 @@ from hacore.core.protocol.durations import PRESETS
 from tests.support.bmc import attach_bmcs
 from tests.support.clusters import outages
 from tests.support.clusters.namespace_cluster import BOOT_S, NamespaceCluster
-from tests.support.repository import ROOT
 
 FAULTS = ("unplug", "suspend", "kill_node", "power_off")
 
@@ -81,7 +79,6 @@ def main() -> int:
 
 
 def measure_all(options: Namespace, output: JsonOutput) -> int:
-    compileall.compile_dir(ROOT / "hacore", quiet=1)  # as in an installation
     timing = PRESETS[options.preset]
     boot_s = BOOT_S + 2 * timing["outage_s"]  # so that the lock expires first
     with (

@@ -10,7 +10,6 @@ the run. Run it as root from the repository, with TMPDIR on a disk: ``make bench
 
 from __future__ import annotations
 
-import compileall
 import signal
 import sys
 import tempfile
@@ -41,7 +40,6 @@ from hacore.admin.cli.json_output import JsonOutput
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from tests.support.bmc import attach_bmcs
-from tests.support.repository import ROOT
 
 NAMES = {THIS: "this build", DEVICES: "with BMCs", PACEMAKER: "Pacemaker"}
 MISSED_EXIT_CODE, DOUBLE_RUN_EXIT_CODE = 1, 3
@@ -142,7 +140,6 @@ def measure_all(options: Namespace, output: JsonOutput) -> int:
     ]
     if any(system == PACEMAKER for _, system in cells):
         build_pacemaker_root()
-    compileall.compile_dir(ROOT / "hacore", quiet=1)  # as in an installation
     benchmark = Benchmark(options.runs)
     try:
         benchmark.measure_all(cells, options.jobs)
