@@ -187,8 +187,11 @@ class NamespaceCluster(HacoreNodes, NamespaceMachines):
         """Create the cluster. That fails until etcd has a leader."""
         names = {field.name: name for name, field in OPERATOR_SETTINGS.items()}
         timing = {names.get(name, name): value for name, value in self.settings.items()}
+        # Without the variable, the command would not be that of an exported build.
+        command = ["env", f"PYTHONPATH={ROOT}", "hacore"]
+        operator = Operator(lambda words: self.machines["node1"].run(shlex.join([*command, *words])))
         try:
-            self.machines["node1"].operator.create_cluster(*self.nodes, timing=timing)
+            operator.create_cluster(*self.nodes, timing=timing)
         except CommandError:
             return False
         return True
