@@ -16,7 +16,7 @@ from typing import Any
 
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, read_file
-from tests.support.clusters.nodes import Nodes
+from tests.support.clusters.nodes import FATAL_ERROR, Nodes
 from tests.support.etcd.network import Network
 from tests.support.machine import Machine, needs_machines
 from tests.support.needs import check_needs
@@ -48,9 +48,15 @@ class NamespaceMachines(Nodes, ABC):
             machine = self._create_machine(node, hardware, self.net.command_prefix(number), prepare)
             self.machines[node] = self._cleanup.enter_context(closing(machine))
             self.power[node] = PowerSupply(machine, machine.power_off, self.boot_s)
+        self._cleanup.callback(self._check_journals)
         stopped = threading.Event()
         firmwares = [partial(power.run_firmware, stopped) for power in self.power.values()]
         self._cleanup.enter_context(run_in_background(stopped, *firmwares))
+
+    def _check_journals(self) -> None:
+        for node, machine in self.machines.items():
+            _, crash, details = machine.read_journal().partition(FATAL_ERROR)
+            assert not crash, f"{node}: {crash}{details[:3000]}"
 
     @abstractmethod
     def _create_machine(self, node: str, path: Path, command_prefix: list[str], prepare: str) -> Machine: ...

@@ -36,6 +36,9 @@ MAX_TIMELINE_EVENTS = 60
 SECRET = "5ecret-of-a-service"
 """The value of an environment variable of each service. No trace may contain it."""
 
+FATAL_ERROR = "Fatal Python error"
+"""No log may contain this. A crashed process is started again, which would hide the crash."""
+
 Event = dict[str, Any]
 
 
@@ -113,12 +116,13 @@ class HacoreNodes(Nodes, ABC):
     def operator(self) -> Operator: ...
 
     def close(self) -> None:
-        """Also check the daemons' traces."""
+        """Also check the daemons' logs and traces."""
         try:
             super().close()
         finally:
             self.store.close()
         assert not [file for file in self.directory.rglob("trace/*") if SECRET in file.read_text()]
+        assert not [log for log in self.directory.rglob("*.log") if FATAL_ERROR.encode() in log.read_bytes()]
         self.check_traces()
 
     def check_traces(self) -> None:

@@ -184,8 +184,6 @@ class ProcessCluster(HacoreNodes, ProcessNodes):
         finally:
             super().close()
         self.deaths.check(log)
-        # A crashed daemon is started again, which would hide the crash.
-        assert not [log for log in self.directory.rglob("*.log") if b"Fatal Python error" in log.read_bytes()]
 
     def _read_deaths(self) -> str:
         """Return a log with each death of a daemon. The parent of a node's main process is the local cluster."""
