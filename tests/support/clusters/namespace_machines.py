@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import threading
@@ -16,6 +17,7 @@ from typing import Any
 
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, read_file
+from hacore.node.trace.format import HARDWARE_EVENTS_FILE
 from tests.support.clusters.nodes import FATAL_ERROR, Nodes
 from tests.support.etcd.network import Network
 from tests.support.machine import Machine, needs_machines
@@ -36,6 +38,8 @@ class NamespaceMachines(Nodes, ABC):
         self.net = self._cleanup.enter_context(closing(Network(node_count)))
         self.machines: dict[str, Machine] = {}
         self.power: dict[str, PowerSupply] = {}
+        self._power_events: list[tuple[float, str, str]] = []
+        """The time, the event and the node."""
 
     def close(self) -> None:
         self._cleanup.close()
@@ -45,13 +49,30 @@ class NamespaceMachines(Nodes, ABC):
         hardware = Path(self._cleanup.enter_context(TemporaryDirectory()))  # no machine may see the disk of another
         for number, node in enumerate(self.nodes):
             prepare = f'mount --mkdir --rbind "{self.path}" ".{self.path}"\n{self._format_preparation(node)}'
+            self._power_events.append((now_s(), "node_up", node))
             machine = self._create_machine(node, hardware, self.net.command_prefix(number), prepare)
             self.machines[node] = self._cleanup.enter_context(closing(machine))
-            self.power[node] = PowerSupply(machine, machine.power_off, self.boot_s)
+            self.power[node] = PowerSupply(machine, partial(self._cut_power, node), self.boot_s)
         self._cleanup.callback(self._check_journals)
+        self._cleanup.callback(self._write_hardware_log)
         stopped = threading.Event()
         firmwares = [partial(power.run_firmware, stopped) for power in self.power.values()]
         self._cleanup.enter_context(run_in_background(stopped, *firmwares))
+
+    def _cut_power(self, node: str) -> None:
+        was_on = self.machines[node].is_on()
+        self.machines[node].power_off()
+        if was_on:
+            self._power_events.append((now_s(), "power_off", node))
+
+    def _write_hardware_log(self) -> None:
+        """Write when each machine went down. Without that, the check of the traces finds no needless or late reset."""
+        events = self._power_events.copy()
+        for node, machine in self.machines.items():
+            events += [(time_s, "watchdog_reset", node) for time_s in machine.watchdog.list_resets_s()]
+        with (self.directory / HARDWARE_EVENTS_FILE).open("w") as log:
+            for time_s, event, node in sorted(events):
+                print(json.dumps({"t": time_s, "event": event, "node": node}), file=log)
 
     def _check_journals(self) -> None:
         for node, machine in self.machines.items():
