@@ -214,6 +214,19 @@ def test_needed_companion_comes_along_to_each_node_in_turn_after_growing_waits(f
         assert pause_s >= least_s
 
 
+@pytest.mark.thorough
+def test_needed_companion_is_not_interrupted_again_for_nodes_that_report_a_lack() -> None:
+    cluster = make_pair(order=StartOrder([APP], [DB]))
+    for node in ("n2", "n3"):
+        cluster.services.lacks[node, APP] = Lack("its image is missing", is_per_node=True)
+    fail_everywhere(cluster, "start")
+    cluster.crash(APP)
+    cluster.run(120)
+    first_cycle = cluster.list_nodes(Start, DB)
+    cluster.run(400)
+    assert cluster.list_nodes(Start, DB) == first_cycle
+
+
 def lose_disk(cluster: ObservedCluster, node: str) -> None:
     cluster.services.missing_images.add((node, APP))
     cluster.services.lacks[node, APP] = Lack("its disk is missing")

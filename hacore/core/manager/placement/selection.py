@@ -130,8 +130,9 @@ def _keep_worth_trying(sid: str, current: str, nodes: frozenset[str], placement:
 
 
 def _keep_next_in_turn(sid: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
-    """Keep the nodes on which the service has failed least often. Those that report a lack come last."""
-    return placement.keep_least_failed(sid, placement.keep_readiest(sid, nodes, Prospect.START_FAILED))
+    """Keep the nodes on which the service has failed least often. One with a lack waits until it reports the repair."""
+    hopeful = frozenset(node for node in nodes if placement.judge_standby(sid, node).prospect < Prospect.LIKELY_LACK)
+    return placement.keep_least_failed(sid, hopeful)
 
 
 def _awaits_neighbor(sid: str, node: str, targets: frozenset[str], placement: Placement) -> bool:
