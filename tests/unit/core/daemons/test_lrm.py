@@ -15,9 +15,11 @@ from hacore.core.documents.node_reports import (
     COPIES_REPORT,
     DEFECTS_REPORT,
     DEVICES_REPORT,
+    LATE_MOUNTS_REPORT,
     PRESENCE_REPORT,
+    LateMountReport,
 )
-from hacore.core.documents.rules import CheckOfNode, NodeCheck
+from hacore.core.documents.rules import CheckOfNode, NodeCheck, StartOrder
 from hacore.core.documents.schema import (
     ADMITTED,
     MEMBERS,
@@ -37,6 +39,7 @@ from hacore.core.documents.schema import (
     Status,
     machine_key,
 )
+from hacore.core.manager.remedies import STUCK_AFTER_S
 from hacore.core.protocol.locks import FENCING_OWNER, Lock
 from hacore.core.protocol.requests import (
     NO_ANSWER,
@@ -56,6 +59,7 @@ from hacore.core.protocol.requests import (
     FindServices,
     HangingJob,
     HangNotice,
+    Health,
     HoldsReport,
     HoldState,
     Job,
@@ -71,6 +75,7 @@ from hacore.core.protocol.requests import (
     RequestGenerator,
     ResumeWatchdog,
     RowsDecided,
+    RunningAction,
     Sleep,
     Spawn,
     StopCopy,
@@ -130,6 +135,7 @@ from hacore.core.protocol.tables.lrm_table import (
     STOP_READY,
     STOP_UNGUARDED,
     STOPS_DONE,
+    STOPS_FAILED,
     STOPS_UNREPORTED,
     TAKE_LOCK,
     UPKEEP_READY,
@@ -192,10 +198,10 @@ class LrmBench(DaemonBench[Lrm]):
         assert self.finds(JOB_READY)
         self.perform(CHOOSE_JOB, SPAWN_WORKER)
 
-    def finish(self, code: str = "success") -> None:
+    def finish(self, code: str = "success", **fields: Any) -> None:
         """End all workers."""
         jobs = self.jobs.services.running.values()
-        self.answers[CollectOutcomes] = tuple(Outcome(job.request_id, job.sid, code) for job in jobs)
+        self.answers[CollectOutcomes] = tuple(Outcome(job.request_id, job.sid, code, **fields) for job in jobs)
         self.read()
         del self.answers[CollectOutcomes]
 
@@ -218,6 +224,12 @@ class LrmBench(DaemonBench[Lrm]):
 
     def spawn_stop(self) -> None:
         self.perform(CHOOSE_STOP, SPAWN_WORKER)
+
+    def run_stop(self, code: str, at_s: float, **fields: Any) -> None:
+        """Let a stop for the shutdown begin and end at that time."""
+        assert self.finds(STOP_READY, at_s)
+        self.spawn_stop()
+        self.finish(code, **fields)
 
     def shut_down_unguarded(self) -> None:
         self.shut_down()
@@ -741,6 +753,25 @@ def test_stop_is_urgent_during_a_shutdown_of_the_cluster(lrm: LrmBench, is_shutd
     assert lrm.get_first(Spawn).job.is_urgent == is_shutdown
 
 
+@pytest.mark.parametrize(("exceeded_timeout_s", "is_awaited"), [(None, False), (60.0, True)])
+def test_stop_waits_beyond_its_limit_only_for_a_dependent_whose_stop_is_still_working(
+    lrm: LrmBench, exceeded_timeout_s: float | None, is_awaited: bool
+) -> None:
+    lrm.put(RULES, {"order": StartOrder(["group:app"], [WEB], timeout_s=10, restart=True)})
+    records = {WEB: ServiceRecord("request_stop", "n1", "7"), "group:app": ServiceRecord("request_stop", "n2", "8")}
+    lrm.put_status(nodes=NODES, services=records, dependent_stops={"group:app": WEB})
+    stop = RunningAction("stop", 0, 600, exceeded_timeout_s)
+    lrm.put("lrm/n2", LrmStatus(health={"8": {"proc:a": Health("waiting"), "proc:b": Health("stopping", action=stop)}}))
+    assert not lrm.finds(JOB_READY, at_s=100)
+    assert lrm.finds(JOB_READY, at_s=111) != is_awaited
+
+
+def test_stop_does_not_wait_for_a_dependent_that_was_removed(lrm: LrmBench) -> None:
+    lrm.put_status(services={WEB: ServiceRecord("request_stop", "n1", "7")}, dependent_stops={"proc:removed": WEB})
+    assert lrm.finds(JOB_READY)
+    assert not lrm.daemon.duties.extended_stops
+
+
 # --------------------------------------------------------------------------------------------------------- shutdown
 
 BEFORE_STOP = {STOP_READY, STOP_DUE, SERVICES_LEFT, GUARD_ATTEMPTS_LEFT}
@@ -862,6 +893,62 @@ def test_stopped_service_moves_if_another_stop_is_overdue(
     lrm.perform(PUBLISH)
     assert lrm.get(OWN_STATUS)["is_stop_overdue"] == must_move
     assert not lrm.finds(RESULTS_NEW)
+
+
+def test_shutdown_gives_up_a_stop_that_still_fails_long_after_its_first_attempt(lrm: LrmBench) -> None:
+    lrm.shut_down()
+    for elapsed_s in (0, STUCK_AFTER_S / 2, STUCK_AFTER_S):
+        assert not lrm.holds(STOPS_FAILED)
+        lrm.run_stop("stuck", 100 + elapsed_s)
+    assert lrm.check(STOPS_FAILED, STOP_READY) == (True, False)
+
+
+def test_wait_for_a_package_upgrade_does_not_use_up_the_time_for_a_stop(lrm: LrmBench) -> None:
+    lrm.shut_down()
+    lrm.run_stop("busy", 100, busy=Busy(PACKAGE_UPGRADE))
+    lrm.run_stop("stuck", 100 + STUCK_AFTER_S)
+    assert not lrm.holds(STOPS_FAILED)
+
+
+def test_failures_before_a_successful_stop_do_not_count_after_the_arrival_of_the_service(lrm: LrmBench) -> None:
+    lrm.assign("migrate", node="n2", target="n1")
+    lrm.shut_down()
+    stop = lrm.jobs.stops.next_job
+    assert stop
+    for elapsed_s, code in ((0, "stuck"), (STUCK_AFTER_S, "stuck"), (STUCK_AFTER_S + 1, "success")):
+        lrm.read(at_s=100 + elapsed_s)
+        lrm.jobs.services.begin_job(stop, lrm.now_s)
+        lrm.finish(code)
+    lrm.reassign("started")
+    lrm.run_stop("busy", lrm.now_s, busy=Busy("backup"))
+    assert not lrm.holds(STOPS_FAILED)
+
+
+def test_shutdown_gives_up_a_hanging_stop_unless_the_services_move(lrm: LrmBench) -> None:
+    lrm.shut_down()
+    lrm.put(SETTINGS, Settings("failover", hang_limit_s=1))
+    lrm.spawn_stop()
+    lrm.answers[CollectOutcomes] = (HangNotice(HangingJob(WEB)),)
+    for now_s in (100, 101):
+        assert not lrm.finds(STOPS_FAILED, now_s)
+        lrm.perform(HEARTBEAT)
+    assert lrm.finds(STOPS_FAILED)
+    lrm.put(SETTINGS, Settings("migrate", hang_limit_s=1))
+    assert lrm.finds(POLICY_MIGRATE)
+    assert not lrm.holds(STOPS_FAILED)
+
+
+@pytest.mark.parametrize(("last_attempt_s", "has_given_up"), [(STUCK_AFTER_S / 2, False), (STUCK_AFTER_S, True)])
+def test_kill_is_explained_either_by_failed_stops_or_by_missing_peers(
+    lrm: LrmBench, last_attempt_s: float, has_given_up: bool
+) -> None:
+    lrm.shut_down()
+    lrm.perform(ASK_PEERS)
+    lrm.run_stop("stuck", 100)
+    lrm.run_stop("stuck", 100 + last_attempt_s)
+    lrm.perform(KILL_SERVICES)
+    fields = lrm.get_first(EmitEvent).fields
+    assert (fields["failed_stops"], fields["missing_peers"]) == (has_given_up, [] if has_given_up else ["n1", "n2"])
 
 
 def test_guarded_lrm_postpones_its_shutdown_for_an_arriving_service(lrm: LrmBench) -> None:
@@ -1018,6 +1105,13 @@ def test_search_ignores_the_holds_that_a_service_lacks_where_it_runs(
     lrm.put("lrm/n2", LrmStatus(holds={WEB: HoldsReport({"mount:/seen": HoldState.ACTIVE})}))
     lrm.read()
     assert lrm.daemon.duties.make_copy_job(WEB).unseen_holds == unseen
+
+
+def test_node_looks_only_for_the_disks_of_late_mounts_on_other_nodes(lrm: LrmBench) -> None:
+    for node in NODES:
+        lrm.put(LATE_MOUNTS_REPORT.key(node), {"mount:/srv": LateMountReport([WEB], [f"uuid-{node}"])})
+    lrm.read()
+    assert lrm.daemon.duties.asked_uuids == {"uuid-n2"}
 
 
 def test_copy_that_the_last_stop_has_found_is_reported_before_the_lock_is_released(lrm: LrmBench) -> None:
