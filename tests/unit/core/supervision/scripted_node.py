@@ -25,6 +25,7 @@ from hacore.core.operations.driver import (
     Uses,
 )
 from hacore.core.operations.host import ServerPorts
+from hacore.core.operations.part_stop import PartStop
 from hacore.core.protocol import requests
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import (
@@ -115,11 +116,15 @@ class ScriptedNode:
         self.pending_writes = ""
         self.calls: list[str] = []
         self.stop_timeouts_s: list[float] = []
+        self.last_stop = PartStop(0)
+        """An effect may extend it, or record a kill in it, as a driver does."""
         self.tasks: list[PartTask] = []
         """All that the last job has begun."""
         self.problems: list[str] = []
         self.notices: list[dict[str, str]] = []
         self.events: list[str] = []
+        self.part_events: list[EmitEvent] = []
+        """Those of all operations on single parts."""
         self.failure: ServiceError | None = None
         self.restart_lrm()
 
@@ -272,11 +277,12 @@ class ScriptedNode:
     def set_mount_permission(self, *_: object, **__: bool) -> None:
         """Do nothing, because this node has no mount units."""
 
-    def enter_stop(self, _: object) -> AbstractContextManager[None]:
+    def enter_stop(self, stop: PartStop) -> AbstractContextManager[None]:
+        self.last_stop = stop
         return nullcontext()
 
-    def emit(self, _: object) -> None:
-        """Discard the event."""
+    def emit(self, event: EmitEvent) -> None:
+        self.part_events.append(event)
 
     def make_public(self, reason: Reason) -> Reason:
         return reason

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.attachments import drop_attachments, order_parts
-from hacore.core.evidence.observations import Leftover
+from hacore.core.evidence.observations import Leftover, LinkDown
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, Uses
 from hacore.core.operations.searches import CopySearch
 from hacore.core.operations.service import kill_service
@@ -176,3 +176,12 @@ def test_health_check_that_has_failed_without_the_address_restarts_nothing_else(
     node.durations_s["monitor ip:a"] = 0.5
     node.end_check("", "failed")
     assert node.work("watch", checks=WHOLE_CHECK) == ("success", "stop ip:a, start ip:a")
+
+
+def test_address_whose_link_is_down_is_restarted_only_after_the_tolerated_outage() -> None:
+    node = AttachedNode().launch()
+    node.supervision.outage_s = 10
+    node.shown["ip:a"] = [*BROKEN, LinkDown()]
+    assert node.work("watch") == ("success", "")
+    node.pause(10)
+    assert node.work("watch") == ("success", "stop ip:a, start ip:a")
