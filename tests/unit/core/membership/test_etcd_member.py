@@ -260,6 +260,8 @@ def test_only_an_outdated_drop_in_is_replaced_and_the_member_keeps_running(machi
     assert machine.files[UNIT_FILE] == etcd_member.UNIT_SETTINGS
     assert machine.has_done("daemon-reload")
     assert not any(effect.endswith(("start etcd", "stop etcd")) for effect in machine.effects)
+    machine.run(etcd_member.refresh_unit_settings())
+    assert not machine.effects, "the drop-in is current"
 
 
 def test_decision_forces_the_member_out_of_reach_of_daemons_and_peers(machine: ScriptedMachine) -> None:
