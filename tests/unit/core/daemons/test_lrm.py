@@ -315,6 +315,14 @@ def test_live_move_needs_a_target_that_guards_its_node(lrm: LrmBench, owner: str
     assert lrm.finds(JOB_READY) == (owner == "n2" and mode not in {"idle", "shutdown"})
 
 
+def test_live_move_waits_for_an_unguarded_target_until_it_is_given_up(lrm: LrmBench) -> None:
+    lrm.assign("migrate", target="n2")
+    assert not lrm.finds(JOB_READY, at_s=100)
+    assert lrm.begins(JOB_READY, 99.5 + TIMING.lock_ttl_s, 100 + TIMING.lock_ttl_s)
+    lrm.spawn()
+    assert lrm.get_first(Spawn).job.is_target_overdue
+
+
 def test_idle_time_begins_after_the_last_record_and_the_last_worker(lrm: LrmBench) -> None:
     assert not lrm.finds(IDLE_TIMEOUT, at_s=300)
     lrm.spawn()
