@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import DEFECTS_REPORT, PRESENCE_REPORT
+from hacore.core.documents.rules import NodeAffinity
 from hacore.core.documents.schema import (
     ADMITTED,
     STATUS,
@@ -62,6 +63,7 @@ from tests.unit.core.manager.cluster_state import (
     cluster_with,
     configured_cluster,
     only_event,
+    with_rules,
 )
 
 
@@ -144,6 +146,19 @@ def test_only_a_stuck_node_without_an_obstacle_is_evacuated() -> None:
     state = begin_round(ClusterState())
     state.status.stuck = {"n1": StuckNode([WEB]), "n2": StuckNode(["proc:db"], "the store would lose its quorum")}
     assert [state.node_condition(node).is_evacuated for node in ("n1", "n2", "n3")] == [True, False, False]
+
+
+def test_only_a_node_that_is_listed_has_lost_a_network() -> None:
+    state = begin_round(ClusterState())
+    state.status.lost_networks = {"n1": ["192.0.2.0/24"]}
+    assert [state.node_condition(node).has_lost_network for node in ("n1", "n2")] == [True, False]
+
+
+def test_move_to_a_preferred_node_is_no_failure_of_the_node_that_is_left() -> None:
+    cluster = ClusterState()
+    cluster.add_running(WEB)
+    status = cluster.decide_status(with_rules(home=NodeAffinity([WEB], {"n2": 1}))(cluster.snapshot()))
+    assert (status.services[WEB].target, status.failures) == ("n2", {})
 
 
 def test_power_off_does_not_count_for_a_node_that_has_received_a_service() -> None:
