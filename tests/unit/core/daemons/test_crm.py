@@ -923,3 +923,13 @@ def test_repeated_failure_of_a_service_counts_without_a_failback_delay() -> None
     crm.assign("started", "n2", failures={"n1": {WEB: 2}})
     assert [len(crm.observe(at_s).overcome_failures) for at_s in (100, 159, 160)] == [0, 0, 1]
     assert [len(crm.observe(at_s).forgotten_failures) for at_s in (7299, 7300)] == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("failures", "wait_s"), [({"n1": {WEB: 1}}, 60), ({"n1": {WEB: 2}}, 120), ({"n1": {WEB: 2}, "n3": {WEB: 1}}, 240)]
+)
+def test_each_failure_on_any_node_doubles_the_wait_for_a_retry(
+    crm: CrmBench, failures: dict[str, dict[str, int]], wait_s: int
+) -> None:
+    crm.assign("started", "n2", failures=failures)
+    assert [crm.observe(at_s).due_retries for at_s in (100, 99 + wait_s, 100 + wait_s)] == [set(), set(), {WEB}]
