@@ -1,5 +1,4 @@
-"""The emulated hardware of a NamespaceCluster: ``python -m tests.support.clusters.local_cluster PLAN``, with a JSON
-file."""
+"""Emulated hardware for a node outside the virtual machine. The argument is a JSON file with the plan."""
 
 import json
 import sys
