@@ -245,6 +245,18 @@ def test_outage_of_the_store_is_not_the_silence_of_a_node(crm: CrmBench) -> None
     assert ["n2" in crm.observe(at_s).lost for at_s in (115.5, 116)] == [False, True]
 
 
+@pytest.mark.parametrize(("end_s", "is_long"), [(106, False), (106.5, True)])
+def test_heartbeat_from_before_the_end_of_a_long_outage_is_old(crm: CrmBench, end_s: float, is_long: bool) -> None:
+    """offline_s is 5."""
+    crm.beat("n2")
+    old = crm.get_revision(heartbeat_key("n2"))
+    crm.answers[Transact] = TIMEOUT
+    for now_s in (101, 103, 105):
+        crm.run_round(now_s)
+    assert crm.observe(end_s).old_heartbeats.get("n2") == (old if is_long else None)
+    assert crm.observe(110, "n2").old_heartbeats.get("n2") == (old if is_long else None)
+
+
 def test_failure_counts_for_a_while_after_the_return_of_its_node(crm: CrmBench) -> None:
     crm.put_status(failures={"n1": {"": 1}, "n4": {"": 1}})
     assert crm.observe(100).fresh_failures == {NodeFailure("n1")}
