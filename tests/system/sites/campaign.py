@@ -54,7 +54,7 @@ def _play(keeper: SiteKeeper, site_name: str, name: str, steps: Sequence[Step]) 
 
 
 def search(keeper: SiteKeeper, site_name: str, seeds: Iterator[int], until_s: float) -> None:
-    """Play sequences until the time is up, or one fails."""
+    """Play sequences until the time is up, or one fails in an unknown way."""
     while now_s() < until_s:
         seed = next(seeds)
         steps = draw_sequence(seed, len(SITES[site_name].nodes))
@@ -65,6 +65,7 @@ def search(keeper: SiteKeeper, site_name: str, seeds: Iterator[int], until_s: fl
         print(f"{site_name} {seed}: {' + '.join(step.action for step in steps)}: {outages}", flush=True)
         if result.evidence:
             print(*format_failures([result]), f"See {DIRECTORY}/{site_name}-{seed}.txt.", sep="\n", flush=True)
+        if result.surprise:
             _report_fewest_steps(keeper, site_name, steps, result)
             return
 
@@ -72,7 +73,7 @@ def search(keeper: SiteKeeper, site_name: str, seeds: Iterator[int], until_s: fl
 def _report_fewest_steps(keeper: SiteKeeper, site_name: str, steps: Sequence[Step], failed: Result) -> None:
     def fails(fewer: Sequence[Step]) -> bool:
         result = _play(keeper, site_name, f"{failed.event}-shrunk", fewer)
-        return not failed.evidence.keys().isdisjoint(result.evidence)
+        return bool(result.surprise) and not failed.evidence.keys().isdisjoint(result.evidence)
 
     print(f"Add this to tests/system/sites/found_sequences.py:\n{shrink(steps, fails)}")
 
@@ -99,7 +100,7 @@ def main() -> int:
     entries = read_log(options.site)
     passed = [entry for entry in entries if not entry.result.evidence]
     print(f"{options.site}: {len(passed)} of the {len(entries)} sequences in the log have ended well")
-    return 1 if any(entry.result.evidence for entry in entries[len(earlier) :]) else 0
+    return 1 if any(entry.result.surprise for entry in entries[len(earlier) :]) else 0
 
 
 if __name__ == "__main__":

@@ -18,6 +18,8 @@ class Failure(StrEnum):
     LOST_WRITES = "lost writes"
     RAN_TWICE = "ran twice"
     NEEDED_PERSON = "needed a person"
+    LEFT_OFF = "left off"
+    """In a sequence: the clients were served, but hacore did not switch a fenced machine on again."""
     NOT_NOTIFIED = "not notified"
     """A person was needed, and no notification was sent; or no title of a failover has named a service."""
     TOO_MANY_NOTIFICATIONS = "too many notifications"

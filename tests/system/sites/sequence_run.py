@@ -7,11 +7,13 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 
+from hacore.admin.explain.codes import WarningCode
 from hacore.linux.clock import now_s
+from tests.support.cluster_operator import has_warning, quote
 from tests.system.sites.cells import check_data
 from tests.system.sites.manager import shows_running
 from tests.system.sites.namespace_site import NamespaceSite
-from tests.system.sites.results import Failure, Result
+from tests.system.sites.results import Failure, KnownFailure, Result
 from tests.system.sites.sequences import COMMANDS, ROLES, Step, may_need_person
 from tests.system.sites.steps import ACTIONS
 from tests.system.sites.watch import StatusWatch, poll
@@ -20,6 +22,8 @@ PATIENCE_S = 180.0
 """How long the clients wait after the last step, and again after the repair of a lasting fault."""
 UNDO_WAIT_S = 30.0
 """How long the verdict waits for a step to be undone. That may need the machine that the lasting fault keeps down."""
+SWITCHED_ON_TODAY = quote("it was switched on less than a day before")
+DAILY_LIMIT = KnownFailure("hacore switches a machine on at most once per day", sometimes={Failure.LEFT_OFF})
 EXPLAIN = "exec 2>&1; hacore status || true; hacore history | tail -n 50"
 READ_JOURNAL = "journalctl --since @{since:.0f} --output short-precise | cut -c -400"
 
@@ -35,7 +39,8 @@ def play_sequence(site: NamespaceSite, site_name: str, name: str, steps: Sequenc
     lost_writes = 0 if Failure.NEEDED_PERSON in run.watch.evidence else check_data(site, run.watch)
     for node in site.nodes:  # also after a success, because a later sequence may fail for a cause in this one
         print(site.try_on(node, READ_JOURNAL.format(since=began)).stdout)
-    return Result(site_name, name, outages, lost_writes, run.watch.evidence, site.list_notifications()[earlier:], None)
+    notifications = site.list_notifications()[earlier:]
+    return Result(site_name, name, outages, lost_writes, run.watch.evidence, notifications, DAILY_LIMIT)
 
 
 def is_whole(site: NamespaceSite) -> bool:
@@ -101,7 +106,12 @@ class _SequenceRun:
 
     def _judge_repaired(self) -> None:
         """Without any fault, the site must become whole by itself."""
-        if not poll(lambda: is_whole(self._site), now_s() + PATIENCE_S, 2):
+
+        def has_become_whole() -> bool:
+            self._switch_withheld_machines_on()
+            return is_whole(self._site)
+
+        if not poll(has_become_whole, now_s() + PATIENCE_S, 2):
             self._report_person("a node or a service did not return after the repair")
             return
         self.watch.renew_limit()
@@ -109,6 +119,17 @@ class _SequenceRun:
             self._report_person("a client was not served after the repair")
             return
         self.watch.check_end()
+
+    def _switch_withheld_machines_on(self) -> None:
+        """Report the known failure, and repair it as an operator would, who needs a notification for that."""
+        titles = self._site.list_notifications()[self._earlier_notifications :]
+        for node, power in self._site.power.items():
+            if power.is_switched_on() or not any(node in title for title in titles):
+                continue
+            status = self._site.operator.try_status()
+            if status and has_warning(status, WarningCode.NODE_OFFLINE, node, SWITCHED_ON_TODAY):
+                self.watch.report(Failure.LEFT_OFF, f"the operator had to switch {node} on")
+                power.switch_on()
 
     def _report_person(self, evidence: str) -> None:
         self.watch.report(Failure.NEEDED_PERSON, evidence)
