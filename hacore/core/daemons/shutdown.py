@@ -190,6 +190,7 @@ class ShutdownStops(Struct):
                 stop.is_arriving = False
                 stop.is_done = False
                 stop.is_attempted = False
+                stop.began_s = inf
 
     def report(self, duties: NodeDuties) -> None:
         """Answer the requests of frozen services that were stopped for the shutdown, and list the other such services.

@@ -932,6 +932,15 @@ def test_failures_before_a_successful_stop_do_not_count_after_the_arrival_of_the
     assert not lrm.holds(STOPS_FAILED)
 
 
+def test_time_for_a_stop_begins_again_with_the_arrival_of_the_service(lrm: LrmBench) -> None:
+    lrm.assign("migrate", node="n2", target="n1")
+    lrm.shut_down()
+    lrm.run_stop("success", 100)
+    lrm.reassign("started")
+    lrm.run_stop("stuck", 101 + STUCK_AFTER_S)
+    assert not lrm.holds(STOPS_FAILED)
+
+
 def test_shutdown_gives_up_a_hanging_stop_unless_the_services_move(lrm: LrmBench) -> None:
     lrm.shut_down()
     lrm.put(SETTINGS, Settings("failover", hang_limit_s=1))
