@@ -918,8 +918,7 @@ def test_wait_for_a_package_upgrade_does_not_use_up_the_time_for_a_stop(lrm: Lrm
     assert not lrm.holds(STOPS_FAILED)
 
 
-def test_failures_before_a_successful_stop_do_not_count_after_the_arrival_of_the_service(lrm: LrmBench) -> None:
-    lrm.assign("migrate", node="n2", target="n1")
+def test_failures_before_a_successful_stop_do_not_count_for_a_later_one(lrm: LrmBench) -> None:
     lrm.shut_down()
     stop = lrm.jobs.stops.next_job
     assert stop
@@ -927,8 +926,8 @@ def test_failures_before_a_successful_stop_do_not_count_after_the_arrival_of_the
         lrm.read(at_s=100 + elapsed_s)
         lrm.jobs.services.begin_job(stop, lrm.now_s)
         lrm.finish(code)
-    lrm.reassign("started")
-    lrm.run_stop("busy", lrm.now_s, busy=Busy("backup"))
+    lrm.jobs.services.begin_job(stop, lrm.now_s)
+    lrm.finish("busy", busy=Busy("backup"))
     assert not lrm.holds(STOPS_FAILED)
 
 
