@@ -565,7 +565,8 @@ class Lrm(Daemon):
 
     @performs(protocol.LIST_PEERS)
     def _list_peers(self) -> None:
-        self.lease.select_peers(self.snapshot, self._read_s)
+        if self._has_documents:  # otherwise this node would seem to be the only one
+            self.lease.select_peers(self.snapshot, self._read_s)
 
     def _write_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
         self.lease.sent_s = yield from ask(Clock())

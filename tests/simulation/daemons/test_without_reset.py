@@ -7,11 +7,11 @@ import pytest
 from hacore.core.documents.schema import Resource
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import MainProcess, Processes, Unknown
-from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.requests import KillServices
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from tests.simulation.daemons.outage_scenarios import OutageCluster
-from tests.simulation.daemons.simulated_cluster import SIDS, violates
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import mutate_tables
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -201,3 +201,22 @@ def test_reset_after_one_kill_is_needless() -> None:
     cluster.kill("n2", "lrm")
     with violates("NoNeedlessReset"):
         cluster.run(20)
+
+
+def test_new_lrm_can_extend_the_lease_from_its_first_lock_on() -> None:
+    """The store fails before the first renewal. In a pair, the reset would leave no machine that may take over."""
+    cluster = SimulatedCluster()
+    cluster.on_row("n2/lrm", "lrm.lost.regained", lambda _: cluster.lose_store())
+    cluster.kill("n2", "lrm")
+    cluster.wait_until(10, lambda: cluster.nodes["n2"].store_fails)
+    cluster.assert_running(60, *cluster.sids)
+
+
+def test_new_lrm_that_resumes_without_the_store_does_not_list_only_itself() -> None:
+    """No other node could then find that its lock has expired."""
+    cluster = SimulatedCluster(timing=Timing(**PRESETS["default"]))
+    cluster.lose_store("n2")
+    cluster.on_row("n2/lrm", "lrm.wait.resumed", lambda _: cluster.regain_store("n2"))
+    cluster.kill("n2", "lrm")
+    cluster.assert_never(20, lambda: cluster.read("lock/agent/n2").get("peers") == ["n2"])
+    assert not cluster.nodes["n2"].store_fails

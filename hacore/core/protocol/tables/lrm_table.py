@@ -391,7 +391,9 @@ RESUME_ROWS = (
         why="no service is started any more without this LRM",
     ),
     phase_row("lrm.wait.orphans_left", "wait.orphans_answered", ALWAYS, "wait_for_agent_lock"),
-    phase_row("lrm.wait.resumed", "wait.resume_answered", ACCEPTED, "lost_agent_lock", why="services may run here"),
+    phase_row(
+        "lrm.wait.resumed", "wait.resume_answered", ACCEPTED, "lost_agent_lock", LIST_PEERS, why="services may run here"
+    ),
     phase_row("lrm.wait.not_resumed", "wait.resume_answered", ALWAYS, "wait_for_agent_lock"),
 )
 
