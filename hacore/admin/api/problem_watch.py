@@ -121,19 +121,22 @@ class ProblemWatch:
             if is_due and not self._outage_notice:
                 self._report_outage()
 
-    def record_failed_start(self) -> None:
-        """Report if the store has kept the node from starting for long. Each attempt is a new process.
+    def record_failed_start(self) -> bool:
+        """Report if the store has kept the node from starting for long. An attempt may be a new process.
 
-        Raises OSError and ConfigError.
+        Returns whether it is still too early for that report. Raises OSError and ConfigError.
         """
         old = _read_boot_outage(self._boot_outage_path)
-        if old and (old.notice or self._clock() < old.since_s + LONG_DELAY_S):
-            return
+        if old and old.notice:
+            return False
+        if old and self._clock() < old.since_s + LONG_DELAY_S:
+            return True
         if old:
             self._report_outage()
         self._boot_outage_path.parent.mkdir(parents=True, exist_ok=True)
         new = _BootOutage(boot_id(), self._clock(), self._outage_notice)
         self._boot_outage_path.write_bytes(msgspec.json.encode(new))
+        return old is None
 
     def adopt_boot_outage(self) -> None:
         """Take over what the failed starts have reported, so that its end is reported, too."""

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import socket
 import sys
+import time
+from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Literal
@@ -18,6 +20,8 @@ from hacore.admin.cli.options import Directory, Yes, needs_extra
 from hacore.admin.cli.parameters import command, option
 from hacore.core.errors import StoreError
 from hacore.linux.own_process import list_passed_sockets
+
+START_PAUSE_S = 1.0
 
 
 @without_json
@@ -77,7 +81,6 @@ def _remove_start_conditions() -> None:
 def _run_node(directory: Path, name: str | None, lock: int | None, *, check: bool) -> None:
     from hacore.admin.api.store_checks import check_corosync
     from hacore.admin.cli.output import print_warnings
-    from hacore.node.config.directory import read_node_names
     from hacore.node.config.machine import CONFIG_NAME, load_config
     from hacore.node.runtime.generation_watch import choose_guard
     from hacore.node.runtime.joining import JoiningSupervisor
@@ -97,13 +100,7 @@ def _run_node(directory: Path, name: str | None, lock: int | None, *, check: boo
     explain_wait = choose_guard(directory, name, is_reload=lock is not None)
     # With a lock, services already run below this process, so it must not exit because of a slow store.
     if lock is None:
-        try:
-            node_names = read_node_names(directory)
-        except StoreError:
-            _notify_of_failed_start(directory, name)
-            raise
-        finally:  # a machine that is outdated must record that even if it has no store, or is no node any more
-            explain_wait()
+        node_names = _await_node_names(directory, name, explain_wait)
         if name not in node_names:
             raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(node_names)}")
         # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
@@ -111,14 +108,32 @@ def _run_node(directory: Path, name: str | None, lock: int | None, *, check: boo
     JoiningSupervisor(directory, name, is_reload=lock is not None, explain_wait=explain_wait).run(lock)
 
 
-def _notify_of_failed_start(directory: Path, name: str) -> None:
+def _await_node_names(directory: Path, name: str, explain_wait: Callable[[], str]) -> list[str]:
+    """Return the nodes of the cluster. Raises StoreError, but only after a due notification was attempted."""
+    from hacore.node.config.directory import read_node_names
+
+    while True:
+        try:
+            return read_node_names(directory)
+        except StoreError:
+            # systemd's next attempt first waits for etcd, which takes 90 s to give up without a quorum.
+            if not _notify_of_failed_start(directory, name):
+                raise
+        finally:  # a machine that is outdated must record that even if it has no store, or is no node any more
+            explain_wait()
+        time.sleep(START_PAUSE_S)
+
+
+def _notify_of_failed_start(directory: Path, name: str) -> bool:
+    """Notify if that is due, and return whether it is still to come."""
     from hacore.node.config.machine import URLS_FILE
 
     if (directory / URLS_FILE).exists():
         from hacore.admin.api.problem_watch import ProblemWatch
 
         with suppress(OSError, ImportError):  # the store's error matters more
-            ProblemWatch(directory, name).record_failed_start()
+            return ProblemWatch(directory, name).record_failed_start()
+    return False
 
 
 def _run_relay(directory: Path) -> None:

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 
 from hacore.admin.api import problem_watch
@@ -12,6 +13,7 @@ from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.problem_watch import ProblemWatch
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
+from hacore.admin.cli import main
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.problem_changes import LONG_DELAY_S
 from hacore.core.documents.notices import NOTICES
@@ -149,6 +151,18 @@ def test_outage_at_boot_is_reported_once_by_the_failed_starts_and_its_end_later(
     site.watches["node1"].adopt_boot_outage()
     site.run(60)
     assert site.list_messages() == [("failure", "node1"), ("success", "node1")]
+
+
+def test_one_start_reports_an_outage_at_boot(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    """systemd makes each further start wait for etcd, which takes 90 s to give up without a quorum."""
+    monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("no leader"))
+    monkeypatch.setattr("hacore.admin.api.store_outage.ask_peers", lambda *_: {})
+    monkeypatch.setattr(problem_watch, "LONG_DELAY_S", 0.2)
+    monkeypatch.setattr("hacore.admin.cli.node_commands.START_PAUSE_S", 0.05)
+    for _ in range(2):
+        answer = CliRunner().invoke(main, ["-C", str(site.cluster.directory), "daemon", "node", "node1"])
+        assert answer.exit_code == 1
+        assert site.list_messages() == [("failure", "node1")]
 
 
 @pytest.mark.parametrize("text", ["exited right after its start", "the agent has failed: CANARY (exit code 1)"])
