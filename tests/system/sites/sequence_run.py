@@ -14,7 +14,7 @@ from tests.system.sites.cells import check_data
 from tests.system.sites.manager import shows_running
 from tests.system.sites.namespace_site import NamespaceSite
 from tests.system.sites.results import Failure, KnownFailure, Result
-from tests.system.sites.sequences import COMMANDS, ROLES, Step, may_need_person
+from tests.system.sites.sequences import COMMANDS, ROLES, WATCHDOG_S, Step, may_need_person
 from tests.system.sites.steps import ACTIONS
 from tests.system.sites.watch import StatusWatch, poll
 
@@ -97,6 +97,7 @@ class _SequenceRun:
     def _judge_unrepaired(self) -> None:
         """The clients must be served despite the lasting fault, unless a person is rightly called."""
         is_excused = may_need_person(self._steps, len(self._site.nodes))
+        self._sleep_until(max(step.at_s for step in self._steps) + WATCHDOG_S)  # a reset must meet the fault, too
         if self.watch.wait_until_served():
             return
         if not is_excused:

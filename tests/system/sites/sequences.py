@@ -25,6 +25,8 @@ LASTING_FAULTS = ("power_loss", "cut_cable", "lost_disk")
 LOSSES = frozenset({"power_loss", "cut_cable"})
 """After these, the other nodes cannot find out what the node does."""
 STORE_LOSSES = frozenset({"power_loss", "cut_cable", "reboot", "deafness", "full_root", "kill_etcd", "freeze_etcd"})
+WATCHDOG_S = 12
+"""An LRM that hangs for this long may have its machine reset."""
 DURATIONS_S = (2, 6, 12, 20, 30)
 
 
@@ -74,9 +76,15 @@ def may_need_person(steps: Sequence[Step], node_count: int) -> bool:
         is_updated = any(step.action == "reinstall" and step.role == lost.role for step in others)
         is_released = is_updated or any(step.action == "pause" for step in others)
         # The other machine of a pair cannot know whether it has missed a write while its own store was away.
-        is_alone = node_count == 2 and any(step.action in STORE_LOSSES and step.role != lost.role for step in others)
+        is_alone = node_count == 2 and any(_ends_store(step) and step.role != lost.role for step in others)
         return is_released or is_alone
     return False
+
+
+def _ends_store(step: Step) -> bool:
+    """Whether the step takes its machine's member of etcd away, by itself or by a reset that safety demands."""
+    is_reset = step.action == "kill_node" or (step.action == "freeze_lrm" and (step.duration_s or 0) >= WATCHDOG_S)
+    return is_reset or step.action in STORE_LOSSES
 
 
 def shrink(steps: Sequence[Step], fails: Callable[[Sequence[Step]], bool]) -> list[Step]:
