@@ -9,6 +9,11 @@ def _has_arriving_service(found: Disagreement) -> bool:
     return found.binding["n"] in found.state.values["target"].values()
 
 
+def _works_only_without_records(found: Disagreement) -> bool:
+    jobs = found.monitor.jobs
+    return bool(jobs) and jobs.keys().isdisjoint(found.state.domains["Service"])
+
+
 def _is_only_part_stopped(found: Disagreement) -> bool:
     is_group = found.monitor.machine.supervisor.service.is_group
     return not is_group and found.get("part") in {"stopping", "stopped"}
@@ -28,6 +33,12 @@ DIFFERENCES = (
         r"lrm\.\w+\.stop needs node_of, .*|lrm\.STOP_(READY|DUE) is True",
         "A shutdown also stops a service that is moving to the node. In the model, the end of the node does.",
         _has_arriving_service,
+    ),
+    Difference(
+        r"lrm\.WORKER_RUNNING is True",
+        "A worker outlasts the record of a service that is removed. In the model, each service has a record, and "
+        "what a removed one has left is an unmanaged copy.",
+        _works_only_without_records,
     ),
     Difference(
         r"collect (\w+): outcome is none, not \1",
