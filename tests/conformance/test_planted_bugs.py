@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.crm import Crm, NodeWatch, PowerOffs
+from hacore.core.daemons.crm import Crm, PowerOffs
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.leases import Lease, LeaseExtension
 from hacore.core.daemons.lrm import Lrm, Publication
+from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.takeover import confirm_others_off
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker

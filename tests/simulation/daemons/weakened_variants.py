@@ -9,9 +9,10 @@ from typing import Any
 from msgspec.structs import force_setattr, replace
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.crm import Crm, NodeWatch
+from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.leases import LeaseExtension
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.state_machine import performs
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.documents.schema import LrmStatus

@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.daemons.crm import CUT_REPORT_S, EXPIRY_DELAY_S, Crm
+from hacore.core.daemons.crm import CUT_REPORT_S, Crm
+from hacore.core.daemons.node_watch import EXPIRY_DELAY_S
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.progress import REFRESH_S, describe_stall
