@@ -41,7 +41,7 @@ def share_cluster(**options: Any) -> object:
 
 @contextmanager
 def block_writes(cluster: ProcessCluster) -> Iterator[None]:
-    with closing(sqlite3.connect(store_path(cluster.directory), MAX_WAIT_S)) as connection:
+    with closing(sqlite3.connect(store_path(cluster.directory), timeout=MAX_WAIT_S)) as connection:
         connection.execute("BEGIN IMMEDIATE")
         yield
 

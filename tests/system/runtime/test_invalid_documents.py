@@ -32,7 +32,7 @@ shared_cluster = share_cluster()
 
 def add_text(cluster: ProcessCluster, key: str, text: str) -> None:
     """Write to the store's file as another program would."""
-    with closing(sqlite3.connect(store_path(cluster.directory), 5.0, isolation_level=None)) as db:
+    with closing(sqlite3.connect(store_path(cluster.directory), timeout=5.0, isolation_level=None)) as db:
         db.execute("BEGIN IMMEDIATE")
         row = db.execute("SELECT value FROM documents WHERE key = ?", (key.encode(),)).fetchone()
         value = f"{row[0][:-1]}, {text}}}" if row else text

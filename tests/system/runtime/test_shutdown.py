@@ -86,7 +86,7 @@ def test_shutdown_during_a_reload_has_the_services_recovered(cluster: ProcessClu
 def test_shutdown_during_a_reload_stops_the_services_without_the_store(cluster: ProcessCluster) -> None:
     cluster.operator.pause(timeout=60)
     before = set(cluster.daemon_pids("node1"))
-    with closing(sqlite3.connect(store_path(cluster.directory), MAX_WAIT_S)) as connection:
+    with closing(sqlite3.connect(store_path(cluster.directory), timeout=MAX_WAIT_S)) as connection:
         connection.execute("ALTER TABLE documents RENAME TO away")
         signal_node(cluster, "node1", signal.SIGUSR2)
         cluster.wait_for("the reload", lambda: before.isdisjoint(cluster.daemon_pids("node1")))
