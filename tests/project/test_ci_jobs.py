@@ -134,14 +134,14 @@ def test_test_all_without_a_part_loses_tests(part: str) -> None:
 
 
 @pytest.mark.parametrize("failing", ["", "part-code", "part-timed"])
-def test_part_code_overlaps_with_later_parts_and_each_failure_counts(tmp_path: Path, failing: str) -> None:
-    """The stand-in for make ends the part `code` only when the last part has begun. `id` prevents an installation."""
-    last = tmp_path / JOBS["all"][-1]
+def test_part_code_overlaps_with_parts_without_deadlines_and_each_failure_counts(tmp_path: Path, failing: str) -> None:
+    """The stand-in for make ends the part `code` only when `sites` has begun. `id` prevents an installation."""
     programs = {
         "id": "echo 1000",
         "make": f"""
             touch {tmp_path}/$1
-            [ $1 != part-code ] || timeout 60 sh -c 'until [ -e {last} ]; do sleep 0.01; done' || exit
+            [ $1 != part-code ] || timeout 60 sh -c 'until [ -e {tmp_path}/part-sites ]; do sleep 0.01; done' || exit
+            [ $1 != part-code ] || {{ sleep 0.3; [ ! -e {tmp_path}/part-timed ]; }} || exit
             echo "output of $1"
             [ $1 != "{failing}" ]
         """,
