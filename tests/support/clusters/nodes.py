@@ -122,7 +122,8 @@ class HacoreNodes(Nodes, ABC):
         finally:
             self.store.close()
         assert not [file for file in self.directory.rglob("trace/*") if SECRET in file.read_text()]
-        assert not [log for log in self.directory.rglob("*.log") if FATAL_ERROR.encode() in log.read_bytes()]
+        crashed = [log for log in self.directory.rglob("*.log") if FATAL_ERROR.encode() in log.read_bytes()]
+        assert not crashed, f"{FATAL_ERROR} in {crashed}"
         self.check_traces()
 
     def check_traces(self) -> None:

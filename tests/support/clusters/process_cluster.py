@@ -179,11 +179,14 @@ class ProcessCluster(HacoreNodes, ProcessNodes):
 
     def close(self) -> None:
         """Also check that no daemon has died unexpectedly."""
+        log = ""
         try:
             log = self._read_deaths()  # before the kills, which a parent may still see
         finally:
-            super().close()
-        self.deaths.check(log)
+            try:
+                super().close()
+            finally:  # a death is the likely cause of any other failure, so it is reported instead
+                self.deaths.check(log)
 
     def _read_deaths(self) -> str:
         """Return a log with each death of a daemon. The parent of a node's main process is the local cluster."""
