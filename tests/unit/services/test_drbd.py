@@ -13,7 +13,8 @@ from hacore.services import drbd
 from hacore.services.drbd import DrbdDriver
 from hacore_lab.local.sqlite import SqliteStore
 from hacore_lab.testing import ServiceCalls
-from tests.support.service_handle import ServiceHandle, open_local
+from tests.support.processes import run_with_title
+from tests.support.service_handle import ServiceHandle, fails, open_local
 
 SID = "drbd:shop"
 FILES = """\
@@ -153,6 +154,17 @@ def test_resource_that_stays_primary_fails_the_stop(
     files.with_name("busy").touch()
     with pytest.raises(ServiceError, match="drbdsetup secondary 0"):
         primary("stop", 0)
+
+
+def test_promotion_that_waits_for_the_handler_fails_the_stop(
+    files: Path, primary: ServiceHandle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The resource is still secondary, but it can become primary at any moment."""
+    monkeypatch.setattr(drbd, "MIN_STOP_S", 0.0)
+    files.with_name("drbdsetup").write_text(DRBDSETUP.replace("minor:0", "minor:9999"))  # no other test has that minor
+    with run_with_title("drbdsetup-84 primary 9999"), fails("start"):
+        primary("stop", 0)
+    primary.stop(0)
 
 
 @pytest.mark.usefixtures("primary")

@@ -16,6 +16,7 @@ from hacore.services import engines, libvirt
 from hacore.services.holds import find_held, get_kind
 from hacore.services.libvirt import LibvirtDriver, guest
 from hacore_lab.testing.driver_contract import DriverContract, ExampleService
+from tests.support.processes import run_with_title
 from tests.support.service_handle import ServiceHandle, fails, open_local
 from tests.support.waiting import wait_until
 
@@ -55,7 +56,7 @@ class Host:
 
     def list_pids(self) -> list[int]:
         pids = map(int, procfs.read_text(self.path / "run/web.pid").split())
-        return [pid for pid in pids if b"guest=web" in procfs.read_file(f"/proc/{pid}/cmdline")]
+        return [pid for pid in pids if "guest=web" in procfs.read_text(f"/proc/{pid}/cmdline")]
 
     def crash(self) -> None:
         for pid in self.list_pids():
@@ -128,6 +129,27 @@ def test_paused_guest_is_locked_unless_its_disk_has_failed(host: Host, running: 
     assert not host.driver.find_lock(SID, host.config, ())
     with fails("ioerror"):
         running.probe()
+
+
+def test_qemu_that_is_exiting_has_not_ended(host: Host) -> None:
+    """It has lost its command line, but the kernel may still hold its writes."""
+    with run_with_title("") as pid:
+        (host.path / "run/web.pid").write_text(str(pid))
+        assert host.service("probe_copy")
+    assert not host.service("probe_copy")
+
+
+def test_guest_whose_pid_file_cannot_be_read_has_not_ended(host: Host, running: ServiceHandle) -> None:
+    pid_file = host.path / "run/web.pid"
+    saved = pid_file.rename(host.path / "saved.pid")
+    pid_file.symlink_to(pid_file)  # unlike a mode, a loop also keeps root from reading
+    try:
+        with fails("web.pid"):
+            running.probe()
+        with fails("web.pid"):
+            running("stop", 0)
+    finally:
+        saved.replace(pid_file)
 
 
 def test_guest_that_was_migrated_by_hand_has_not_ended(host: Host, running: ServiceHandle) -> None:

@@ -87,6 +87,13 @@ def test_volume_is_a_copy_until_it_is_stopped(machine: Machine) -> None:
     assert not machine.is_active
 
 
+def test_active_volume_is_a_copy_although_it_is_not_mounted(machine: Machine) -> None:
+    service = machine.service.with_settings(disk=f"/dev/files/shop:{machine.path}/data")
+    assert not service("probe_copy")
+    machine.activate()
+    assert service("probe_copy")
+
+
 def test_start_takes_the_group_from_its_owner_and_needs_all_disks(machine: Machine) -> None:
     machine.set_volume(owner="node2")
     machine.activate()
