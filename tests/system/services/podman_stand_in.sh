@@ -1,6 +1,7 @@
 #!/bin/sh
 # Podman for one container, whose processes, control group and network namespace are real.
 # The file /run/podman/down lets each call fail, and /run/podman/outside starts the container outside its slice.
+# /run/podman/mounts may have its mounts as JSON, and /run/podman/unit the Quadlet that has created it.
 cd /run/podman
 [ ! -e down ] || exit 125
 id=$(printf '1f%.0s' $(seq 32))
@@ -34,14 +35,14 @@ case "$*" in
         ;;
     inspect*)
         cat << END
-[{"Id": "$id", "Name": "web", "State": {"Pid": $(cat pid)}, "Mounts": [], "Config": {"Labels": {}},
+[{"Id": "$id", "Name": "web", "State": {"Pid": $(cat pid)}, "Mounts": [$(cat mounts 2> /dev/null)], "Config": {"Labels": {}},
   "HostConfig": {"NetworkMode": "bridge", "Privileged": false, "PidMode": "", "CapAdd": []},
   "NetworkSettings": {"SandboxKey": "/run/podman/network"}}]
 END
         ;;
     "container inspect --format "*)
         $(is_running) && state="true running 0" || state="false exited 137"
-        echo "$id web $(cat policy 2> /dev/null) $state \"$(date -u -r pid +%FT%T.%6NZ)\"    "
+        echo "$id web $(cat policy 2> /dev/null) $state \"$(date -u -r pid +%FT%T.%6NZ)\"     $(cat unit 2> /dev/null)"
         ;;
     stop* | rm*)
         while $(is_running); do kill -KILL $(list_pids); done
