@@ -1,5 +1,6 @@
 """Control groups of services, with the real kernel."""
 
+import errno
 import os
 import signal
 import subprocess
@@ -8,14 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux import control_group
+from hacore.linux import control_group, procfs
 from hacore.linux.control_group import ControlGroup
 from hacore.services import service_processes
 from tests.support.needs import needs_control_groups
 from tests.support.other_user import needs_root
+from tests.support.service_handle import fails
 from tests.support.waiting import wait_until
 from tests.system.services.proc_services import (
     DAEMON,
+    SID,
     TOKEN,
     ProcService,
     find_sleepers,
@@ -55,6 +58,22 @@ def test_process_without_any_other_mark_is_found_and_stopped(unmarked: ProcServi
     assert not find_sleepers()
     assert not directory.exists()
     assert not group.path.is_symlink()
+
+
+def test_group_that_cannot_be_read_is_not_empty(unmarked: ProcService, monkeypatch: pytest.MonkeyPatch) -> None:
+    read_bytes = procfs.read_bytes
+
+    def fail_for_groups(path: str | Path) -> bytes:
+        if Path(path).name.startswith("cgroup."):
+            raise OSError(errno.ENFILE, os.strerror(errno.ENFILE))
+        return read_bytes(path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(procfs, "read_bytes", fail_for_groups)
+        with fails(os.strerror(errno.ENFILE)):
+            unmarked.probe()
+        with fails(os.strerror(errno.ENFILE)):
+            unmarked.calls.kill(SID, {})
 
 
 def test_nodes_on_one_machine_have_groups_of_their_own(unmarked: ProcService, tmp_path: Path) -> None:

@@ -110,6 +110,20 @@ def test_stop_succeeds_if_a_network_manager_removes_the_address_first(tmp_path: 
     assert not wrapper.exists()
 
 
+@in_own_namespaces
+def test_address_that_comes_back_fails_the_stop_and_the_kill(tmp_path: Path) -> None:
+    calls = connect(tmp_path)
+    calls.start(SID, {"ip": V4})
+    wrapper = tmp_path / "ip"
+    wrapper.write_text(f'#!/bin/sh -e\nPATH=${{PATH#*:}}\nip "$@"\nip address add {V4} dev front\n')
+    wrapper.chmod(0o755)
+    os.environ["PATH"] = f"{tmp_path}:{os.environ['PATH']}"
+    with pytest.raises(ServiceError, match="is configured"):
+        calls.stop(SID, {"ip": V4}, None)
+    with pytest.raises(ServiceError, match="is configured"):
+        calls.kill(SID, {"ip": V4})
+
+
 @both_families
 @in_own_namespaces
 def test_start_succeeds_if_a_network_manager_removes_the_address_meanwhile(tmp_path: Path, address: str) -> None:

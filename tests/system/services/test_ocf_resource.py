@@ -12,7 +12,7 @@ import pytest
 
 from hacore.admin.api.agent_meta_data import check_parameters
 from hacore.admin.api.service_configs import validate
-from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.driver import NotInstalledError, ServiceError, StartRefusedError
 from hacore.linux import process_search, procfs
 from hacore.linux.control_group import find_cgroup
 from hacore.services import ocf
@@ -199,6 +199,14 @@ def test_failed_actions_are_reported(agent: FakeAgent, script: str, timeout_s: f
     for action in (service.start, service.stop):
         with fails(f"^ocf:it: .*{message}"):
             action()
+
+
+@pytest.mark.parametrize("code", [1, ocf.NOT_INSTALLED, 6])
+def test_failed_start_action_is_no_refusal(agent: FakeAgent, code: int) -> None:
+    """No stop follows a refusal, but the action may have done half of its work."""
+    with fails("failed to start it") as failure:
+        agent.write(f"[ $1 != start ] || exit {code}").start()
+    assert not isinstance(failure.value, StartRefusedError | NotInstalledError)
 
 
 @needs_control_groups
