@@ -107,6 +107,7 @@ def unavailable_reason(answer: object) -> str:
 # ----------------------------------------------------------------------------------------------- late, and too late
 
 
+@pytest.mark.thorough
 def test_late_transaction_after_another_commit_changes_nothing(cluster: PmxcfsCluster, open_store: Opener) -> None:
     """A transaction is delayed past its deadline, and arrives after another node has committed."""
     slow, other = open_store("pve1", 1.0), open_store("pve2")
@@ -121,6 +122,7 @@ def test_late_transaction_after_another_commit_changes_nothing(cluster: PmxcfsCl
     assert retry_until_answered(lambda: slow.transact({"a": first}, {"a": "slow"})) == Conflict("a")
 
 
+@pytest.mark.thorough
 def test_late_transaction_without_conflict_is_applied_completely(cluster: PmxcfsCluster, open_store: Opener) -> None:
     slow, other = open_store("pve1", 1.0), open_store("pve2")
     assert retry_until_answered(lambda: slow.read(ALL)) == Snapshot({}, 0)
@@ -193,6 +195,7 @@ def test_read_stores_nothing_and_a_small_transaction_one_change(cluster: PmxcfsC
 # ------------------------------------------------------------------------------------------------- quorum lost
 
 
+@pytest.mark.thorough
 def test_without_quorum_no_read_is_answered_from_memory(cluster: PmxcfsCluster, open_store: Opener, path: Path) -> None:
     store, rest = open_store("pve1", 1.0), open_store("pve2", 1.0)
     first = commit(open_store("pve3"), {"a": 1})
@@ -407,6 +410,7 @@ def test_restarts_one_at_a_time_need_no_recovery(cluster: PmxcfsCluster, store: 
 # ----------------------------------------------------------------------------------------------- it hangs
 
 
+@pytest.mark.thorough
 def test_unanswered_write_is_ended(cluster: PmxcfsCluster, open_store: Opener) -> None:
     store = open_store("pve1", 1.0)
     retry_until_answered(lambda: store.read(ALL))
@@ -415,6 +419,7 @@ def test_unanswered_write_is_ended(cluster: PmxcfsCluster, open_store: Opener) -
     assert becomes_true(lambda: isinstance(store.transact({}, {"a": 2}), Committed))
 
 
+@pytest.mark.thorough
 def test_stopped_pmxcfs_is_unavailable_in_time(cluster: PmxcfsCluster, open_store: Opener) -> None:
     store = open_store("pve1", 1.0)
     commit(open_store("pve2"), {"a": 1})
@@ -431,6 +436,7 @@ def test_stopped_pmxcfs_is_unavailable_in_time(cluster: PmxcfsCluster, open_stor
     assert becomes_true(lambda: isinstance(store.read(ALL), Snapshot))
 
 
+@pytest.mark.thorough
 def test_store_can_be_closed_while_pmxcfs_is_stopped(cluster: PmxcfsCluster, path: Path) -> None:
     store = PmxcfsStore(path, 0.5)
     store.has_changed(0, ALL)
@@ -441,6 +447,7 @@ def test_store_can_be_closed_while_pmxcfs_is_stopped(cluster: PmxcfsCluster, pat
     cluster.control(resume="pve1")
 
 
+@pytest.mark.thorough
 def test_threads_wait_for_each_other_within_the_timeout(cluster: PmxcfsCluster, open_store: Opener) -> None:
     store = open_store("pve1", 1.0)
     cluster.control(stop="pve1")
