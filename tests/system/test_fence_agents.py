@@ -290,6 +290,12 @@ def test_level_fails_if_one_device_is_still_on(log: Path, first: bool) -> None:
     assert "the status is" in power_off_error(both if first else both[::-1])
 
 
+@pytest.mark.parametrize("stuck", ["1", "2"])
+def test_level_fails_if_one_plug_is_still_on(log: Path, stuck: str) -> None:
+    switch = device(log, status=f'if [ "$plug" = {stuck} ]; then {STATUS_ON}; fi; {STATUS_OFF}', plug="1,2")
+    assert "the status is on" in power_off_error([switch])
+
+
 def test_secret_is_read_from_its_file(log: Path, tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("s3cret\n")
@@ -312,6 +318,12 @@ def test_device_with_one_outlet_on_and_one_failing_is_broken_but_blocks_a_recove
     with pytest.raises(PowerError, match="status exited with 1"):
         read_power(switch)
     assert _query_devices(QueryDevices([FenceDevice(**switch)])) == ["on"]
+
+
+def test_device_with_one_outlet_off_and_one_failing_is_not_off(log: Path) -> None:
+    switch = device(log, before=f'if [ "$plug" = 1 ]; then {STATUS_OFF}; fi; exit 1', plug="1,2")
+    with pytest.raises(PowerError, match="status exited with 1"):
+        read_power(switch)
 
 
 def test_agent_is_not_run_with_a_parameter_that_it_does_not_know(log: Path) -> None:

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,6 +14,7 @@ from hacore.core.protocol import requests
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import Document, PowerOutcome, PowerReport, Snapshot
 from hacore.linux.clock import now_s
+from hacore.node.runtime import crm_host
 from hacore.node.runtime.crm_host import FencingWorkers
 from tests.support.fence_agent import write_fence_agent
 from tests.support.waiting import wait_for, wait_for_threads
@@ -43,36 +45,40 @@ class Fencing:
 
     def __init__(self, home: Path) -> None:
         self.outlet = home / "outlet"
+        self.device = DEVICE
         self.workers = FencingWorkers(threading.Event(), home)
 
     def watch_living_node(self) -> None:
         """Let beta write two heartbeats, and query its device after each."""
         for revision in (1, 2):
-            documents = {
-                SETTINGS: Document({"fencing": {"beta": [[DEVICE]]}}, 1),
-                heartbeat_key("beta"): Document({}, revision),
-            }
-            self.workers.monitor_devices("alpha", Snapshot(documents, revision))
-            wait_for_threads("monitor beta")
+            self.observe_heartbeat(revision)
             self.query()
 
+    def observe_heartbeat(self, revision: int) -> None:
+        documents = {
+            SETTINGS: Document({"fencing": {"beta": [[self.device]]}}, revision),
+            heartbeat_key("beta"): Document({}, revision),
+        }
+        self.workers.monitor_devices("alpha", Snapshot(documents, revision))
+        wait_for_threads("monitor beta")
+
     def query(self) -> PowerReport:
-        self.workers.query_power(requests.QueryPower("beta", [DEVICE]))
+        self.workers.query_power(requests.QueryPower("beta", [self.device]))
         return collect_one(lambda: self.workers.collect_reports(requests.CollectPowerReports()))
 
     def power_off(self) -> PowerOutcome:
-        self.workers.power_off(requests.PowerOff("beta", 7, now_s() + PATIENCE_S, [[DEVICE]]))
+        self.workers.power_off(requests.PowerOff("beta", 7, now_s() + PATIENCE_S, [[self.device]]))
         return collect_one(lambda: self.workers.collect_outcomes(requests.CollectPowerOutcomes()))
 
     def power_on(self) -> str:
         """Return why that has failed; "" if it has not."""
-        self.workers.power_on(requests.PowerOn("beta", now_s() + PATIENCE_S, [[DEVICE]], 1))
+        self.workers.power_on(requests.PowerOn("beta", now_s() + PATIENCE_S, [[self.device]], 1))
         return collect_one(lambda: self.workers.collect_power_ons(requests.CollectPowerOnOutcomes())).reason
 
 
 @pytest.fixture
 def fencing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Fencing:
-    write_fence_agent(tmp_path / DEVICE["agent"], AGENT)
+    write_fence_agent(tmp_path / DEVICE["agent"], AGENT, ["ip"])
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     return Fencing(tmp_path)
 
@@ -92,6 +98,16 @@ def test_failed_power_off_is_no_evidence(fencing: Fencing, outlet: str) -> None:
     assert "off" not in fencing.query().states
 
 
+@pytest.mark.parametrize("error", [BlockingIOError, KeyError])
+def test_unexpected_error_of_a_power_off_is_no_evidence(
+    fencing: Fencing, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
+) -> None:
+    monkeypatch.setattr(crm_host, "power_off", Mock(side_effect=error))
+    outcome = fencing.power_off()
+    assert not outcome.off
+    assert error.__name__ in outcome.reason
+
+
 def test_failed_power_on_is_reported(fencing: Fencing) -> None:
     fencing.outlet.write_text("broken")
     assert fencing.power_on()
@@ -105,3 +121,25 @@ def test_off_counts_only_after_an_on_while_the_node_was_alive(fencing: Fencing, 
     fencing.outlet.write_text("off")
     assert fencing.query().were_on == (counts,)
     assert fencing.power_off().off == counts
+
+
+def test_off_while_the_node_is_alive_voids_an_earlier_on(fencing: Fencing) -> None:
+    """The device controls another machine by now."""
+    fencing.outlet.write_text("on")
+    fencing.watch_living_node()
+    fencing.outlet.write_text("off")
+    assert fencing.query().were_on == (True,)
+    for revision in (3, 4):  # the first of them may have been written before the query
+        fencing.observe_heartbeat(revision)
+    assert fencing.query().were_on == (False,)
+    assert not fencing.power_off().off
+
+
+def test_on_does_not_count_for_a_device_with_another_address(fencing: Fencing) -> None:
+    fencing.outlet.write_text("on")
+    fencing.watch_living_node()
+    fencing.outlet.write_text("off")
+    fencing.device = dump(FenceDevice("fence_ipmilan", {"ip": "mistyped"}))
+    fencing.observe_heartbeat(3)
+    assert fencing.query().were_on == (False,)
+    assert not fencing.power_off().off
