@@ -10,7 +10,13 @@ from msgspec.structs import replace
 
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import dump
-from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration, list_old_nodes
+from hacore.core.manager.node_lifecycle import (
+    MachineBoot,
+    MachineRefusedError,
+    Registration,
+    list_old_nodes,
+    machine_of,
+)
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
@@ -58,6 +64,11 @@ def test_one_of_two_machines_that_start_at_once_is_registered(store: Store) -> N
         decide(store, second, 1e6)
 
 
+def test_machine_that_is_overtaken_before_its_transaction_is_not_registered(store: Store, tmp_path: Path) -> None:
+    assert not try_to_register(tmp_path, Registration("alpha", CLONE), prepare=lambda: register(store, ORIGINAL))
+    assert machine_of(read_documents(tmp_path, ""), "alpha") == ORIGINAL
+
+
 def test_reboot_needs_silence_until_its_transaction(store: Store) -> None:
     assert commit(store, decide(store, Registration("alpha", ORIGINAL)))
     reboot = Registration("alpha", REBOOTED)
@@ -96,6 +107,13 @@ def test_store_rejects_the_writes_of_a_replaced_machine(store: Store) -> None:
     assert own.transact({}, HEARTBEAT) == Conflict("machine/alpha")
     assert isinstance(own.read(("members",)), Unavailable)
     assert own.transact({}, HEARTBEAT) == Conflict("machine/alpha")
+
+
+def test_store_of_a_node_keeps_the_checks_of_its_daemon(store: Store) -> None:
+    register(store, ORIGINAL)
+    own = NodeStore(store, "alpha", ORIGINAL.instance)
+    store.transact({}, {"lock/manager": {"owner": "beta"}})
+    assert own.transact({"lock/manager": 0}, {"lock/manager": {"owner": "alpha"}}) == Conflict("lock/manager")
 
 
 @pytest.mark.parametrize("writer", [ORIGINAL, CLONE])

@@ -13,8 +13,8 @@ from hacore.core.documents.schema import PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
-from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
-from hacore.node.stores import StoreError, etcd, etcd_gateway, etcd_ranking
+from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Transact, Unavailable
+from hacore.node.stores import StoreError, call_store, etcd, etcd_gateway, etcd_ranking
 from hacore.node.stores.etcd import MAX_BASIS_AGE_S, EtcdStore
 from hacore.node.stores.etcd_connection import EtcdEndpoint, NoAnswerError
 from hacore.node.stores.etcd_watch import EtcdWatch
@@ -132,6 +132,17 @@ def test_transaction_takes_effect_only_if_all_checks_hold(store: EtcdStore, serv
     assert (server.fetched, [*server.keys]) == (0, [b"/hacore/a"])
     assert store.read(("",)) == Snapshot({"a": Document(1, 2)}, 3)
     assert store.read(()) == Snapshot({}, 3)
+
+
+def test_document_that_must_be_absent_is_not_replaced(store: EtcdStore) -> None:
+    """Otherwise two nodes could both take a lock that has no document yet."""
+    assert store.transact({"a": 0}, {"a": 2}) == Conflict("a")
+    assert read_values(store)["a"] == 1
+
+
+@pytest.mark.parametrize("writes", [{}, {"b": 2}])
+def test_request_of_a_daemon_keeps_its_checks(store: EtcdStore, writes: dict[str, Any]) -> None:
+    assert call_store(store, Transact({"a": 1}, writes)) == Conflict("a")
 
 
 def test_read_fetches_only_changes_but_notices_removals(store: EtcdStore, server: FakeEtcd) -> None:
