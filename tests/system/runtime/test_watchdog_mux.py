@@ -37,6 +37,8 @@ from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machi
 HARDWARE_S = 2.0
 LONG_HARDWARE_S = 12.0
 """Long enough to start another multiplexer on a busy machine."""
+PATIENT_HARDWARE_S = 40.0
+"""Does not expire during a test."""
 SLACK_S = 1.0
 """How late a busy machine may be."""
 
@@ -293,6 +295,27 @@ def test_long_timeout_outlasts_a_pause_and_ends_before_a_deadline(start: Start) 
     assert node.client.keepalive(now_s() + 1.0) == Accepted()
     assert node.machine.timeout_s() == HARDWARE_S
     wait_until(node.machine.expired_s)
+
+
+@needs_fuse
+def test_near_deadline_ends_the_long_timeout(start: Start) -> None:
+    node = start(PATIENT_HARDWARE_S, pause_s=200.0)
+    node.open(10_000.0)
+    assert node.client.keepalive(now_s() + 10_000) == Accepted()
+    wait_until(lambda: node.machine.timeout_s() > PATIENT_HARDWARE_S)
+    assert node.keep_alive()
+    assert node.machine.timeout_s() == PATIENT_HARDWARE_S
+
+
+@needs_fuse
+def test_next_multiplexer_keeps_the_timing_of_the_clients_that_are_left(start: Start) -> None:
+    node = start(PATIENT_HARDWARE_S)
+    node.open()
+    node.kill()
+    node.environment[TIMING_VARIABLE] = json.dumps({"hardware_s": 2 * PATIENT_HARDWARE_S, "pause_s": 0.0})
+    node.start()
+    wait_until(node.keep_alive)
+    assert node.machine.timeout_s() == PATIENT_HARDWARE_S
 
 
 @needs_fuse

@@ -211,6 +211,16 @@ def test_other_files_are_not_written_to(tmp_path: Path) -> None:
 
 
 @needs_fuse
+def test_shortened_timeout_is_the_shortest_of_the_driver(make_machine: MachineFactory) -> None:
+    machine = make_machine(min_timeout_s=30)
+    watchdog = open_watchdog(machine, 60.0)
+    watchdog.shorten_timeout()
+    timeout_s = machine.timeout_s()
+    watchdog.close()
+    assert timeout_s == 30
+
+
+@needs_fuse
 def test_watchdog_that_resets_after_two_timeouts_is_given_half(make_machine: MachineFactory) -> None:
     machine = make_machine(identity="iTCO_wdt", timeout_s=30)
     for asked_s, own_s in ((10, 5), (7, 3)):

@@ -7,13 +7,17 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Accepted, Message, Refused
 from hacore.linux.clock import now_s
+from hacore.linux.own_process import SurvivingRecord
 from hacore.linux.unix_socket import MAX_CLIENTS, MAX_LINE_BYTES, connect, listen
-from hacore.node.watchdogs.multiplexer_socket import WatchdogClient, WatchdogServer
+from hacore.node.watchdogs import multiplexer_socket
+from hacore.node.watchdogs.multiplexer_socket import MultiplexerRecord, WatchdogClient, WatchdogServer
 from tests.support.processes import python_words, run_process
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT
@@ -356,3 +360,15 @@ def test_new_client_does_not_get_the_number_of_a_vanished_one(path: Path) -> Non
     messages = [receive(mux) for _ in range(3)]
     mux.close()
     assert messages == [Message(1, "gone"), Message(2, "resume"), Message(2, "gone")]
+
+
+# ------------------------------------------------------------------------------------------------------ the record
+
+
+@pytest.mark.parametrize("slew_s", [-300.0, 300.0])
+def test_record_keeps_the_deadlines_on_a_slewed_clock(monkeypatch: pytest.MonkeyPatch, slew_s: float) -> None:
+    monkeypatch.setattr(multiplexer_socket, "read_slew_s", lambda: slew_s)
+    kept = SurvivingRecord.create()
+    MultiplexerRecord(kept, Mock()).write(Timing(), {1: 1000.0}, {}, Mock(files=()))
+    monkeypatch.setattr(multiplexer_socket, "read_slew_s", lambda: 2 * slew_s)
+    assert MultiplexerRecord(kept, Mock()).deadlines == {1: 1000.0}
