@@ -21,7 +21,8 @@ from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.generation import GENERATION_KEY, Generation
-from hacore.core.documents.schema import LOOPBACK, SECRET_KEY, dump, listener_key
+from hacore.core.documents.schema import LOOPBACK, SECRET_KEY, dump, listener_key, machine_key
+from hacore.core.manager.node_lifecycle import MachineBoot
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.linux.clock import now_s
@@ -61,10 +62,10 @@ class Alpha:
     def __init__(self, home: Path) -> None:
         create(home, ["alpha", "beta"], {})
         self.home, self.store, self.wake = home, SqliteStore(store_path(home), 5.0), threading.Event()
-        store = NodeStore(self.store, "alpha", "this boot")
+        self.node_store = NodeStore(self.store, "alpha", "this boot")
         self.warnings: list[str] = []
         self.server = LeaseServer(
-            "alpha", Config(), home, store, wake=self.wake, watchdog_s=MAX_WAIT_S, warn=self.warnings.append
+            "alpha", Config(), home, self.node_store, wake=self.wake, watchdog_s=MAX_WAIT_S, warn=self.warnings.append
         )
         self.directory = PeerDirectory()
         wait_until(self.refresh)
@@ -239,6 +240,29 @@ def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
         peer.send(replace(agreement, sender="asker", kind="ask"), source)
         peer.send(agreement, source)
         assert wait_until(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 1),)
+
+
+def test_late_agreement_counts_only_for_its_own_request(alpha: Alpha) -> None:
+    """Otherwise the lease would last longer than the peer waits."""
+    client = LeaseClient("beta", Config(), print)
+    client.observe(read_unchecked(alpha.store))
+    client.ask(AskPeers(("alpha",), 3))
+    wait_until(lambda: alpha.server.collect(CollectLeaseRequests()))
+    client.ask(AskPeers(("alpha",), 4))
+    alpha.server.agree(SendAgreement("beta", 3))
+    assert wait_until(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 3),)
+
+
+def test_replaced_machine_extends_no_lease(alpha: Alpha) -> None:
+    alpha.put(machine_key("alpha"), dump(MachineBoot("another boot", "alpha", "uuid", [], "/etc/hacore")))
+    alpha.node_store.read(())
+    has_arrived = threading.Event()
+    alpha.server.receive_notice = lambda *_: has_arrived.set()  # it answers no ping either
+    with closing(PeerSocket(lambda: alpha.directory.keys, is_local=True)) as sender:
+        sender.send(replace(ASK, challenge=alpha.server.challenge), alpha.endpoint)
+        sender.send(NOTICE, alpha.endpoint)
+    assert has_arrived.wait(MAX_WAIT_S)
+    assert alpha.server.collect(CollectLeaseRequests()) == ()
 
 
 def test_key_is_replaced_as_documented(alpha: Alpha) -> None:
