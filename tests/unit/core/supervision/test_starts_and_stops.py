@@ -1,6 +1,7 @@
 """When the parts of a service start and stop, and when the service counts as ended."""
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -390,6 +391,11 @@ def test_flush_that_a_restart_has_left_out_precedes_a_move(node: ScriptedNode, s
     assert "pending writes" in str(node.failure)
     node.pending_writes = ""
     assert (node.answer(state, target="n2"), node.unflushed.configs, node.started.configs) == ("success", {}, {})
+
+
+def test_restart_flushes_if_the_next_lrm_would_not_know_that_it_was_left_out(node: ScriptedNode) -> None:
+    node.unflushed.write = Mock(side_effect=ServiceError("the disk is full"))
+    assert (node.answer("watch", restart=True), node.calls[-1]) == ("down", "flush")
 
 
 @pytest.mark.parametrize("cause", ["answer", "error", "writes", "group"])
