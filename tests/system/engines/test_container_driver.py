@@ -56,7 +56,13 @@ def write_project(machine: EngineMachine, project: Config) -> Config:
 
 
 def crash(machine: EngineMachine, name: str = "(app|db)") -> None:
-    machine.run_ok(f"while pkill -KILL -f '^/bin/sh /bin/work {name}'; do :; done")
+    """Return when the processes have ended. A container's first process loses its command line well before that."""
+    machine.run_ok(f"""
+        while pids=$(pgrep -f '^/bin/sh /bin/work {name}'); do
+            kill -KILL $pids || true
+            while ps -o state= $pids | grep -qv Z; do sleep 0.01; done
+        done
+    """)
 
 
 def without_engine(machine: EngineMachine, engine: str) -> AbstractContextManager[None]:
