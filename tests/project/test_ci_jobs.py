@@ -141,7 +141,7 @@ def test_part_code_overlaps_with_parts_without_deadlines_and_each_failure_counts
         "make": f"""
             touch {tmp_path}/$1
             [ $1 != part-code ] || timeout 60 sh -c 'until [ -e {tmp_path}/part-sites ]; do sleep 0.01; done' || exit
-            [ $1 != part-code ] || {{ sleep 0.3; [ ! -e {tmp_path}/part-timed ]; }} || exit
+            [ $1 != part-code ] || {{ sleep 0.3; [ ! -e {tmp_path}/part-kernels ]; }} || exit
             echo "output of $1"
             [ $1 != "{failing}" ]
         """,
