@@ -47,7 +47,12 @@ def has_saved(machine: UnitMachine) -> bool:
 
 @pytest.mark.parametrize(
     ("save", "limit"),
-    [(WRITE, "10min"), (COMPUTE, "infinity"), (WRITE_AND_PAUSE, "10min")],
+    [
+        (WRITE, "10min"),
+        (COMPUTE, "infinity"),
+        # Its only write counts if the stop's first reading has come before it.
+        pytest.param(WRITE_AND_PAUSE, "10min", marks=pytest.mark.timed),
+    ],
     ids=["writes", "computes", "pauses"],
 )
 def test_working_stop_gets_the_limit_of_its_unit(machine: UnitMachine, save: str, limit: str) -> None:
