@@ -64,15 +64,8 @@ def run_process(*command: str | Path, **options: Any) -> Iterator[subprocess.Pop
 @contextmanager
 def run_with_title(title: str) -> Iterator[int]:
     """Yield the pid of an idle process whose command line is ``title``, and kill it after the block."""
-    with subprocess.Popen([title], executable="cat", stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
-        try:
-            assert process.stdin
-            assert process.stdout
-            os.write(process.stdin.fileno(), b"\n")
-            assert process.stdout.readline()  # Popen returns before the kernel has set the command line
-            yield process.pid
-        finally:
-            process.kill()
+    with run_process(title, executable="yes") as process:  # it prints without an argument, until its pipe is full
+        yield process.pid
 
 
 @contextmanager
