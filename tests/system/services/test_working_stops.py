@@ -29,6 +29,8 @@ def machine(shared_machine: UnitMachine) -> Iterator[UnitMachine]:
 
 def write_server(machine: UnitMachine, save: str) -> None:
     """Write a server that runs this command after SIGTERM, and then creates /run/saved."""
+    # systemd also signals processes that appear meanwhile, which would cut the first command of the save short.
+    save = f"trap '' TERM; {save}"
     script = f"save() {{ {save}; touch /run/saved; exit; }}\ntrap save TERM\ntouch /run/ready\nsleep 1000 & wait\n"
     machine.run("sh", "-c", "cat > /run/server", text=script)
 
@@ -47,12 +49,7 @@ def has_saved(machine: UnitMachine) -> bool:
 
 @pytest.mark.parametrize(
     ("save", "limit"),
-    [
-        (WRITE, "10min"),
-        (COMPUTE, "infinity"),
-        # Its only write counts if the stop's first reading has come before it.
-        pytest.param(WRITE_AND_PAUSE, "10min", marks=pytest.mark.timed),
-    ],
+    [(WRITE, "10min"), (COMPUTE, "infinity"), (WRITE_AND_PAUSE, "10min")],
     ids=["writes", "computes", "pauses"],
 )
 def test_working_stop_gets_the_limit_of_its_unit(machine: UnitMachine, save: str, limit: str) -> None:
