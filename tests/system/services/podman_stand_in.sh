@@ -4,7 +4,12 @@
 # /run/podman/mounts may have its mounts as JSON, and /run/podman/unit the Quadlet that has created it.
 cd /run/podman
 [ ! -e down ] || exit 125
-id=$(printf '1f%.0s' $(seq 32))
+# After a kill, the driver removes the old container while the next start may run. As with Podman, other calls do not see
+# half of that removal, and it cannot hit the new container, which has another id.
+exec 9> lock
+flock 9
+[ "$1" != run ] || od -An -N32 -tx1 /dev/urandom | tr -d ' \n' > id
+id=$(cat id 2> /dev/null)
 list_pids() { cat $(find /sys/fs/cgroup -path "*/libpod-$id.scope/cgroup.procs") /dev/null; }
 is_running() { [ -n "$(list_pids)" ] && echo true || echo false; }
 
@@ -22,7 +27,7 @@ case "$*" in
         unshare --net=network ip address add 192.0.2.7/32 dev lo
         mkfifo ready
         systemd-run --quiet --collect --scope --slice="$slice" --unit="libpod-$id" \
-            sh -c "echo \$\$ > ready; $word" < /dev/null > /dev/null 2>&1 &
+            sh -c "echo \$\$ > ready; $word" < /dev/null > /dev/null 2>&1 9>&- &
         cat ready > pid
         rm ready
         ;;
@@ -44,7 +49,7 @@ END
         $(is_running) && state="true running 0" || state="false exited 137"
         echo "$id web $(cat policy 2> /dev/null) $state \"$(date -u -r pid +%FT%T.%6NZ)\"     $(cat unit 2> /dev/null)"
         ;;
-    stop* | rm*)
+    stop* | rm*"$id")
         while $(is_running); do kill -KILL $(list_pids); done
         [ "$1" = stop ] || { umount network; rm container; }
         ;;
