@@ -210,30 +210,32 @@ class StatusReader:
             self.read_health()  # the status needs that anyway, and the master renews its lock meanwhile
             self._forget_old_reads()
             snapshot, is_active = self._read_master()
-        pause_s = FIRST_PAUSE_S
+        pause_s, began_s = FIRST_PAUSE_S, self._read_s
         while is_active is None:
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_INTERVAL_S)
-            snapshot, is_active = self._read_master()
+            snapshot, is_active = self._read_master(waited_s=self._read_s - began_s)
         return snapshot, is_active
 
     def _forget_old_reads(self) -> None:
         if now_s() - self._read_s > MAX_WATCH_GAP_S:
             self._tracker = ChangeTracker()
 
-    def _read_master(self) -> tuple[Snapshot, bool | None]:
+    def _read_master(self, waited_s: float = 0.0) -> tuple[Snapshot, bool | None]:
         """Return all documents, and whether a master is active. If that is unknown, wake it, and return None."""
         snapshot, self._read_s = read_unchecked(self.store), now_s()
         self._tracker.observe(snapshot, (MANAGER_LOCK_KEY,), self._read_s)
         limit_s = timing_or_default(DocumentFilter().apply(Snapshot({SETTINGS: snapshot[SETTINGS]}, 0))).offline_s
-        if not (master := Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner):
+        lock = Lock.from_document(snapshot[MANAGER_LOCK_KEY])
+        if not lock.owner:
             return snapshot, False
-        if self._tracker.has_changed_within(MANAGER_LOCK_KEY, limit_s, self._read_s):
+        # A master takes its lock, also after each outage of the store, before it records what has failed meanwhile.
+        if lock.renewals and self._tracker.has_changed_within(MANAGER_LOCK_KEY, limit_s, self._read_s):
             return snapshot, True
-        if self._tracker.unchanged_s(MANAGER_LOCK_KEY, self._read_s) >= limit_s:
+        if max(waited_s, self._tracker.unchanged_s(MANAGER_LOCK_KEY, self._read_s)) >= limit_s:
             return snapshot, False
         # The answer to a ping would only show that a thread runs. A renewal shows that rounds reach the store.
-        wake_crm(self._directory, snapshot, master)
+        wake_crm(self._directory, snapshot, lock.owner)
         return snapshot, None
 
 

@@ -165,6 +165,7 @@ class StatusWatch(Watch):
                 self._compare_with_clients(status, waiting)
 
     def _compare_with_clients(self, status: ClusterStatus, waiting: list[Client]) -> None:
+        answered_s = now_s() - self._began_s
         # A service that has just come back may be shown before its client has tried again.
         if self._stopped.wait(max(client.reconnect_s for client in waiting)):
             return
@@ -172,5 +173,6 @@ class StatusWatch(Watch):
             if self._measure_wait_s(client) > self.truth_s and all(
                 shows_running(status, sid) for sid in client.services
             ):
-                names = " and ".join(client.services)
-                self.report(Failure.FALSE_STATUS, f"it showed {names} as running while its client was not served")
+                places = join_names([f"{sid} on {status.services[sid].node}" for sid in client.services])
+                text = f"after {answered_s:.0f} s it showed {places} as running while the {client.name} was not served"
+                self.report(Failure.FALSE_STATUS, text)

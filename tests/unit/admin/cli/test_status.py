@@ -208,6 +208,32 @@ def test_renewal_during_the_health_check(
     assert reader.read(with_power=False).master.active is is_active
 
 
+@pytest.mark.usefixtures("fast_master_watch")
+@pytest.mark.parametrize("master", ["node1", "node2"], ids=["new", "same"])
+def test_master_must_decide_before_it_counts(
+    busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, master: str
+) -> None:
+    """After an outage of the store, a master takes its lock before it records what has failed meanwhile."""
+
+    def decide_and_renew() -> None:
+        busy_cluster.update(STATUS, nodes=dict.fromkeys(busy_cluster.nodes, "unknown"))
+        busy_cluster.put_manager_lock(master, 8, 1, 7.51)
+
+    steps = iter([lambda: busy_cluster.put_manager_lock(master, 8, 0, 7.51), decide_and_renew])
+    monkeypatch.setattr(status_reader, "wake_crm", lambda *_: next(steps)())
+    status = status_reader.StatusReader(busy_cluster.directory, busy_cluster.store).read(with_power=False)
+    assert status.master.active
+    assert not status.services["proc:a"].running
+
+
+@pytest.mark.usefixtures("fast_master_watch")
+def test_master_that_never_renews_is_not_active(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    tokens = iter(range(8, 100))
+    monkeypatch.setattr(status_reader, "wake_crm", lambda *_: busy_cluster.put_manager_lock("node2", next(tokens)))
+    reader = status_reader.StatusReader(busy_cluster.directory, busy_cluster.store)
+    assert not reader.read(with_power=False).master.active
+
+
 @pytest.mark.parametrize(("age_s", "text"), [(0.4, "0 s"), (119, "119 s"), (7100, "118 min"), (1e6, "12 days")])
 def test_format_age(age_s: float, text: str) -> None:
     assert format_age(age_s) == text
