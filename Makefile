@@ -4,7 +4,7 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults test lint types test-quick test-models test-safety test-membership test-changed test-failover test-basic test-all part-code part-protocol part-processes part-timed part-machines part-sites part-kernels search coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults test lint types test-quick test-models test-safety test-membership test-changed test-failover test-basic test-all part-code part-protocol part-processes part-blackbox part-timed part-machines part-engines part-sites part-kernels search coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -111,13 +111,15 @@ test-basic: setup
 test-all: ## Run all tests, in some hours; as root, it installs the programs that they need
 	@.ci/run $(or $(addprefix part-,$(PARTS)),all)
 
-# Its parts. Each takes at most 40 minutes on two cores, and can run alone.
+# Its parts. Each can run alone, and should take at most 40 minutes on two cores.
 PART := $(PYTEST) --timeout 900
 TESTS := not search and not timed and not vm
 TLC_TESTS := tests/system/model_check
 PROTOCOL_TESTS := tests/model_check tests/pve tests/conformance $(TLC_TESTS)
 SITE_TESTS := tests/system/sites
-MACHINE_TESTS := $(addprefix tests/system/,deploy engines guides packages)
+BLACKBOX_TESTS := tests/system/blackbox
+MACHINE_TESTS := $(addprefix tests/system/,deploy guides)
+ENGINE_TESTS := $(addprefix tests/system/,engines packages)
 
 part-code: lint types
 	@$(PART) -n 2 -m "$(TESTS)" $(addprefix --ignore ,tests/system $(PROTOCOL_TESTS))
@@ -126,13 +128,19 @@ part-protocol: check
 	@$(PART) -n 2 -m "$(TESTS)" $(PROTOCOL_TESTS)
 
 part-processes: setup
-	@$(PART) -n 2 -m "$(TESTS)" tests/system $(addprefix --ignore ,$(TLC_TESTS) $(SITE_TESTS) $(MACHINE_TESTS))
+	@$(PART) -n 2 -m "$(TESTS)" tests/system $(addprefix --ignore ,$(TLC_TESTS) $(SITE_TESTS) $(BLACKBOX_TESTS) $(MACHINE_TESTS) $(ENGINE_TESTS))
+
+part-blackbox: setup
+	@$(PART) -n 2 -m "$(TESTS)" $(BLACKBOX_TESTS)
 
 part-timed: setup
 	@$(PART) -m "timed and not search and not vm"
 
 part-machines: setup
 	@$(PART) -n 2 -m "$(TESTS)" $(MACHINE_TESTS)
+
+part-engines: setup
+	@$(PART) -n 2 -m "$(TESTS)" $(ENGINE_TESTS)
 
 part-sites: setup
 	@$(PART) -n 2 --dist loadscope -m "$(TESTS)" $(SITE_TESTS)
