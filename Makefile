@@ -4,7 +4,7 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults test lint types test-quick test-models test-safety test-membership test-changed test-failover test-basic test-all part-code part-protocol part-processes part-blackbox part-timed part-machines part-engines part-sites part-kernels search coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults test lint types test-quick test-models test-safety test-membership test-changed test-failover test-basic test-all part-code part-protocol part-processes part-daemons part-timed part-machines part-engines part-sites part-kernels search coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -117,7 +117,7 @@ TESTS := not search and not timed and not vm
 TLC_TESTS := tests/system/model_check
 PROTOCOL_TESTS := tests/model_check tests/pve tests/conformance $(TLC_TESTS)
 SITE_TESTS := tests/system/sites
-BLACKBOX_TESTS := tests/system/blackbox
+DAEMON_TESTS := $(addprefix tests/system/,runtime blackbox)
 MACHINE_TESTS := $(addprefix tests/system/,deploy guides)
 ENGINE_TESTS := $(addprefix tests/system/,engines packages)
 
@@ -128,10 +128,10 @@ part-protocol: check
 	@$(PART) -n 2 -m "$(TESTS)" $(PROTOCOL_TESTS)
 
 part-processes: setup
-	@$(PART) -n 2 -m "$(TESTS)" tests/system $(addprefix --ignore ,$(TLC_TESTS) $(SITE_TESTS) $(BLACKBOX_TESTS) $(MACHINE_TESTS) $(ENGINE_TESTS))
+	@$(PART) -n 2 -m "$(TESTS)" tests/system $(addprefix --ignore ,$(TLC_TESTS) $(SITE_TESTS) $(DAEMON_TESTS) $(MACHINE_TESTS) $(ENGINE_TESTS))
 
-part-blackbox: setup
-	@$(PART) -n 2 -m "$(TESTS)" $(BLACKBOX_TESTS)
+part-daemons: setup
+	@$(PART) -n 2 -m "$(TESTS)" $(DAEMON_TESTS)
 
 part-timed: setup
 	@$(PART) -m "timed and not search and not vm"

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix: # the parts of `make test-all`, each on a machine of its own
-        part: [part-code, part-processes, part-blackbox, part-machines, part-engines, part-sites, part-protocol, part-kernels, part-timed]
+        part: [part-code, part-processes, part-daemons, part-machines, part-engines, part-sites, part-protocol, part-kernels, part-timed]
     container:
       image: python:3.15-bookworm
       options: --privileged --init # tests make namespaces, mounts and control groups
