@@ -25,8 +25,10 @@ from msgspec.structs import astuple, replace
 
 from benchmarks.command_line import make_parser, run_benchmark
 from hacore.admin.cli.json_output import JsonOutput
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RULES
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
-from hacore.core.documents.schema import RULES, Settings, dump
+from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol import properties
 from hacore.core.protocol.durations import Timing
 from hacore.node.config.directory import timing_of

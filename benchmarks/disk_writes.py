@@ -23,7 +23,8 @@ from benchmarks.command_line import make_parser, run_benchmark
 from benchmarks.pacemaker.usage import read_field
 from hacore.admin.api.store_access import update
 from hacore.admin.cli.json_output import JsonOutput
-from hacore.core.documents.schema import RESOURCES, Resource
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.resources import Resource
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
 

@@ -21,7 +21,8 @@ from msgspec import Struct
 
 from benchmarks.command_line import make_parser, run_benchmark
 from hacore.admin.cli.json_output import JsonOutput
-from hacore.core.documents.schema import (
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import (
     DYNAMIC_STATS,
     MEMBERS,
     RESOURCES,
@@ -29,13 +30,11 @@ from hacore.core.documents.schema import (
     SETTINGS,
     STATIC_STATS,
     STATUS,
-    Resource,
-    ServiceRecord,
-    Settings,
-    Status,
-    dump,
     lrm_key,
 )
+from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import simulate_round
 from hacore.core.manager.round_state import NodeObservations

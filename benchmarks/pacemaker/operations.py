@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from benchmarks.availability import TIMINGS
 from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster
 from benchmarks.pacemaker.usage import count_memory, count_work
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.locks import agent_lock_key
 from hacore_lab.sim.faults.fault_injection import assign_round_robin
 from hacore_lab.sim.simulator import Simulator

@@ -31,7 +31,7 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import STALE_LOCKS
+from hacore.core.documents.lrm_status import STALE_LOCKS
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
 from hacore.core.evidence.verdicts import YES, judge_end

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import DataSources, Inspectable, ServiceError, as_service_error
 from hacore.core.operations.service import Service
 from hacore.linux import procfs

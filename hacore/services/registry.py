@@ -12,7 +12,7 @@ from hacore.core.documents.attachments import (
     name_attachment,
     order_parts,
 )
-from hacore.core.documents.schema import InvalidNameError, check_sid
+from hacore.core.documents.names import InvalidNameError, check_sid
 from hacore.core.operations.driver import (
     Config,
     DriverUnavailableError,

@@ -20,7 +20,11 @@ from msgspec import Struct
 from hacore.admin.api.node_queries import call_cluster
 from hacore.admin.machine.first_documents import create
 from hacore.admin.machine.processes import handle_signals, is_daemon
-from hacore.core.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.resources import Resource
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import Snapshot, Unavailable

@@ -23,8 +23,10 @@ from typing import Any, TypeAlias
 
 from msgspec import Struct, field
 
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.load_figures import Capacity, DynamicStats, StaticStats, Usage
+from hacore.core.documents.lrm_status import member_key
 from hacore.core.documents.node_reports import Lack
-from hacore.core.documents.schema import RESOURCES, Capacity, DynamicStats, StaticStats, Usage, member_key
 from hacore.core.protocol.requests import ABSENT, JSON, Busy, Committed, Conflict, Document, Snapshot
 from hacore_lab.sim.part_faults import PartFaults
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import lrm_key
+from hacore.core.documents.document_keys import lrm_key
 from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
 from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
 from hacore.core.protocol.properties import ONE_LOCK_OWNER

@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Protocol
 
+from hacore.core.documents.document_codec import dump, parse
+from hacore.core.documents.document_keys import COMMANDS, MEMBERS, RESOURCES, STATUS
 from hacore.core.documents.instructions import parse_instruction
-from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, STATUS, Commands, Resource, dump, parse
+from hacore.core.documents.operator_documents import Commands
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.unowned import add_dismissals, unowned_of
 from hacore.core.manager import commands
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key

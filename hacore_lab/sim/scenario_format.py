@@ -13,25 +13,14 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
+from hacore.core.documents.load_figures import Capacity, Usage
+from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.names import check_node, check_sid
+from hacore.core.documents.resources import REQUESTED_STATES, Resource, ServiceConfig
 from hacore.core.documents.rules import parse_rules
-from hacore.core.documents.schema import (
-    MEMBERS,
-    REQUESTED_STATES,
-    RESOURCES,
-    RULES,
-    SETTINGS,
-    STATUS,
-    Capacity,
-    Resource,
-    ServiceConfig,
-    ServiceRecord,
-    Settings,
-    Status,
-    Usage,
-    check_node,
-    check_sid,
-    dump,
-)
+from hacore.core.documents.settings_document import Settings
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 from hacore.linux.user_files import read_user_text, shorten_message

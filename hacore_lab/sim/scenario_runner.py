@@ -12,7 +12,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import DYNAMIC_STATS, RESOURCES, STATIC_STATS, ServiceRecord, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import DYNAMIC_STATS, RESOURCES, STATIC_STATS
+from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.manager.placement.filters import NODE_CHECK, REPLICA
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.round_state import NodeObservations, RoundState

@@ -30,8 +30,9 @@ from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.turns import time_to_turn_s
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, checked_entry
-from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, dump
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import TimingChange, timing_key
 from hacore.core.protocol.durations import Timing

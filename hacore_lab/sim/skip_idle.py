@@ -15,7 +15,8 @@ from math import inf
 from typing import Any
 
 from hacore.core.daemons.defects import LRM_START_S, PROBATION_S
-from hacore.core.documents.schema import STATUS, settings_of
+from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.manager.remedies import find_retry_wait_s
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key

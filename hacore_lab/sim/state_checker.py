@@ -24,7 +24,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from hacore.core.daemons.local_service import is_retried
-from hacore.core.documents.schema import STATUS
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.properties import (

@@ -13,9 +13,9 @@ from fnmatch import fnmatch
 from math import inf
 from typing import Any
 
+from hacore.core.documents.document_keys import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.documents.progress import mark_key, progress_key
-from hacore.core.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key

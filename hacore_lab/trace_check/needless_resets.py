@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from math import inf
 
-from hacore.core.documents.schema import STATUS
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing

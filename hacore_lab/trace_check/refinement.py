@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import STATUS
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.requests import Purpose

@@ -29,8 +29,9 @@ from typing import Any
 from msgspec import Struct, field
 
 from hacore.core.daemons.local_service import is_retried
+from hacore.core.documents.document_keys import COMMANDS, RESOURCES, STATUS, lrm_key, machine_key
 from hacore.core.documents.instructions import ConfirmOff, find_instruction
-from hacore.core.documents.schema import COMMANDS, PROPOSAL_PREFIX, RESOURCES, STATUS, lrm_key, machine_key
+from hacore.core.documents.lrm_status import PROPOSAL_PREFIX
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 from hacore.core.protocol.properties import (

@@ -8,8 +8,9 @@ from functools import cache
 from typing import Any
 from unittest.mock import patch
 
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import PRESENCE_REPORT
-from hacore.core.documents.schema import STATUS, commands_of
+from hacore.core.documents.operator_documents import commands_of
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key

@@ -6,7 +6,10 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Any
 
-from hacore.core.documents.schema import RESOURCES, STATUS, lrm_key, lrm_of, resources_of, status_of
+from hacore.core.documents.document_keys import RESOURCES, STATUS, lrm_key
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.resources import resources_of
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.requests import Snapshot
 from tests.conformance.formulas import Values

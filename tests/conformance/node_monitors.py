@@ -6,7 +6,7 @@ from dataclasses import replace
 from math import inf
 from typing import Any
 
-from hacore.core.documents.schema import lrm_key
+from hacore.core.documents.document_keys import lrm_key
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import (
     NO_ANSWER,

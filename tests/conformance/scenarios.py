@@ -6,8 +6,10 @@ from collections.abc import Callable
 from unittest.mock import patch
 
 from hacore.core.daemons.takeover import confirm_others_off
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import PAIR_KEY, RULES, SETTINGS
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import PAIR_KEY, RULES, SETTINGS, Resource, dump
 from hacore.core.evidence.observations import Observations, PendingStart
 from hacore.core.operations.driver import Config
 from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key, expiry_key

@@ -16,22 +16,12 @@ from typing import Any, TypeVar
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.base import Daemon
-from hacore.core.documents.schema import (
-    DYNAMIC_STATS,
-    RELEASE_MODES,
-    RESOURCES,
-    SETTINGS,
-    STATIC_STATS,
-    STATUS,
-    LrmStatus,
-    Settings,
-    Status,
-    dump,
-    lrm_key,
-    parse,
-    status_of,
-)
+from hacore.core.documents.document_codec import dump, parse
+from hacore.core.documents.document_keys import DYNAMIC_STATS, RESOURCES, SETTINGS, STATIC_STATS, STATUS, lrm_key
+from hacore.core.documents.lrm_status import RELEASE_MODES, LrmStatus
+from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.service_facts import collect_facts
+from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol import properties
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.core.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration

@@ -21,16 +21,11 @@ from hacore.core.daemons.state_machine import Evaluators, performs
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents.instructions import MigrateService, RelocateService, ServiceInstruction, parse_instruction
+from hacore.core.documents.lrm_status import STALE_LOCKS
+from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord, Status, status_summary_of
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.operator_documents import Command
 from hacore.core.documents.rules import compile_rules, rules_of
-from hacore.core.documents.schema import (
-    STALE_LOCKS,
-    UNREADABLE,
-    Command,
-    ServiceRecord,
-    Status,
-    node_names_of,
-    status_summary_of,
-)
 from hacore.core.manager import disarm_steps, nodes, power_steps, services
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget
 from hacore.core.manager.placement.filters import Placement, Strategy

@@ -7,7 +7,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
-from hacore.core.documents.schema import dump, machine_key
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import machine_key
 from hacore.core.manager.node_lifecycle import MachineBoot, upgraded_key
 from hacore.core.protocol.requests import EmitEvent, Request
 from hacore.node.history.cluster_history import MAX_BYTES, Entry

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.documents.schema import Settings
+from hacore.core.documents.settings_document import Settings
 from hacore.node.config.directory import timing_of
 from hacore.node.config.store_backends import EtcdBackend
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S, TwoNodeCluster

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from hacore.admin.machine.fence_devices import find_agents
-from hacore.core.documents.schema import FenceDevice
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.membership.machine_requests import QueryDevices
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, is_alive, read_process

@@ -13,7 +13,7 @@ import pytest
 from hacore.admin.api.machine_checks import check_service_types
 from hacore.admin.api.service_configs import validate
 from hacore.admin.machine.first_documents import create
-from hacore.core.documents.schema import ADMITTED, RESOURCES, STATUS
+from hacore.core.documents.document_keys import ADMITTED, RESOURCES, STATUS
 from hacore.core.operations.driver import DriverUnavailableError
 from hacore.core.operations.service import Service, find_survivor, kill_service
 from hacore.core.protocol.requests import (

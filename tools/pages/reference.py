@@ -22,7 +22,8 @@ from hacore.admin.explain.codes import Severity, Subject, WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.core.documents.document_catalog import DOCUMENT_TYPES
 from hacore.core.documents.node_reports import Lifetime
-from hacore.core.documents.schema import SERVICE_SETTINGS, Setting, SettingField
+from hacore.core.documents.resources import SERVICE_SETTINGS
+from hacore.core.documents.setting_fields import Setting, SettingField
 from hacore.core.documents.time_units import format_duration
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.faults.fault_actions import MIRRORED_SID

@@ -6,7 +6,9 @@ import shlex
 from collections import Counter
 from collections.abc import Collection, Sequence
 
-from hacore.core.documents.schema import InvalidNameError, Resource, check_node, check_sid, node_names_of, resources_of
+from hacore.core.documents.names import InvalidNameError, check_node, check_sid
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.protocol.requests import Snapshot
 

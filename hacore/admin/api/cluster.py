@@ -30,7 +30,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
 from hacore.admin.machine.relay import read_health
 from hacore.core.documents.instructions import DrainNode, MigrateService, RelocateService
-from hacore.core.documents.schema import resources_of
+from hacore.core.documents.resources import resources_of
 from hacore.core.errors import NotFoundError, StoreError
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.manager.placement.filters import Placement

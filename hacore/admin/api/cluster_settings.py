@@ -12,7 +12,9 @@ from pathlib import Path
 
 import msgspec
 
-from hacore.core.documents.schema import CLUSTER_SETTINGS, Setting, SettingField, Settings, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.setting_fields import Setting, SettingField
+from hacore.core.documents.settings_document import CLUSTER_SETTINGS, Settings
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS, SETTING_NAMES, Timing, check_timing_value

@@ -26,19 +26,11 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
 from hacore.core.documents.disk_records import IDENTITIES, identities_of
 from hacore.core.documents.document_catalog import list_report_keys
-from hacore.core.documents.instructions import DrainNode, ResumeNode, list_instructions
-from hacore.core.documents.needed_mounts import follow_services
-from hacore.core.documents.progress import read_schema_level
-from hacore.core.documents.redaction import MASK
-from hacore.core.documents.rules import (
-    drop_services,
-    rules_of,
-)
-from hacore.core.documents.schema import (
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import (
     ADMITTED,
     COMMANDS,
     DYNAMIC_STATS,
-    EVERY_NODE_LEVEL,
     MEMBERS,
     PAIR_KEY,
     RESOURCES,
@@ -47,19 +39,22 @@ from hacore.core.documents.schema import (
     STATIC_STATS,
     STATUS,
     UPDATE,
-    Admitted,
-    FenceDevice,
-    admitted_of,
-    commands_of,
-    dump,
-    dynamic_stats_of,
-    node_names_of,
-    resources_of,
-    settings_of,
-    static_stats_of,
-    status_of,
-    update_of,
 )
+from hacore.core.documents.instructions import DrainNode, ResumeNode, list_instructions
+from hacore.core.documents.load_figures import dynamic_stats_of, static_stats_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.needed_mounts import follow_services
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.operator_documents import commands_of, update_of
+from hacore.core.documents.progress import read_schema_level
+from hacore.core.documents.redaction import MASK
+from hacore.core.documents.resources import Admitted, admitted_of, resources_of
+from hacore.core.documents.rules import (
+    drop_services,
+    rules_of,
+)
+from hacore.core.documents.schema_levels import EVERY_NODE_LEVEL
+from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.core.errors import RefusedError
 from hacore.core.manager.commands import append

@@ -22,6 +22,8 @@ from hacore.admin.explain.codes import Condition, format_age
 from hacore.admin.explain.node_conditions import check_mounts
 from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
 from hacore.admin.explain.stop_conditions import describe_kills
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import COMMANDS
 from hacore.core.documents.instructions import (
     ArmCluster,
     BeginShutdown,
@@ -38,7 +40,9 @@ from hacore.core.documents.instructions import (
     ResumeNode,
     list_instructions,
 )
-from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, settings_of, status_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.operator_documents import Command, Commands, commands_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.manager import commands

@@ -13,7 +13,10 @@ from hacore.admin.api.service_edits import ServiceEditor
 from hacore.admin.api.store_access import read, update
 from hacore.admin.api.write_path import Applied
 from hacore.core.documents.disk_records import IDENTITIES, DiskRecords, identities_of, replace_identity
-from hacore.core.documents.schema import RESOURCES, join_names, resources_of, status_of
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.names import join_names
+from hacore.core.documents.resources import resources_of
 from hacore.core.errors import ArgumentError, RefusedError
 from hacore.core.protocol.requests import Snapshot
 

@@ -18,8 +18,11 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode, join_texts
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.node_conditions import check_crash_coverage
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, DEVICES_REPORT, PREREQUISITES_REPORT
-from hacore.core.documents.schema import Settings, dump, node_names_of, resources_of, settings_of
+from hacore.core.documents.resources import resources_of
+from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.core.operations.driver import ServiceError

@@ -24,7 +24,8 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import join_texts
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_ready
 from hacore.core.documents.progress import describe_stall
-from hacore.core.documents.schema import resources_of, settings_of
+from hacore.core.documents.resources import resources_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.errors import (
     HacoreError,
     OperationFailedError,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from hacore.admin.api.configuration import Configuration, Draft
 from hacore.admin.api.file_text import Mistakes
-from hacore.core.documents.schema import dump
+from hacore.core.documents.document_codec import dump
 from hacore.core.errors import RefusedError
 from hacore.core.protocol.requests import JSON
 from hacore.linux.file_access import SecretFileError, read_secret

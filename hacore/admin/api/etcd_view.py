@@ -6,7 +6,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
 from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.machine.etcd_health import read_store_health
-from hacore.core.documents.schema import index_addresses, listeners_of
+from hacore.core.documents.node_list import index_addresses, listeners_of
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import time_of_day_s

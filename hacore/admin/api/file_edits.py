@@ -37,8 +37,11 @@ from hacore.admin.api.write_path import (
     write_configuration,
 )
 from hacore.admin.explain.request_conditions import warn_of_other_nodes
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import sizes_of
 from hacore.core.documents.redaction import find_masks, mask_secrets
+from hacore.core.documents.resources import SERVICE_SETTINGS, Resource
 from hacore.core.documents.rules import (
     Rule,
     StartOrder,
@@ -46,12 +49,6 @@ from hacore.core.documents.rules import (
     keep_nodes,
     list_named_nodes,
     list_named_services,
-)
-from hacore.core.documents.schema import (
-    SERVICE_SETTINGS,
-    Resource,
-    join_names,
-    status_of,
 )
 from hacore.core.errors import OperationFailedError, RefusedError, WaitTimeoutError
 from hacore.core.protocol.requests import JSON

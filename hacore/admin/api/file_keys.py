@@ -18,7 +18,9 @@ from hacore.admin.api.file_text import Mistakes, Place, format_key
 from hacore.admin.api.file_words import NEEDS, NEEDS_HELP, NODE_RULES, OWN_RULES, STORED_STATES, list_member_keys
 from hacore.core.documents.attachments import IP_LAST
 from hacore.core.documents.checks import KINDS, Check
-from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField, parse_memory
+from hacore.core.documents.memory_sizes import parse_memory
+from hacore.core.documents.resources import SERVICE_SETTINGS
+from hacore.core.documents.setting_fields import SettingField
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON

@@ -24,9 +24,10 @@ from hacore.admin.api.attachment_keys import list_free_keys, show_attachments, s
 from hacore.admin.explain.vocabulary import REQUEST_WORDS
 from hacore.core.documents.attachments import drop_attachments
 from hacore.core.documents.checks import Check
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.redaction import mask_secrets
+from hacore.core.documents.resources import SERVICE_SETTINGS
 from hacore.core.documents.rules import UNIT_TYPES, CheckOfNode, NodeCheck, Rule
-from hacore.core.documents.schema import SERVICE_SETTINGS, dump
 from hacore.core.documents.time_units import format_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON

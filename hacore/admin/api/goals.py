@@ -18,20 +18,15 @@ from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.stop_conditions import check_stop_waits, check_stops
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY, UNKNOWN
+from hacore.core.documents.document_keys import RULES, lrm_key
 from hacore.core.documents.instructions import ArmCluster, list_instructions
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
+from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
 from hacore.core.documents.progress import read_schema_level
-from hacore.core.documents.schema import (
-    CHECK_VERSION_LEVEL,
-    EVERY_NODE_LEVEL,
-    RULES,
-    UNREADABLE,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    join_names,
-    lrm_key,
-)
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.schema_levels import CHECK_VERSION_LEVEL, EVERY_NODE_LEVEL
 from hacore.core.errors import OperationFailedError
 from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange

@@ -12,7 +12,8 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.service_conditions import check_side_effects
 from hacore.core.documents.progress import read_schema_level
-from hacore.core.documents.schema import HOLD_REPORT_LEVEL, NOTHING
+from hacore.core.documents.resources import NOTHING
+from hacore.core.documents.schema_levels import HOLD_REPORT_LEVEL
 from hacore.core.errors import OperationFailedError
 from hacore.core.protocol.requests import NO_HOLDS, HoldsReport
 

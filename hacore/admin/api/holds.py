@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from hacore.admin.api.refusals import ReplaceableError, Replacement, UndeclaredError, raise_refusals
 from hacore.admin.api.update_checks import describe_unsupported
-from hacore.core.documents.schema import NOTHING, Resource
+from hacore.core.documents.resources import NOTHING, Resource
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.operations.driver import Part, ServiceError
 

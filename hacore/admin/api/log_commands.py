@@ -16,7 +16,8 @@ from pathlib import Path
 from hacore.admin.api.arguments import get_configured, require_node
 from hacore.admin.api.status_reader import connect_reader
 from hacore.admin.api.store_access import Report, has_cluster, read
-from hacore.core.documents.schema import Resource, check_node, check_sid, resources_of
+from hacore.core.documents.names import check_node, check_sid
+from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.errors import HacoreError, NotFoundError, OperationFailedError
 from hacore.core.operations.driver import Config, Inspectable, Part
 from hacore.node.config.machine import load_config, state_path

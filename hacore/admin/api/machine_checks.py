@@ -16,8 +16,8 @@ from hacore.admin.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, r
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pid
 from hacore.admin.machine.unit_files import NEEDRESTART_DIRECTORY, NEEDRESTART_SOURCE, lacks_needrestart_exception
+from hacore.core.documents.document_keys import RESOURCES, SETTINGS
 from hacore.core.documents.rules import NodeCheck
-from hacore.core.documents.schema import RESOURCES, SETTINGS
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.control_group import find_cgroup

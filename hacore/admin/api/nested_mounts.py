@@ -13,7 +13,7 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 
 from hacore.admin.api.configuration import Draft
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.errors import RefusedError
 from hacore.core.manager.queries import list_managed
 from hacore.core.operations.driver import ServiceError

@@ -14,7 +14,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.admin.api.store_access import read
-from hacore.core.documents.schema import FenceDevice, Settings, dump, settings_of
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.settings_document import FenceDevice, Settings, settings_of
 from hacore.core.errors import HacoreError, NotFoundError
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import Snapshot

@@ -7,7 +7,7 @@ from pathlib import Path
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.store_access import describe_service
 from hacore.core.documents.pool_protection import explain_unprotected, read_pool_reports
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.errors import RefusedError
 from hacore.node.config.machine import load_config
 

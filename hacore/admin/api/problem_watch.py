@@ -34,9 +34,11 @@ from hacore.admin.explain.problem_changes import (
     record_changes,
 )
 from hacore.admin.explain.problems import CLUSTER_SOURCE
+from hacore.core.documents.document_codec import dump, read_if_valid
+from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.notices import NOTICES, Notice, Notices, Notification
 from hacore.core.documents.own_causes import OMITTED, drop_fence_output, drop_output
-from hacore.core.documents.schema import SETTINGS, dump, read_if_valid, timing_or_default
+from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import HacoreError, StoreError, StoreUnavailableError
 from hacore.core.protocol.locks import ChangeTracker, heartbeat_key

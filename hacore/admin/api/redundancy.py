@@ -14,20 +14,14 @@ from hacore.admin.api.configuration import Draft
 from hacore.admin.api.file_text import FileText, Mistakes
 from hacore.admin.api.limits import check_growth, check_node_count, read_limited_tables
 from hacore.admin.api.store_access import Report, describe_service, report_nothing
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, STATIC_STATS
+from hacore.core.documents.load_figures import Capacity, StaticStats
+from hacore.core.documents.memory_sizes import parse_memory
+from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
+from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
-from hacore.core.documents.schema import (
-    MEMBERS,
-    PAIR_SIZE,
-    STATIC_STATS,
-    Capacity,
-    Resource,
-    Settings,
-    StaticStats,
-    dump,
-    node_names_of,
-    parse_memory,
-    resources_of,
-)
+from hacore.core.documents.settings_document import Settings
 from hacore.core.errors import InvalidInputError
 from hacore.core.evidence.reset import covers_crash
 from hacore.core.manager.dry_run import plan, settle

@@ -26,17 +26,10 @@ from hacore.admin.explain.document_repair import (
 from hacore.admin.machine.etcd_space import make_room
 from hacore.admin.machine.first_documents import check_timing_names
 from hacore.core.documents.document_catalog import Repair, find_entry
+from hacore.core.documents.document_keys import DYNAMIC_STATS, RESOURCES, SETTINGS, STATIC_STATS, STATUS
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, status_of
 from hacore.core.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.core.documents.redaction import mask_document, refuse_masks
-from hacore.core.documents.schema import (
-    DYNAMIC_STATS,
-    NOT_RUNNING_STATES,
-    RESOURCES,
-    SETTINGS,
-    STATIC_STATS,
-    STATUS,
-    status_of,
-)
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
 from hacore.core.manager.dry_run import with_documents

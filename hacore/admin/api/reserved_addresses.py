@@ -13,8 +13,9 @@ from urllib.parse import urlsplit
 
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.machine.relay import read_health
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import ADDRESSES_REPORT, AddressRole
-from hacore.core.documents.schema import Resource, node_names_of
+from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.machine import load_config

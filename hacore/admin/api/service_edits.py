@@ -47,19 +47,14 @@ from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions, list_dismissible
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS
+from hacore.core.documents.document_keys import DISMISSED
 from hacore.core.documents.late_mounts import read_late_mounts
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.names import check_node, check_sid
 from hacore.core.documents.node_reports import reports_on_new_service
+from hacore.core.documents.operator_documents import dismissed_of
 from hacore.core.documents.redaction import mask_secrets
-from hacore.core.documents.schema import (
-    DISMISSED,
-    Resource,
-    ServiceConfig,
-    check_node,
-    check_sid,
-    dismissed_of,
-    resources_of,
-    status_of,
-)
+from hacore.core.documents.resources import Resource, ServiceConfig, resources_of
 from hacore.core.documents.unowned import add_dismissals, dismiss_autostarts, list_unowned_autostarts, unowned_of
 from hacore.core.errors import NotFoundError, OperationFailedError, RefusedError, WaitTimeoutError
 from hacore.core.manager.dry_run import (

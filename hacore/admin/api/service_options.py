@@ -17,12 +17,9 @@ from hacore.admin.api.setting_text import SettingText, parse_setting_text
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.attachments import IP_LAST
 from hacore.core.documents.checks import KINDS
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.redaction import refuse_masks
-from hacore.core.documents.schema import (
-    SERVICE_SETTINGS,
-    Resource,
-    dump,
-)
+from hacore.core.documents.resources import SERVICE_SETTINGS, Resource
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import ArgumentError
 from hacore.core.protocol.requests import JSON

@@ -11,7 +11,7 @@ import msgspec
 
 from hacore.admin.api.file_words import list_type_fields
 from hacore.admin.explain.document_repair import check_document, get_part, replace_part
-from hacore.core.documents.schema import RESOURCES
+from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.errors import NotFoundError
 from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import parse_json

@@ -40,16 +40,12 @@ from hacore.admin.explain.summary import Summary, summarize
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, NodeState, ServiceState, find_node_state, find_service_state
 from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, read_health, serve_client
+from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.generation import GENERATION_FILE, OUTDATED_FILE
-from hacore.core.documents.schema import (
-    SETTINGS,
-    Command,
-    Disarm,
-    Refusal,
-    index_addresses,
-    listeners_of,
-    timing_or_default,
-)
+from hacore.core.documents.manager_status import Disarm, Refusal
+from hacore.core.documents.node_list import index_addresses, listeners_of
+from hacore.core.documents.operator_documents import Command
+from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock

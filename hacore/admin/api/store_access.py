@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TypeAlias, TypeVar
 
-from hacore.core.documents.schema import dump
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.validation import keep_unread_parts, leave_out_invalid
 from hacore.core.errors import OUTAGE_ADVICE, StoreError, StoreUnavailableError
 from hacore.core.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable

@@ -16,7 +16,7 @@ from hacore.admin.api.store_access import connect_store
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.etcd_conditions import CLOCK_OR_RENEWAL_ADVICE, MAKE_ROOM_ADVICE
 from hacore.admin.machine.etcd_health import find_version_risk, read_expiry_s, read_space, read_version
-from hacore.core.documents.schema import Settings
+from hacore.core.documents.settings_document import Settings
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.membership.etcd_member import find_member, read_own_address
 from hacore.core.membership.machine_requests import AskEtcdMembers

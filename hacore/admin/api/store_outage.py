@@ -22,7 +22,7 @@ from hacore.admin.explain.node_conditions import describe_failing_device
 from hacore.admin.explain.outage import explain_outage
 from hacore.admin.explain.problems import ClusterProblem
 from hacore.admin.machine.etcd_health import probe_endpoints
-from hacore.core.documents.schema import index_addresses
+from hacore.core.documents.node_list import index_addresses
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import Config, load_config, state_path

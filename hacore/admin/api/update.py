@@ -27,18 +27,14 @@ from pathlib import Path
 from hacore.admin.api.etcd_view import find_quorum_warnings
 from hacore.admin.api.store_access import Report, connect_store, describe_service, read
 from hacore.admin.machine.processes import lock_holder_pid
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import STATUS, UPDATE
+from hacore.core.documents.lrm_status import CheckReport
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.operator_documents import Update, update_of
 from hacore.core.documents.progress import read_schema_level
-from hacore.core.documents.schema import (
-    EVERY_NODE_LEVEL,
-    STATUS,
-    UPDATE,
-    CheckReport,
-    Update,
-    dump,
-    node_names_of,
-    status_of,
-    update_of,
-)
+from hacore.core.documents.schema_levels import EVERY_NODE_LEVEL
 from hacore.core.errors import OUTAGE_ADVICE, NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.core.manager.dry_run import settle, with_documents
 from hacore.core.manager.node_checks import read_checks

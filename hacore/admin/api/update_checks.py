@@ -11,20 +11,13 @@ from contextlib import suppress
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.file_text import Mistakes
 from hacore.admin.api.file_words import select_every_node
+from hacore.core.documents.names import join_names
 from hacore.core.documents.progress import read_schema_level
+from hacore.core.documents.resources import SERVICE_SETTINGS, Resource
 from hacore.core.documents.rules import NodeCheck
-from hacore.core.documents.schema import (
-    CLUSTER_SETTINGS,
-    EVERY_NODE_LEVEL,
-    HOLD_LEVELS,
-    SERVICE_SETTINGS,
-    TYPE_KEY_LEVELS,
-    TYPE_LEVELS,
-    Resource,
-    SettingField,
-    Settings,
-    join_names,
-)
+from hacore.core.documents.schema_levels import EVERY_NODE_LEVEL, HOLD_LEVELS, TYPE_KEY_LEVELS, TYPE_LEVELS
+from hacore.core.documents.setting_fields import SettingField
+from hacore.core.documents.settings_document import CLUSTER_SETTINGS, Settings
 from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import ServiceError
 

@@ -38,9 +38,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.document_repair import check_document
 from hacore.admin.explain.request_conditions import find_request_warnings
-from hacore.core.documents.schema import (
-    Resource,
-)
+from hacore.core.documents.resources import Resource
 from hacore.core.errors import ArgumentError, RefusedError
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.dry_run import (

@@ -36,8 +36,9 @@ from hacore.admin.cli.parameters import argument, command, from_signature, optio
 from hacore.admin.cli.plan_commands import report_change
 from hacore.admin.cli.results import Change
 from hacore.admin.cli.timing_commands import format_timing_summary
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.redaction import mask_secrets
-from hacore.core.documents.schema import Secret, dump
+from hacore.core.documents.settings_document import Secret
 from hacore.core.errors import OperationFailedError, StoreUnavailableError, WaitTimeoutError
 from hacore.linux.clock import now_s
 from hacore.node.config.machine import load_config

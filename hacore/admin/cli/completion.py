@@ -10,7 +10,8 @@ from typing import Annotated, TypeAlias
 import click
 
 from hacore.admin.api.store_access import connect_store, read
-from hacore.core.documents.schema import node_names_of, resources_of
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.resources import resources_of
 from hacore.core.protocol.requests import Snapshot
 
 BASH_SCRIPT = r"""

@@ -32,7 +32,7 @@ from hacore.admin.cli.output import format_paragraph, print_answer, progress_bar
 from hacore.admin.cli.parameters import command, from_signature, option
 from hacore.admin.cli.results import Change
 from hacore.admin.machine.processes import handle_signals
-from hacore.core.documents.schema import dump
+from hacore.core.documents.document_codec import dump
 from hacore.core.manager.dry_run import Plan
 from hacore.core.manager.round_state import Event
 from hacore.core.protocol.requests import JSON

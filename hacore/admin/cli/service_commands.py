@@ -32,7 +32,8 @@ from hacore.admin.cli.output import format_paragraph, print_answer, print_lines,
 from hacore.admin.cli.parameters import Decorator, Function, argument, command, from_signature, option
 from hacore.admin.cli.plan_commands import ConfigurationChange, describe_change, format_differences, report_change
 from hacore.admin.cli.results import Change
-from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
+from hacore.core.documents.resources import SERVICE_SETTINGS
+from hacore.core.documents.setting_fields import SettingField
 
 
 def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any] | None:

@@ -59,7 +59,9 @@ from hacore.admin.cli.results import Change
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.admin.machine.processes import handle_signals
 from hacore.admin.machine.watchdog_tools import run_reset_test
-from hacore.core.documents.schema import PAIR_SIZE, check_node, machine_key
+from hacore.core.documents.document_keys import machine_key
+from hacore.core.documents.names import check_node
+from hacore.core.documents.node_list import PAIR_SIZE
 from hacore.core.errors import RefusedError
 from hacore.node.watchdogs.watchdog_info import WatchdogInfo
 

@@ -24,9 +24,10 @@ from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
 from hacore.core.documents.attachments import ATTACHED_TYPES, list_attached
 from hacore.core.documents.checks import KINDS
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.redaction import mask_document
 from hacore.core.documents.rules import NodeCheck, describe_effect, list_named_services, rules_of
-from hacore.core.documents.schema import RESOURCES, dump
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
 from hacore.node.history.cluster_history import ClusterHistory
 

@@ -20,7 +20,7 @@ from hacore.admin.cli import SYNTHESISE
 from hacore.admin.cli.options import Directory, TimingChanges, seconds
 from hacore.admin.cli.output import field_docs, format_columns, print_answer, wrap
 from hacore.admin.cli.parameters import command, option
-from hacore.core.documents.schema import Settings
+from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol.durations import PRESETS, SAFETY_INEQUALITY, Timing, TimingError
 
 

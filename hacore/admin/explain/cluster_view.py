@@ -25,6 +25,11 @@ from hacore.core.documents.checks import (
     has_unmonitored_part,
     is_unmonitored,
 )
+from hacore.core.documents.document_keys import PAIR_KEY, RESOURCES, SETTINGS, lrm_key
+from hacore.core.documents.lrm_status import JobWait, LrmStatus, is_from_this_boot, lrm_of, member_key
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord, Status, status_of
+from hacore.core.documents.names import join_names
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import (
     BOOT_STARTERS_REPORT,
     COPIES_REPORT,
@@ -40,31 +45,13 @@ from hacore.core.documents.node_reports import (
     reports_on_new_service,
     summarize_health,
 )
+from hacore.core.documents.operator_documents import Command
 from hacore.core.documents.progress import is_stalled, progress_key, read_progress
 from hacore.core.documents.redaction import mask_secrets
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CompiledRules, close_transitively
-from hacore.core.documents.schema import (
-    NOT_RUNNING_STATES,
-    PAIR_KEY,
-    RESOURCES,
-    SETTINGS,
-    UNREADABLE,
-    Command,
-    JobWait,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    Status,
-    is_from_this_boot,
-    join_names,
-    lrm_key,
-    lrm_of,
-    member_key,
-    node_names_of,
-    status_of,
-    timing_or_default,
-)
 from hacore.core.documents.service_facts import Describer
+from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter, InvalidPart
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.node_checks import NO_REPORT
@@ -260,7 +247,7 @@ class ServiceStatus(Struct, frozen=True):
 
 class SecondCopy(Struct, frozen=True):
     """The last copy of a service that a node has found, and that hacore had not started; see
-    :class:`hacore.core.documents.schema.CopyReport`."""
+    :class:`hacore.core.documents.lrm_status.CopyReport`."""
 
     service: str
     node: str

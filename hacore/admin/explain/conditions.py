@@ -44,8 +44,9 @@ from hacore.admin.explain.standby_conditions import check_standbys
 from hacore.admin.explain.stop_conditions import check_stops
 from hacore.admin.explain.storage_conditions import check_late_mounts, check_local_data
 from hacore.admin.explain.timer_status import check_timers
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
-from hacore.core.documents.schema import dismissed_of, node_names_of
+from hacore.core.documents.operator_documents import dismissed_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_lifecycle import TimingChange, list_old_nodes

@@ -6,7 +6,8 @@ from collections.abc import Collection
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Conditions, WarningCode, format_age
-from hacore.core.documents.schema import PAIR_SIZE, join_names, node_names_of
+from hacore.core.documents.names import join_names
+from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.evidence.etcd_verdicts import (
     EtcdMemberVerdict,

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.core.documents.schema import join_names
+from hacore.core.documents.names import join_names
 
 
 class EveryNodeStatus(Struct, frozen=True):

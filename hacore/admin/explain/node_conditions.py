@@ -17,6 +17,12 @@ from hacore.admin.explain.codes import (
     join_remedies,
 )
 from hacore.admin.explain.vocabulary import NodeState, find_node_state
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import PAIR_KEY
+from hacore.core.documents.lrm_status import is_from_this_boot
+from hacore.core.documents.memory_sizes import format_memory
+from hacore.core.documents.names import join_names
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import (
     DEVICES_REPORT,
     DISK_REPORT,
@@ -30,19 +36,10 @@ from hacore.core.documents.node_reports import (
     describe_hang,
     hangs_of,
 )
+from hacore.core.documents.operator_documents import dismissed_of, update_of
 from hacore.core.documents.power_cuts import power_cut_key, power_cut_of
 from hacore.core.documents.progress import describe_stall
-from hacore.core.documents.schema import (
-    PAIR_KEY,
-    dismissed_of,
-    dump,
-    format_memory,
-    is_from_this_boot,
-    join_names,
-    node_names_of,
-    settings_of,
-    update_of,
-)
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.unowned import list_unowned_autostarts
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine, machine_of

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.etcd_conditions import SLOW_CONTACTS, SLOW_STORE_ADVICE
 from hacore.admin.explain.problems import CLUSTER_SOURCE, ClusterProblem, build_problem
-from hacore.core.documents.schema import join_names
+from hacore.core.documents.names import join_names
 from hacore.core.evidence.observations import EtcdContact, EtcdMemberHealth
 
 _SPECIFIC_CODES = (WarningCode.ETCD_PACKETS_LOST, WarningCode.ETCD_CERTIFICATE_REJECTED, WarningCode.ETCD_CLOCK_DIFFERS)

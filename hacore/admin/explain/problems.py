@@ -28,7 +28,7 @@ from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import drop_explained_transitions
 from hacore.admin.explain.summary import Summary
 from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, is_outdated
-from hacore.core.documents.schema import join_names
+from hacore.core.documents.names import join_names
 
 CLUSTER_SOURCE = "cluster"
 MAX_NAMES = 10

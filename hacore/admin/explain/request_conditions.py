@@ -9,8 +9,8 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Conditions, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.node_conditions import check_crash_coverage
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.node_reports import list_working_levels
-from hacore.core.documents.schema import dump
 from hacore.core.evidence.reset import covers_crash
 
 if TYPE_CHECKING:

@@ -37,6 +37,9 @@ from hacore.admin.explain.vocabulary import (
 )
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNMONITORED, UNOBSERVED, is_ready
 from hacore.core.documents.disk_names import list_unstable_names
+from hacore.core.documents.lrm_status import JobWait
+from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
+from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import (
     COPY_WARNING_S,
     HANGS_REPORT,
@@ -46,7 +49,7 @@ from hacore.core.documents.node_reports import (
     read_stable_names,
     sizes_of,
 )
-from hacore.core.documents.schema import NOTHING, UNREADABLE, JobWait, ServiceRecord, join_names
+from hacore.core.documents.resources import NOTHING
 from hacore.core.documents.unowned import Unowned, describe_missing, unowned_of
 from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_retry_wait_s, find_stable_run_s

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Conditions, WarningCode, join_remedies
-from hacore.core.documents.schema import join_names
+from hacore.core.documents.names import join_names
 from hacore.core.manager.standbys import Prospect, Readiness, Standby
 from hacore.core.protocol.reasons import Reason
 

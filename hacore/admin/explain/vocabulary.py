@@ -28,8 +28,8 @@ from hacore.core.documents.instructions import (
     StopService,
     find_instruction,
 )
+from hacore.core.documents.manager_status import UNREADABLE
 from hacore.core.documents.node_reports import HANGS_REPORT
-from hacore.core.documents.schema import UNREADABLE
 
 
 class ServiceState(StrEnum):

@@ -14,7 +14,8 @@ from hacore.admin.explain.incidents import Evidence, Incident, describe_course, 
 from hacore.admin.explain.summary import summarize
 from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
 from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, write_sentence
-from hacore.core.documents.schema import RESOURCES, join_names
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.names import join_names
 from hacore.core.errors import NotFoundError
 from hacore.node.history.cluster_history import FAILOVERS, MOVES, NODES, SERVICES, ClusterHistory
 from hacore.spelling import suggest_closest

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS, format_command
-from hacore.core.documents.schema import join_names
+from hacore.core.documents.names import join_names
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import HISTORY
 from hacore.node.history.cluster_history import MOVING_STATES, TAKEOVER_EVENT, ClusterHistory, Entry

@@ -16,7 +16,8 @@ from hacore.admin.importing.cib_model import (
     Primitive,
 )
 from hacore.admin.importing.translation import NODES_ENTRY
-from hacore.core.documents.schema import PAIR_SIZE, FenceDevice
+from hacore.core.documents.node_list import PAIR_SIZE
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.errors import InvalidInputError
 from hacore.core.evidence.reset import BMC_AGENTS, explain_uncovered_crash
 from hacore.core.protocol.requests import JSON

@@ -26,8 +26,9 @@ from hacore.admin.importing.cib_model import (
 )
 from hacore.admin.importing.cib_services import unmanage_held
 from hacore.admin.importing.translation import Translation
+from hacore.core.documents.document_keys import MEMBERS, RULES
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import Rule, compile_rules
-from hacore.core.documents.schema import MEMBERS, RULES, Resource
 from hacore.core.manager.dry_run import assign_first_nodes
 from hacore.core.protocol.requests import JSON, Document, Snapshot
 from hacore.services.registry import describe_service

@@ -28,6 +28,10 @@ from hacore.admin.importing.translation import (
     Origin,
     Translation,
 )
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.names import check_node, check_sid
+from hacore.core.documents.node_list import PAIR_SIZE
+from hacore.core.documents.resources import SERVICE_SETTINGS
 from hacore.core.documents.rules import (
     NodeAffinity,
     NodeAvoidance,
@@ -37,7 +41,7 @@ from hacore.core.documents.rules import (
     compile_rules,
     drop_services,
 )
-from hacore.core.documents.schema import CLUSTER_SETTINGS, PAIR_SIZE, SERVICE_SETTINGS, check_node, check_sid, dump
+from hacore.core.documents.settings_document import CLUSTER_SETTINGS
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.requests import JSON
 

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from hacore.admin.machine.processes import is_active
 from hacore.admin.machine.unit_files import has_usable_etcd_unit, install_etcd_unit
-from hacore.core.documents.schema import SECRET_KEY
+from hacore.core.documents.document_keys import SECRET_KEY
 from hacore.core.errors import RefusedError, StoreError
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, ETCD_DIRECTORY, HEADING, SETTINGS_FILE
 from hacore.core.membership.machine_requests import CLIENT_PORT, ReadFile

@@ -8,7 +8,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from hacore.core.documents.schema import MEMBERS, NEW_CLUSTER_SETTINGS, SETTINGS, Settings, check_node, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, SETTINGS
+from hacore.core.documents.names import check_node
+from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS, Settings
 from hacore.core.protocol.durations import SETTING_NAMES, TimingError
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.linux.clock import now_s

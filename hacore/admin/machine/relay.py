@@ -16,8 +16,8 @@ import msgspec
 from msgspec import Struct
 
 from hacore.admin.machine.etcd_health import SpaceReport, read_space, read_store_health
+from hacore.core.documents.document_keys import RULES, SECRET_KEY
 from hacore.core.documents.redaction import hide_document, mask_document
-from hacore.core.documents.schema import RULES, SECRET_KEY
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError, RefusedError
 from hacore.core.evidence.observations import EtcdHealth

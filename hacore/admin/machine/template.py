@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from hacore.core.documents.schema import check_node
+from hacore.core.documents.names import check_node
 from hacore.core.errors import RefusedError
 from hacore.linux.file_access import replace_file
 from hacore.node.config.machine import CONFIG_NAME, load_config, parse_config

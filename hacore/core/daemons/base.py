@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents.progress import LastRound, make_progress_writes, progress_key
-from hacore.core.documents.schema import SCHEMA_LEVEL
+from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.locks import heartbeat_key

@@ -14,22 +14,16 @@ from hacore.core.daemons.defects import LrmWatch, StallWatch, Stopwatch
 from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.shutdown import Departure
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import SETTINGS, STATUS
+from hacore.core.documents.manager_status import PowerRecord, Status, status_summary_of
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
 from hacore.core.documents.power_cuts import PowerCut, find_cut_level, power_cut_key, power_cut_of
 from hacore.core.documents.progress import LastRound, progress_key, read_lrm_heartbeat_s
-from hacore.core.documents.schema import (
-    SCHEMA_LEVEL,
-    SETTINGS,
-    STATUS,
-    FenceDevice,
-    PowerRecord,
-    Status,
-    dump,
-    node_names_of,
-    settings_of,
-    status_summary_of,
-)
+from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.documents.service_facts import get_facts_basis
+from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.evidence.reset import find_power_off_limit_s
 from hacore.core.manager.decision_cache import DecisionCache

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.local_checks import NodeChecks
 from hacore.core.daemons.local_service import LocalService
-from hacore.core.documents.schema import JobWait, ServiceRecord
+from hacore.core.documents.lrm_status import JobWait
+from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.manager.remedies import find_restart_pause_s
 from hacore.core.protocol.durations import start_pause_s
 from hacore.core.protocol.reasons import Cause, Reason

@@ -12,8 +12,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.document_keys import PAIR_KEY
+from hacore.core.documents.lrm_status import agent_lock_of
+from hacore.core.documents.manager_status import status_summary_of
+from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.documents.node_reports import list_working_levels
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, agent_lock_of, node_names_of, status_summary_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import ChangeTracker, Lock, has_departed, heartbeat_key
 from hacore.core.protocol.requests import (

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.service_report import ServiceReport, list_reported, merge_reports
 from hacore.core.documents.checks import STUCK, is_ready
-from hacore.core.documents.schema import CrashLoop, LrmStatus
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import CrashLoop
 from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.reasons import Cause, Reason

@@ -19,8 +19,25 @@ from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.core.daemons.shutdown import LrmShutdown
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.disk_records import IDENTITIES
+from hacore.core.documents.document_cache import DocumentCache
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import (
+    ADMITTED,
+    MEMBERS,
+    PEERS,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    STATUS,
+    UPDATE,
+    lrm_key,
+    machine_key,
+)
 from hacore.core.documents.late_mounts import has_shared_late_mount, list_asked_uuids
+from hacore.core.documents.lrm_status import RELEASE_MODES, LrmStatus, is_from_this_boot
+from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
     COPIES_REPORT,
@@ -32,30 +49,9 @@ from hacore.core.documents.node_reports import (
     SEEN_DISKS_REPORT,
 )
 from hacore.core.documents.progress import mark_key
+from hacore.core.documents.resources import admitted_of, resources_of
 from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
-from hacore.core.documents.schema import (
-    ADMITTED,
-    MEMBERS,
-    PEERS,
-    RELEASE_MODES,
-    RESOURCES,
-    RULES,
-    SETTINGS,
-    STATUS,
-    UPDATE,
-    DocumentCache,
-    LrmStatus,
-    Status,
-    admitted_of,
-    dump,
-    is_from_this_boot,
-    lrm_key,
-    machine_key,
-    node_names_of,
-    resources_of,
-    settings_of,
-    status_of,
-)
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.evidence.hold_rules import list_unseen
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.durations import Timing

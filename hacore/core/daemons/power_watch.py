@@ -11,7 +11,9 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import FenceDevice, dump, status_summary_of
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.manager_status import status_summary_of
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.evidence.reset import DeviceSettings, list_crash_levels, shows_power_loss
 from hacore.core.protocol.durations import Timing, min_offline_s
 from hacore.core.protocol.locks import (

@@ -12,6 +12,7 @@ from math import inf
 from typing import ClassVar
 
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs, store_checks
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import (
     ReplicaReport,
     describe_outdated_replica,
@@ -19,7 +20,6 @@ from hacore.core.documents.node_reports import (
     read_current,
     record_key,
 )
-from hacore.core.documents.schema import STATUS
 from hacore.core.errors import RefusedError
 from hacore.core.protocol.requests import (
     Committed,

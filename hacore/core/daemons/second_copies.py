@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.local_service import LocalServices
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
-from hacore.core.documents.schema import CopyReport, advice_entry, reason_entry
+from hacore.core.documents.lrm_status import CopyReport, advice_entry, reason_entry
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import (
     Clock,

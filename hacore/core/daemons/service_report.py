@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.checks import is_ready
-from hacore.core.documents.schema import CrashLoop, JobWait, LrmStatus, member_key
+from hacore.core.documents.lrm_status import JobWait, LrmStatus, member_key
+from hacore.core.documents.manager_status import CrashLoop
 from hacore.core.protocol.requests import NO_HOLDS, Busy, Health, HoldsReport, Job, Outcome, Problem, Purpose, StopKill
 
 _NO_CRASHES = CrashLoop()

@@ -9,7 +9,9 @@ from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.local_service import LocalServices
-from hacore.core.documents.schema import PAIR_KEY, lrm_of, status_summary_of
+from hacore.core.documents.document_keys import PAIR_KEY
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed
 from hacore.core.protocol.requests import HangingJob, HangSubject, Job, Snapshot

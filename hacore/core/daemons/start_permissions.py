@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import IntEnum, auto
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import NOT_RUNNING_STATES
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 
 
 class PermissionChange(IntEnum):

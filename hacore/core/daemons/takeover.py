@@ -10,9 +10,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import COMMANDS
 from hacore.core.documents.instructions import ConfirmOff
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import COMMANDS, FenceDevice, commands_of, dump, node_names_of, settings_of, status_of
+from hacore.core.documents.operator_documents import commands_of
+from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.reset import find_switch_time_s
 from hacore.core.manager import commands

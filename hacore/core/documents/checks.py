@@ -10,7 +10,7 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import MAX_VALUE
 from hacore.core.protocol.requests import WHOLE, Health

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.disk_names import is_unstable
-from hacore.core.documents.schema import make_reader
+from hacore.core.documents.document_codec import make_reader
 
 IDENTITIES = "identities"
 VOLUME_GROUP = "vg:"

@@ -16,14 +16,7 @@ from msgspec import Struct
 
 from hacore.core.documents import node_reports
 from hacore.core.documents.disk_records import IDENTITIES, DiskRecords
-from hacore.core.documents.generation import GENERATION_KEY, Generation
-from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts
-from hacore.core.documents.node_reports import Lifetime, NodeReport, ReplicaRecord, record_key
-from hacore.core.documents.notices import NOTICES, Notices
-from hacore.core.documents.power_cuts import PowerCut, power_cut_key
-from hacore.core.documents.progress import LastRound, mark_key, progress_key
-from hacore.core.documents.rules import Rule
-from hacore.core.documents.schema import (
+from hacore.core.documents.document_keys import (
     ADMITTED,
     COMMANDS,
     DISMISSED,
@@ -38,18 +31,22 @@ from hacore.core.documents.schema import (
     STATIC_STATS,
     STATUS,
     UPDATE,
-    Admitted,
-    Commands,
-    DynamicStats,
-    LrmStatus,
-    Resource,
-    Settings,
-    StaticStats,
-    Status,
-    Update,
     lrm_key,
     machine_key,
 )
+from hacore.core.documents.generation import GENERATION_KEY, Generation
+from hacore.core.documents.load_figures import DynamicStats, StaticStats
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import Status
+from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts
+from hacore.core.documents.node_reports import Lifetime, NodeReport, ReplicaRecord, record_key
+from hacore.core.documents.notices import NOTICES, Notices
+from hacore.core.documents.operator_documents import Commands, Update
+from hacore.core.documents.power_cuts import PowerCut, power_cut_key
+from hacore.core.documents.progress import LastRound, mark_key, progress_key
+from hacore.core.documents.resources import Admitted, Resource
+from hacore.core.documents.rules import Rule
+from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.documents.timer_records import TimerRecord, timer_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key, heartbeat_key

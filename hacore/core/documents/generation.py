@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import LISTENERS, read_if_valid
+from hacore.core.documents.document_codec import read_if_valid
+from hacore.core.documents.document_keys import LISTENERS
 from hacore.core.protocol.locks import heartbeat_key, is_switched_off
 from hacore.core.protocol.requests import JSON, Snapshot
 

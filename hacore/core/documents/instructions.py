@@ -12,7 +12,8 @@ from typing import TypeAlias, get_args
 
 from msgspec.structs import astuple
 
-from hacore.core.documents.schema import Command, check_node, check_sid
+from hacore.core.documents.names import check_node, check_sid
+from hacore.core.documents.operator_documents import Command
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.immutable import Immutable
 

@@ -16,8 +16,10 @@ from shlex import quote
 
 from msgspec import Struct
 
+from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import LATE_MOUNTS_REPORT, SEEN_DISKS_REPORT
-from hacore.core.documents.schema import Resource, ServiceRecord, Status, join_names
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.unowned import list_declared
 from hacore.core.protocol.requests import Snapshot
 

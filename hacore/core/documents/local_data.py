@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from shlex import quote
 
+from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import LOCAL_DATA_REPORT
-from hacore.core.documents.schema import Resource, join_names
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.requests import Snapshot
 
 MAX_SHOWN = 3

@@ -10,7 +10,7 @@ from collections.abc import Set
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import convert, dump
+from hacore.core.documents.document_codec import convert, dump
 from hacore.core.protocol.requests import JSON, Snapshot
 
 NEEDED_MOUNTS = "needed_mounts"

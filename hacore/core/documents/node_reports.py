@@ -22,35 +22,36 @@ import msgspec
 from msgspec import Struct
 
 from hacore.core.documents.checks import HEALTHY, STARTING, UNHEALTHY, UNKNOWN
-from hacore.core.documents.schema import (
-    NOT_RUNNING_STATES,
-    STATUS,
+from hacore.core.documents.document_codec import convert, dump, read_if_valid
+from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.load_figures import (
     Capacity,
-    CheckReport,
-    CopyReport,
     DynamicStats,
-    FenceDevice,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
     StaticStats,
-    Status,
     Usage,
-    advice_entry,
-    convert,
-    drop_entries,
-    dump,
     dynamic_stats_of,
-    is_from_this_boot,
-    list_obsolete_services,
-    lrm_of,
-    node_names_of,
-    parse_memory,
-    read_if_valid,
-    reason_entry,
-    settings_of,
     static_stats_of,
 )
+from hacore.core.documents.lrm_status import (
+    CheckReport,
+    CopyReport,
+    LrmStatus,
+    advice_entry,
+    is_from_this_boot,
+    lrm_of,
+    reason_entry,
+)
+from hacore.core.documents.manager_status import (
+    NOT_RUNNING_STATES,
+    ServiceRecord,
+    Status,
+    drop_entries,
+    list_obsolete_services,
+)
+from hacore.core.documents.memory_sizes import parse_memory
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, Facility, HangingJob, HangSubject, Health, Snapshot
 

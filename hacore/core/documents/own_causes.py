@@ -17,7 +17,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from hacore.core.documents import node_reports
-from hacore.core.documents.schema import STATUS, lrm_key
+from hacore.core.documents.document_keys import STATUS, lrm_key
 from hacore.core.protocol.requests import JSON, Snapshot
 
 OMITTED = "see `hacore status` for the cause"

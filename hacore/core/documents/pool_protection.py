@@ -10,8 +10,9 @@ from collections import defaultdict
 from collections.abc import Mapping
 from shlex import quote
 
+from hacore.core.documents.names import join_names
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import POOLS_REPORT, PoolReport
-from hacore.core.documents.schema import join_names, node_names_of
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Snapshot
 

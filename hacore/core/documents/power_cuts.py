@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import read_if_valid, settings_of
+from hacore.core.documents.document_codec import read_if_valid
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.protocol.requests import Snapshot
 
 

@@ -18,7 +18,7 @@ from math import inf
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import dump, read_if_valid
+from hacore.core.documents.document_codec import dump, read_if_valid
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import JSON, Snapshot

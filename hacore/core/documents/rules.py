@@ -31,7 +31,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.checks import Check
-from hacore.core.documents.schema import RULES, DocumentError, check_node, check_sid, convert, make_reader
+from hacore.core.documents.document_codec import DocumentError, convert, make_reader
+from hacore.core.documents.document_keys import RULES
+from hacore.core.documents.names import check_node, check_sid
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 

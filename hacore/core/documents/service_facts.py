@@ -10,15 +10,9 @@ from collections.abc import Callable, Iterable, Mapping
 from hashlib import sha256
 from typing import TypeAlias
 
-from hacore.core.documents.schema import (
-    ADMITTED,
-    NOTHING,
-    RESOURCES,
-    STORAGE_HOLDS,
-    admitted_of,
-    resources_of,
-    status_summary_of,
-)
+from hacore.core.documents.document_keys import ADMITTED, RESOURCES
+from hacore.core.documents.manager_status import status_summary_of
+from hacore.core.documents.resources import NOTHING, STORAGE_HOLDS, admitted_of, resources_of
 from hacore.core.protocol.requests import JSON, UNKNOWN_USE, ServiceDescription, ServiceFacts, Snapshot
 
 Describer: TypeAlias = Callable[[str, Mapping[str, JSON]], ServiceDescription]

@@ -22,7 +22,9 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, node_names_of, read_if_valid
+from hacore.core.documents.document_codec import read_if_valid
+from hacore.core.documents.document_keys import PAIR_KEY, PEERS
+from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.protocol.locks import is_switched_off
 from hacore.core.protocol.requests import JSON, Snapshot
 

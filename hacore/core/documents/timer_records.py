@@ -19,7 +19,7 @@ from math import inf
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import read_if_valid
+from hacore.core.documents.document_codec import read_if_valid
 from hacore.core.protocol.requests import Snapshot
 
 SUCCESS = "success"

@@ -20,6 +20,9 @@ from shlex import join
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.lrm_status import LrmStatus, is_from_this_boot, lrm_of
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, ServiceRecord, status_of
 from hacore.core.documents.node_reports import (
     AUTOSTART_REPORT,
     BOOT_STARTERS_REPORT,
@@ -29,17 +32,7 @@ from hacore.core.documents.node_reports import (
     Autostart,
     Lack,
 )
-from hacore.core.documents.schema import (
-    NOT_RUNNING_STATES,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    is_from_this_boot,
-    lrm_key,
-    lrm_of,
-    resources_of,
-    status_of,
-)
+from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import NO_HOLDS, HoldsReport, Snapshot
 

@@ -24,15 +24,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.document_catalog import DocumentType, type_of
-from hacore.core.documents.schema import (
-    MEMBERS,
-    RESOURCES,
-    STATUS,
-    UNREADABLE,
-    DocumentError,
-    ServiceRecord,
-    dump,
-)
+from hacore.core.documents.document_codec import DocumentError, dump
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
+from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
 from hacore.core.protocol.requests import ABSENT, JSON, Document, Snapshot
 
 Path = tuple[str | int, ...]

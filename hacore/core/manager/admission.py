@@ -21,15 +21,10 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import (
-    NOT_RUNNING_STATES,
-    PROPOSAL_PREFIX,
-    RESOURCES,
-    UNREADABLE,
-    Admitted,
-    Resource,
-    ServiceRecord,
-)
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.lrm_status import PROPOSAL_PREFIX
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord
+from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.requests import UNKNOWN_USE, ServiceFacts
 

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import COMMANDS
 from hacore.core.documents.instructions import (
     ArmCluster,
     BeginShutdown,
@@ -32,15 +34,8 @@ from hacore.core.documents.instructions import (
     list_instructions,
     parse_instruction,
 )
-from hacore.core.documents.schema import (
-    COMMANDS,
-    Command,
-    Commands,
-    Status,
-    commands_of,
-    dump,
-    status_of,
-)
+from hacore.core.documents.manager_status import Status, status_of
+from hacore.core.documents.operator_documents import Command, Commands, commands_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.manager import disarm_steps
 from hacore.core.manager.placement.filters import APART

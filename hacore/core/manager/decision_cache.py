@@ -13,8 +13,21 @@ from typing import Any, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.document_cache import DocumentCache
+from hacore.core.documents.document_codec import T, convert, parse
+from hacore.core.documents.document_keys import DYNAMIC_STATS, RESOURCES, RULES, SETTINGS, STATIC_STATS, STATUS
 from hacore.core.documents.late_mounts import read_late_mounts
+from hacore.core.documents.load_figures import DynamicStats, StaticStats
 from hacore.core.documents.local_data import read_local_data
+from hacore.core.documents.lrm_status import LrmStatus, is_from_this_boot
+from hacore.core.documents.manager_status import (
+    NodeFailure,
+    ServiceRecord,
+    Status,
+    get_service_id,
+    list_obsolete_services,
+)
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import (
     LOAD_REPORT,
     PREREQUISITES_REPORT,
@@ -23,32 +36,10 @@ from hacore.core.documents.node_reports import (
     sizes_of,
     usages_of,
 )
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
-from hacore.core.documents.schema import (
-    DYNAMIC_STATS,
-    RESOURCES,
-    RULES,
-    SETTINGS,
-    STATIC_STATS,
-    STATUS,
-    DocumentCache,
-    DynamicStats,
-    LrmStatus,
-    NodeFailure,
-    Resource,
-    ServiceRecord,
-    StaticStats,
-    Status,
-    T,
-    convert,
-    get_service_id,
-    is_from_this_boot,
-    list_obsolete_services,
-    node_names_of,
-    parse,
-    settings_of,
-)
 from hacore.core.documents.service_facts import Describer, collect_facts, get_facts_basis
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.unowned import Unowned, join_unowned
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES

@@ -15,7 +15,7 @@ The LRM delays a planned stop until the dependents have ended: see :mod:`hacore.
 from __future__ import annotations
 
 from hacore.core.documents.checks import is_ready
-from hacore.core.documents.schema import NOT_RUNNING_STATES, ServiceRecord
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, ServiceRecord
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.start_order import STOPPING_STATES
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hacore.core.documents.instructions import ArmCluster, DisarmCluster
-from hacore.core.documents.schema import Disarm, agent_lock_of
+from hacore.core.documents.lrm_status import agent_lock_of
+from hacore.core.documents.manager_status import Disarm
 from hacore.core.manager.round_state import Event, RoundState
 from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import disarm_table as table

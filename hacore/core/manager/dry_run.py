@@ -17,25 +17,17 @@ from contextlib import AbstractContextManager, nullcontext
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES, SETTINGS, lrm_key
+from hacore.core.documents.lrm_status import LrmStatus, agent_lock_of
+from hacore.core.documents.manager_status import ServiceRecord, status_of
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import PRESENCE_REPORT
 from hacore.core.documents.progress import describe_stall, is_stalled
+from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.documents.rules import compile_rules, find_newly_ignored, keep_nodes, list_named_nodes, rules_of
-from hacore.core.documents.schema import (
-    RESOURCES,
-    SETTINGS,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    agent_lock_of,
-    dump,
-    lrm_key,
-    node_names_of,
-    resources_of,
-    settings_of,
-    status_of,
-    timing_or_default,
-)
 from hacore.core.documents.service_facts import Describer
+from hacore.core.documents.settings_document import settings_of, timing_or_default
 from hacore.core.documents.timer_records import timer_key
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.errors import RefusedError

@@ -15,15 +15,10 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import (
-    NOT_RUNNING_STATES,
-    UNREADABLE,
-    NodeFailure,
-    StuckNode,
-    is_from_this_boot,
-    join_names,
-    lrm_key,
-)
+from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.lrm_status import is_from_this_boot
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, NodeFailure, StuckNode
+from hacore.core.documents.names import join_names
 from hacore.core.manager import remedies
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.filters import MOVE_FILTERS, describe_rejections

@@ -23,6 +23,10 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.lrm_status import CheckReport
+from hacore.core.documents.manager_status import NodeFailure, Status, status_summary_of
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
     NetworkReach,
@@ -32,14 +36,6 @@ from hacore.core.documents.node_reports import (
     read_current,
 )
 from hacore.core.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
-from hacore.core.documents.schema import (
-    CheckReport,
-    NodeFailure,
-    Status,
-    dump,
-    node_names_of,
-    status_summary_of,
-)
 from hacore.core.protocol.requests import JSON, Snapshot
 
 NO_REPORT = CheckReport("pending")

@@ -28,19 +28,15 @@ from types import SimpleNamespace
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from hacore.core.documents.schema import (
-    agent_lock_of,
-    dump,
-    join_names,
-    lrm_of,
-    machine_key,
-    node_names_of,
-    read_if_valid,
-    resources_of,
-    settings_of,
-    status_of,
-    update_of,
-)
+from hacore.core.documents.document_codec import dump, read_if_valid
+from hacore.core.documents.document_keys import machine_key
+from hacore.core.documents.lrm_status import agent_lock_of, lrm_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.names import join_names
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.operator_documents import update_of
+from hacore.core.documents.resources import resources_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.errors import RefusedError
 from hacore.core.protocol.durations import (
     REQUIREMENTS,

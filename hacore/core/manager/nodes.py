@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterator
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import is_from_this_boot
+from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.table import Action, Fact

@@ -8,9 +8,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.generation import is_left_behind
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, PowerRecord, ServiceRecord
 from hacore.core.documents.power_cuts import PowerCut, find_cut_level, power_cut_key, power_cut_of
 from hacore.core.documents.progress import read_progress
-from hacore.core.documents.schema import NOT_RUNNING_STATES, PowerRecord, ServiceRecord
 from hacore.core.documents.unowned import has_other_starter
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.locks import heartbeat_key, is_switched_off

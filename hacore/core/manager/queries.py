@@ -10,12 +10,8 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import (
-    UNREADABLE,
-    NodeFailure,
-    Resource,
-    ServiceRecord,
-)
+from hacore.core.documents.manager_status import UNREADABLE, NodeFailure, ServiceRecord
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.service_facts import Describer, collect_named_facts
 from hacore.core.manager.admission import Holdings
 from hacore.core.manager.decision_cache import DecisionCache

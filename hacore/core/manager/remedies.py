@@ -18,6 +18,17 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
+from hacore.core.documents.document_keys import PAIR_KEY
+from hacore.core.documents.lrm_status import LrmStatus, lrm_of
+from hacore.core.documents.manager_status import (
+    CrashLoop,
+    NodeFailure,
+    ServiceRecord,
+    Status,
+    StatusSummary,
+    status_summary_of,
+)
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import (
     DEFECTS_REPORT,
     HANG,
@@ -26,21 +37,8 @@ from hacore.core.documents.node_reports import (
     list_working_levels,
 )
 from hacore.core.documents.progress import is_stalled, name_stall
-from hacore.core.documents.schema import (
-    PAIR_KEY,
-    CrashLoop,
-    LrmStatus,
-    NodeFailure,
-    Resource,
-    ServiceRecord,
-    Settings,
-    Status,
-    StatusSummary,
-    lrm_of,
-    node_names_of,
-    status_summary_of,
-    timing_or_default,
-)
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings, timing_or_default
 from hacore.core.protocol.durations import MAX_FAILBACK_DOUBLINGS, Timing, start_pause_s
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import Facility, HangSubject, Snapshot, Votes

@@ -13,21 +13,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from hacore.core.documents.node_reports import (
-    BOOT_STARTERS_REPORT,
-    COPIES_REPORT,
-    LOCAL_DATA_REPORT,
-    PREREQUISITES_REPORT,
-)
-from hacore.core.documents.schema import (
+from hacore.core.documents.document_keys import lrm_key, machine_key
+from hacore.core.documents.manager_status import (
     NOT_RUNNING_STATES,
     UNREADABLE,
     LeftService,
     ObsoleteEntries,
     drop_entries,
     get_service_id,
-    lrm_key,
-    machine_key,
+)
+from hacore.core.documents.node_reports import (
+    BOOT_STARTERS_REPORT,
+    COPIES_REPORT,
+    LOCAL_DATA_REPORT,
+    PREREQUISITES_REPORT,
 )
 from hacore.core.manager.round_state import RoundState
 

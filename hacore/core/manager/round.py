@@ -13,23 +13,20 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.core.documents.instructions import MigrateService, RelocateService
-from hacore.core.documents.node_reports import DEFECTS_REPORT, REACH_REPORT
-from hacore.core.documents.schema import (
-    ADMITTED,
-    COMMANDS,
+from hacore.core.documents.lrm_status import agent_lock_of
+from hacore.core.documents.manager_status import (
     NOT_RUNNING_STATES,
-    RESOURCES,
-    STATUS,
     UNREADABLE,
-    Command,
     PowerRecord,
     ServiceRecord,
-    admitted_of,
-    agent_lock_of,
-    dump,
     status_summary_of,
 )
+from hacore.core.documents.node_reports import DEFECTS_REPORT, REACH_REPORT
+from hacore.core.documents.operator_documents import Command
+from hacore.core.documents.resources import admitted_of
 from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.manager import commands, disarm_steps, nodes, power_steps, removals, services
 from hacore.core.manager.admission import admit

@@ -9,6 +9,7 @@ from typing import Any, Self
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.document_keys import ADMITTED, DYNAMIC_STATS, SETTINGS
 from hacore.core.documents.instructions import (
     ArmCluster,
     DisarmCluster,
@@ -16,34 +17,24 @@ from hacore.core.documents.instructions import (
     ServiceInstruction,
     StopService,
 )
-from hacore.core.documents.node_reports import has_outdated_report
-from hacore.core.documents.rules import CompiledRules
-from hacore.core.documents.schema import (
-    ADMITTED,
-    DYNAMIC_STATS,
-    RELEASE_MODES,
-    SETTINGS,
+from hacore.core.documents.lrm_status import RELEASE_MODES, LrmStatus, agent_lock_of
+from hacore.core.documents.manager_status import (
     UNREADABLE,
-    Admitted,
-    Command,
-    Commands,
     LeftService,
-    LrmStatus,
     NodeFailure,
     PowerRecord,
     Refusal,
-    Resource,
     ServiceRecord,
-    Settings,
     Status,
-    admitted_of,
-    agent_lock_of,
-    commands_of,
-    node_names_of,
-    settings_of,
     working_copy,
 )
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.node_reports import has_outdated_report
+from hacore.core.documents.operator_documents import Command, Commands, commands_of
+from hacore.core.documents.resources import Admitted, Resource, admitted_of
+from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.service_facts import digest_uses
+from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.documents.timer_records import list_delaying_jobs
 from hacore.core.documents.unowned import Unowned
 from hacore.core.manager import remedies

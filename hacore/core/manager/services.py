@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from hacore.core.documents.checks import is_ready
 from hacore.core.documents.instructions import MigrateService, MoveInstruction, RelocateService, StopService
-from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, ServiceRecord
+from hacore.core.documents.lrm_status import RELEASE_MODES
+from hacore.core.documents.manager_status import NodeFailure, ServiceRecord
 from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
 from hacore.core.manager.placement.selection import choose_node, keep_without_outage

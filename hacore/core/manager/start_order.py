@@ -17,6 +17,9 @@ from math import inf
 
 from msgspec import Struct
 
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import Status, status_of
+from hacore.core.documents.names import join_names
 from hacore.core.documents.rules import (
     StartOrder,
     close_transitively,
@@ -26,7 +29,6 @@ from hacore.core.documents.rules import (
     rules_of,
     select_rules,
 )
-from hacore.core.documents.schema import Status, join_names, lrm_of, status_of
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.protocol.requests import Snapshot
 

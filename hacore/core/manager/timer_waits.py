@@ -9,7 +9,7 @@ A failback, a rule, the rebalancing and a drain wait. An operator's move, a shut
 
 from __future__ import annotations
 
-from hacore.core.documents.schema import NOT_RUNNING_STATES
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.manager.round_state import RoundState
 
 

@@ -12,7 +12,8 @@ from contextlib import suppress
 from typing import Any
 
 from hacore.core.daemons.takeover import CheckVote, Takeover
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, node_names_of
+from hacore.core.documents.document_keys import PAIR_KEY, PEERS
+from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.documents.shape import find_host
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, StoreError

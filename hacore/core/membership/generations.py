@@ -16,8 +16,10 @@ from itertools import chain
 
 import msgspec
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.generation import GENERATION_FILE, OUTDATED_FILE, generation_of
-from hacore.core.documents.schema import PAIR_KEY, FenceDevice, dump, settings_of
+from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.documents.shape import permits_takeover
 from hacore.core.evidence.reset import PowerHistory, is_explicit, shows_power_loss
 from hacore.core.membership import etcd_member

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import FenceDevice
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerFinding, PowerHistory
 from hacore.core.protocol.requests import Clock, Request, RequestGenerator, Snapshot, ask

@@ -10,7 +10,8 @@ from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, node_names_of
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.shape import (
     ETCD_KEY,
     WITHDRAWN,

@@ -19,9 +19,12 @@ from hacore.core.daemons.takeover import (
     confirm_others_off,
     distrust_replicas,
 )
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS, STATUS
 from hacore.core.documents.generation import GENERATION_KEY, OUTDATED_FILE, raise_generation
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, dump, node_names_of, settings_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, find_host, permits_takeover, record_withdrawal
 from hacore.core.documents.validation import DocumentFilter, leave_out_invalid
 from hacore.core.errors import HacoreError, RefusedError, StoreError

@@ -19,7 +19,7 @@ from typing import TypeVar, cast
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import STORAGE_HOLDS
+from hacore.core.documents.resources import STORAGE_HOLDS
 from hacore.core.evidence.observations import Observations, PendingStart, Report, Unknown
 from hacore.core.evidence.verdicts import (
     NO,

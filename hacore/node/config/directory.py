@@ -14,7 +14,9 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, node_names_of, settings_of
+from hacore.core.documents.document_keys import MEMBERS, SETTINGS, STATUS
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import OUTAGE_ADVICE
 from hacore.core.protocol.durations import Timing, TimingError

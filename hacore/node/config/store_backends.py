@@ -128,7 +128,7 @@ class EtcdBackend(StoreBackend, frozen=True):
         return self.open(directory, timeout.shortest_s, adaptive=timeout, on_change=on_change, follows_members=True)
 
     def open(self, directory: Path, timeout_s: float, **options: Any) -> Store:
-        from hacore.core.documents.schema import SECRET_KEY
+        from hacore.core.documents.document_keys import SECRET_KEY
         from hacore.node.stores.etcd import EtcdStore
         from hacore.node.stores.etcd_connection import TlsFiles
 

@@ -11,19 +11,15 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.document_keys import RESOURCES, STATUS
 from hacore.core.documents.instructions import FenceNode, MoveInstruction, list_instructions
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.names import join_names
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, find_last_reason
+from hacore.core.documents.operator_documents import commands_of, update_of
 from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_effect, rules_of
-from hacore.core.documents.schema import (
-    RESOURCES,
-    STATUS,
-    commands_of,
-    join_names,
-    lrm_of,
-    node_names_of,
-    status_of,
-    update_of,
-)
 from hacore.core.documents.validation import DocumentFilter, valid_value
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import read_checks

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.service import Service
 from hacore.core.protocol.reasons import Cause, Reason

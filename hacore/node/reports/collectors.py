@@ -19,6 +19,8 @@ from typing import Any, Generic, TypeAlias, TypeVar
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.disk_names import UnstableName, list_unstable_names
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.load_figures import Capacity, Usage
 from hacore.core.documents.node_reports import (
     ADDRESSES_REPORT,
     AUTHORITY_REPORT,
@@ -35,7 +37,6 @@ from hacore.core.documents.node_reports import (
     NodeReport,
     is_active,
 )
-from hacore.core.documents.schema import Capacity, Usage, dump
 from hacore.core.documents.unowned import runs_own_commands
 from hacore.core.operations.driver import (
     Details,

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import LOCAL_DATA_REPORT
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import ServiceError
 from hacore.linux.clock import now_s
 from hacore.node.reports.collectors import Collector

@@ -16,7 +16,7 @@ from typing import TypeAlias
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, checked_entry
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import (
     CheckFailedError,
     Config,

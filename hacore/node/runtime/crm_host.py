@@ -16,8 +16,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hacore.core.daemons.crm import Crm
-from hacore.core.documents.schema import SETTINGS, dump, index_addresses, listeners_of, settings_of
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import SETTINGS
+from hacore.core.documents.node_list import index_addresses, listeners_of
 from hacore.core.documents.service_facts import collect_facts
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.evidence.reset import DeviceSettings, PowerHistory
 from hacore.core.protocol.locks import Lock, has_departed, heartbeat_key

@@ -19,8 +19,9 @@ from typing import TypeVar
 
 import msgspec
 
+from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.generation import GENERATION_KEY, generation_of, is_missing
-from hacore.core.documents.schema import SETTINGS, Listener
+from hacore.core.documents.node_list import Listener
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError, StoreError
 from hacore.core.membership import generation_guards as guards

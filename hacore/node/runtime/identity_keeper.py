@@ -24,14 +24,12 @@ from hacore.core.documents.disk_records import (
     identities_of,
     put_record,
 )
-from hacore.core.documents.schema import (
-    NOT_RUNNING_STATES,
-    RESOURCES,
-    DocumentCache,
-    Resource,
-    dump,
-    is_from_this_boot,
-)
+from hacore.core.documents.document_cache import DocumentCache
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.lrm_status import is_from_this_boot
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.operations.driver import Config, MissingDeviceError, Part, ServiceError
 from hacore.core.protocol.requests import Committed, Snapshot

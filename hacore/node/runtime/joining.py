@@ -18,7 +18,7 @@ from contextlib import closing
 from functools import cached_property
 from pathlib import Path
 
-from hacore.core.documents.schema import machine_key
+from hacore.core.documents.document_keys import machine_key
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import (
     MachineBoot,

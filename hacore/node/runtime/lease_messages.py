@@ -27,15 +27,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import (
-    LOOPBACK,
-    MAX_ADDRESSES,
-    SECRET_KEY,
-    Listener,
-    dump,
-    listener_key,
-    listeners_of,
-)
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import SECRET_KEY, listener_key
+from hacore.core.documents.node_list import LOOPBACK, MAX_ADDRESSES, Listener, listeners_of
 from hacore.core.protocol.requests import (
     JSON,
     WORKED_FILE,

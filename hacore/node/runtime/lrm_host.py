@@ -8,7 +8,7 @@ from typing import Any
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.documents.schema import MEMBERS
+from hacore.core.documents.document_keys import MEMBERS
 from hacore.core.operations.driver import Part
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (

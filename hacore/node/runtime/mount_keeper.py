@@ -12,8 +12,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts, needed_mounts_of
-from hacore.core.documents.schema import dump
 from hacore.core.operations.driver import Config, Part, ServiceError, as_service_error, with_timeouts_of
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import Conflict, Snapshot

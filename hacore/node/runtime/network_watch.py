@@ -20,8 +20,8 @@ from urllib.parse import urlsplit
 import msgspec
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import NETWORKS_REPORT, REACH_REPORT, LostPath, NetworkReach
-from hacore.core.documents.schema import node_names_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.node_checks import judge_networks
 from hacore.core.protocol.requests import Snapshot

@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from hacore.core.documents.schema import PAIR_KEY, PEERS
+from hacore.core.documents.document_keys import PAIR_KEY, PEERS
 from hacore.core.documents.shape import endpoints_of
 from hacore.core.membership.etcd_member import refresh_unit_settings
 from hacore.core.membership.machine_requests import SaveShape

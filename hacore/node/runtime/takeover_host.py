@@ -12,7 +12,8 @@ from typing import NoReturn
 from msgspec import DecodeError, json
 
 from hacore.core.daemons.takeover import QueryPeerPower, Takeover
-from hacore.core.documents.schema import FenceDevice, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.errors import RefusedError
 from hacore.core.evidence.reset import PowerFinding, PowerHistory, is_explicit
 from hacore.core.membership.departure import leave_pair

@@ -9,7 +9,7 @@ from functools import cached_property, partial
 from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import dump
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.timer_records import (
     TimerObservation,
     TimerRecord,

@@ -11,7 +11,8 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.core.documents.schema import SETTINGS, settings_of
+from hacore.core.documents.document_keys import SETTINGS
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.manager.node_lifecycle import TimingChange
 from hacore.core.protocol.durations import Timing, TimingError

@@ -31,7 +31,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from hacore.core.documents.schema import PAIR_KEY
+from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.shape import list_daemon_endpoints
 from hacore.core.protocol.durations import CallTimeout
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable

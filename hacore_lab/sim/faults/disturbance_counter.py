@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from math import inf, log2
 
-from hacore.core.documents.schema import settings_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.properties import CALM
 from hacore_lab.sim.faults.real_state import RealState

@@ -7,9 +7,13 @@ from functools import partial
 from random import Random
 from typing import Any, TypeAlias
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RULES, SETTINGS
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.node_reports import Lack
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
-from hacore.core.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump, lrm_of
+from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
 from hacore.core.protocol.requests import NO_HOLDS, Facility
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.real_state import RealState

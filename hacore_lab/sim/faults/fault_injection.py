@@ -17,7 +17,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import SHUTDOWN_POLICIES, STATUS
+from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import agent_lock_key

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore_lab.sim.faults.workload import Workload
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator import Simulator

@@ -11,9 +11,12 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RULES
 from hacore.core.documents.node_reports import Lack
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, compile_rules, rules_of
-from hacore.core.documents.schema import RULES, Resource, dump, settings_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.properties import AVAILABILITY, CALM, TRUTH
 from hacore.core.protocol.requests import CollectOutcomes, Read, Spawn

@@ -18,8 +18,8 @@ from random import Random
 from typing import Any, NamedTuple, TypeAlias
 
 from hacore.core.daemons.takeover import QueryPeerPower
+from hacore.core.documents.node_list import PAIR_SIZE
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import PAIR_SIZE
 from hacore.core.errors import RefusedError
 from hacore.core.manager.dry_run import check_node_can_leave
 from hacore.core.membership.etcd_member import HOLD_FILE, PROBE_FILE

@@ -19,8 +19,10 @@ from math import inf
 from random import Random
 from typing import Any
 
+from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.generation import GENERATION_FILE, OUTDATED_FILE
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, SHUTDOWN_POLICIES
+from hacore.core.documents.node_list import PAIR_SIZE
+from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.membership.etcd_member import CURRENT_FILE, DECISION_FILE
 from hacore.core.protocol.properties import AVAILABILITY

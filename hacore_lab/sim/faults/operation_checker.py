@@ -23,6 +23,7 @@ from msgspec import Struct
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.wording import describe_entry
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.instructions import (
     MigrateService,
     RelocateService,
@@ -30,7 +31,13 @@ from hacore.core.documents.instructions import (
     StopService,
     list_instructions,
 )
+from hacore.core.documents.load_figures import static_stats_of
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, ServiceRecord, Status, status_of
+from hacore.core.documents.memory_sizes import parse_memory
 from hacore.core.documents.node_reports import HANGS_REPORT, PREREQUISITES_REPORT, Lack, read_current
+from hacore.core.documents.operator_documents import commands_of
+from hacore.core.documents.resources import admitted_of, resources_of
 from hacore.core.documents.rules import (
     NodeAffinity,
     NodeAvoidance,
@@ -40,20 +47,7 @@ from hacore.core.documents.rules import (
     StartOrder,
     rules_of,
 )
-from hacore.core.documents.schema import (
-    NOT_RUNNING_STATES,
-    STATUS,
-    ServiceRecord,
-    Status,
-    admitted_of,
-    commands_of,
-    lrm_of,
-    parse_memory,
-    resources_of,
-    settings_of,
-    static_stats_of,
-    status_of,
-)
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_checks import read_checks

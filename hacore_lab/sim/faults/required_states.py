@@ -13,9 +13,10 @@ from typing import Any, NamedTuple
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
+from hacore.core.documents.document_keys import lrm_key
 from hacore.core.documents.generation import generation_of
+from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.progress import progress_key
-from hacore.core.documents.schema import is_from_this_boot, lrm_key
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import Request, RowFired
 from hacore_lab.sim.faults.fault_actions import EXTRA_SIDS

@@ -17,8 +17,8 @@ from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.admin.explain.why import Answer, explain
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.documents.node_reports import hangs_of
-from hacore.core.documents.schema import NOT_RUNNING_STATES
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.core.protocol.properties import TRUTH

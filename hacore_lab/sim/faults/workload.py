@@ -14,6 +14,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import DYNAMIC_STATS, MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS
+from hacore.core.documents.load_figures import Capacity, StaticStats
+from hacore.core.documents.resources import SERVICE_SETTINGS, Resource
 from hacore.core.documents.rules import (
     CheckOfNode,
     NodeAffinity,
@@ -26,22 +30,8 @@ from hacore.core.documents.rules import (
     describe_rule,
     rules_of,
 )
-from hacore.core.documents.schema import (
-    CLUSTER_SETTINGS,
-    DYNAMIC_STATS,
-    MEMBERS,
-    NEW_CLUSTER_SETTINGS,
-    RESOURCES,
-    RULES,
-    SERVICE_SETTINGS,
-    SETTINGS,
-    STATIC_STATS,
-    Capacity,
-    Resource,
-    SettingField,
-    StaticStats,
-    dump,
-)
+from hacore.core.documents.setting_fields import SettingField
+from hacore.core.documents.settings_document import CLUSTER_SETTINGS, NEW_CLUSTER_SETTINGS
 from hacore.core.errors import RefusedError
 from hacore.core.manager.dry_run import check_change, with_documents
 from hacore.core.manager.node_lifecycle import refusal_reason

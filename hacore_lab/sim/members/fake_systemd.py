@@ -12,7 +12,8 @@ from urllib.parse import urlsplit
 from msgspec import field
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import PAIR_KEY, node_names_of
+from hacore.core.documents.document_keys import PAIR_KEY
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.shape import find_host
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory

@@ -9,7 +9,8 @@ from functools import partial
 from itertools import product
 from typing import Any
 
-from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.documents.document_keys import SETTINGS
+from hacore.core.documents.resources import Resource
 from hacore_lab.sim.node_links import fencing_setting
 from tests.simulation.daemons import rare_interleavings
 from tests.simulation.daemons.outage_scenarios import OutageCluster, replace_an_lrm_that_awaits_a_reset

@@ -2,8 +2,8 @@
 
 from typing import Any
 
+from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.generation import OUTDATED_FILE
-from hacore.core.documents.schema import PAIR_KEY
 from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY
 from hacore.core.membership.generation_guards import RECORD_TIMEOUT_S
 from hacore.core.protocol.requests import Facility

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.memory_traces import record_in_memory

@@ -6,7 +6,8 @@ from collections import defaultdict
 from collections.abc import Mapping
 from math import inf
 
-from hacore.core.documents.schema import RELEASE_MODES, STATUS, lrm_key
+from hacore.core.documents.document_keys import STATUS, lrm_key
+from hacore.core.documents.lrm_status import RELEASE_MODES
 from hacore.core.protocol import properties
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, Purpose

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.properties import SINGLE_OWNER

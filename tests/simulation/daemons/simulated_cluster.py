@@ -13,8 +13,10 @@ from msgspec.structs import replace
 
 from hacore.admin.api.status_reader import ClusterStatus, build_status
 from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RULES, SETTINGS, STATIC_STATS
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
-from hacore.core.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, dump
 from hacore.core.protocol import properties
 from hacore.core.protocol.properties import PropertyDeclaration
 from hacore.core.protocol.requests import JSON, Migrate, RowFired

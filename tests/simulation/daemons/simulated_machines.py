@@ -5,7 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import JSON
 from hacore.node.config.store_backends import EtcdBackend

@@ -5,7 +5,9 @@ import pytest
 from hacore.admin.cli.status_text import format_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import explain
-from hacore.core.documents.schema import RULES, STATIC_STATS, Resource, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RULES, STATIC_STATS
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.requests import Start, Stop
 from hacore.core.supervision import parts
 from hacore.node.history.cluster_history import ClusterHistory

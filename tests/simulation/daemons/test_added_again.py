@@ -2,7 +2,8 @@
 
 import pytest
 
-from hacore.core.documents.schema import MEMBERS, Resource, lrm_key
+from hacore.core.documents.document_keys import MEMBERS, lrm_key
+from hacore.core.documents.resources import Resource
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 WEB = "ct:web"

@@ -4,7 +4,8 @@ from random import Random
 
 import pytest
 
-from hacore.core.documents.schema import ADMITTED, RESOURCES, Resource
+from hacore.core.documents.document_keys import ADMITTED, RESOURCES
+from hacore.core.documents.resources import Resource
 from hacore.core.manager import admission
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds, violates
 from tests.simulation.tracing import traced_in_long_tests

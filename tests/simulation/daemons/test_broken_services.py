@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.core.documents.schema import lrm_key, member_key
+from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.lrm_status import member_key
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.table import Table

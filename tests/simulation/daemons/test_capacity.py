@@ -4,7 +4,10 @@ import pytest
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import explain
-from hacore.core.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import STATIC_STATS
+from hacore.core.documents.load_figures import Capacity, StaticStats
+from hacore.core.documents.resources import Resource
 from hacore.core.manager.queries import find_shortages
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.scenario_runner import ScenarioRun

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.documents.schema import Settings
+from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol.durations import Timing
 from hacore.node.config.directory import timing_of
 from hacore.proxmox.backend import NETWORK_OUTAGE_S, CorosyncTimeouts, PmxcfsBackend

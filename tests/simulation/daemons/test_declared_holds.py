@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hacore.core.documents.node_reports import COPIES_REPORT
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.operations.hold_watch import HoldFindings, HoldWatch
 from hacore.core.operations.searches import CopySearch

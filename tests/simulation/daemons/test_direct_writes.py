@@ -2,7 +2,8 @@
 
 import pytest
 
-from hacore.core.documents.schema import MEMBERS, Resource
+from hacore.core.documents.document_keys import MEMBERS
+from hacore.core.documents.resources import Resource
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -13,9 +13,9 @@ from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
 from hacore.core.daemons.defects import LRM_START_S
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import describe_defects
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import STATUS
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.requests import CollectOutcomes, DescribeServices, Facility, Read, Spawn, Transact
 from hacore.node.history.cluster_history import ClusterHistory

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.part_faults import ANY, Operation, Symptom
 from tests.simulation.daemons.health_clusters import GROUP, SERVER, GroupCluster

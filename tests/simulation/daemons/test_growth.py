@@ -3,7 +3,8 @@
 import gc
 from types import FunctionType, ModuleType
 
-from hacore.core.documents.schema import STATUS, Resource
+from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.resources import Resource
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import untraced
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import Resource
 from hacore.core.protocol.tables.worker_table import UNFLUSHED, WANT_STOPPED, WORKER
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table

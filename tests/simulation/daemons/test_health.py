@@ -4,8 +4,10 @@ import pytest
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import explain
+from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import Resource, lrm_key, lrm_of
 from hacore.core.protocol.durations import Timing
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS

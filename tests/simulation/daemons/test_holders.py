@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import Resource
 from hacore.core.evidence import verdicts
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.properties import SINGLE_OWNER

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.document_catalog import type_of
-from hacore.core.documents.schema import (
+from hacore.core.documents.document_keys import (
     DYNAMIC_STATS,
     MEMBERS,
     RESOURCES,

@@ -15,8 +15,9 @@ from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.defects import PROBATION_S
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.state_machine import Evaluators
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.resources import Resource, admitted_of
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, StartOrder
-from hacore.core.documents.schema import Resource, admitted_of, lrm_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Facility

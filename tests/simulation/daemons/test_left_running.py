@@ -5,7 +5,8 @@ from collections.abc import Sequence
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
-from hacore.core.documents.schema import Resource, machine_key
+from hacore.core.documents.document_keys import machine_key
+from hacore.core.documents.resources import Resource
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 SID = "disk:old"

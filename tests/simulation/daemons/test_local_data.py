@@ -4,8 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
+from hacore.core.documents.document_keys import STATIC_STATS
 from hacore.core.documents.node_reports import LOCAL_DATA_REPORT
-from hacore.core.documents.schema import STATIC_STATS, Resource
+from hacore.core.documents.resources import Resource
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin, prefer, together
 
 DB, OTHER = "ocf:db", "ocf:other"

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import Resource
 from hacore_lab.sim.cluster_state import RESTORABLE_ADDRESS
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

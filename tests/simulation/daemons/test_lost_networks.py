@@ -3,8 +3,8 @@
 import pytest
 
 from hacore.core.documents.node_reports import REACH_REPORT, Lack
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import Rule, StartOrder
-from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Start
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
 

@@ -11,10 +11,13 @@ from hacore.admin.api.control import plan_command
 from hacore.admin.api.goals import check_goal, drain_node
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import find_conditions
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RULES, STATIC_STATS
 from hacore.core.documents.instructions import parse_instruction
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import RULES, STATIC_STATS, Resource, Settings, dump
+from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.dry_run import plan
 from hacore_lab.sim.request_handlers import STALL_S
 from hacore_lab.sim.simulated_host import describe_service

@@ -8,9 +8,11 @@ import pytest
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.configuration import Draft
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import UPDATE, machine_key
 from hacore.core.documents.node_reports import CHECKS_REPORT
+from hacore.core.documents.operator_documents import Update
 from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, Rule
-from hacore.core.documents.schema import UPDATE, Update, dump, machine_key
 from hacore.core.protocol.requests import Start, Stop
 from hacore_lab.sim.part_faults import ANY
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, prefer, together

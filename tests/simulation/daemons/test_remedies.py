@@ -7,8 +7,9 @@ import pytest
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
+from hacore.core.documents.document_keys import STATIC_STATS
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
-from hacore.core.documents.schema import STATIC_STATS, Resource
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Facility, RestartMembers, Start, Stop
 from hacore_lab.sim.cluster_state import GROUP_PARTS

@@ -7,7 +7,7 @@ import pytest
 
 from hacore.core.daemons.replica_runs import START_TRIES
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
 from hacore.core.protocol.requests import Read, Request, RowFired
 from hacore_lab.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID

@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.requests import JSON
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
 from tests.simulation.tracing import traced_in_long_tests

@@ -5,8 +5,8 @@ from itertools import pairwise
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
-from hacore.core.documents.schema import Resource
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import Start
 from hacore.node.history.event_types import WARNING, severity

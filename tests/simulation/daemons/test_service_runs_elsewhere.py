@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.table import ALWAYS, And, Guard, Table
 from hacore.core.protocol.tables.service_table import RUNS_NOWHERE_ELSE, SERVICE
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates

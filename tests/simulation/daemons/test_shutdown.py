@@ -6,8 +6,10 @@ from typing import Any
 
 import pytest
 
+from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import SHUTDOWN_POLICIES, Resource, lrm_key
+from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
 from hacore.core.manager.remedies import STUCK_AFTER_S
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key

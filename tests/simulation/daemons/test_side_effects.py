@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity
-from hacore.core.documents.schema import Resource
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.services import ServiceStep
 from hacore.core.operations import footprints

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.crm import Crm
-from hacore.core.documents.schema import lrm_key
+from hacore.core.documents.document_keys import lrm_key
 from hacore.core.protocol.requests import Request, Start
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
 from hacore_lab.sim.node_state import SimProcess

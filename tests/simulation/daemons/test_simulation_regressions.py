@@ -6,8 +6,11 @@ from functools import partial
 
 import pytest
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.manager_status import CrashLoop
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, StartOrder
-from hacore.core.documents.schema import STATUS, CrashLoop, Resource, dump
 from hacore.core.protocol.requests import Stop, Transact
 from hacore_lab.sim.cluster_state import name_part
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK

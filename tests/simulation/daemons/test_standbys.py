@@ -8,9 +8,10 @@ from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import Resource, dump
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Votes

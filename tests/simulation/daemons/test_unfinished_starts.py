@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import JSON
 from hacore.core.supervision.parts import START_WAIT_S
 from hacore_lab.sim.cluster_state import GROUP_PARTS

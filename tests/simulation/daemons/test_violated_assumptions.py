@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED
 from hacore_lab.sim.node_state import Node
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates

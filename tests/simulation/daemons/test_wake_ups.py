@@ -6,8 +6,8 @@ from itertools import pairwise
 
 import pytest
 
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
-from hacore.core.documents.schema import Resource
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.requests import RunCheck, Start, Stop, Transact
 from hacore.node.config.store_backends import EtcdBackend

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import MainProcess, Processes, Unknown
 from hacore.core.protocol.durations import PRESETS, Timing

@@ -15,7 +15,7 @@ from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.state_machine import performs
 from hacore.core.daemons.watchdog_mux import WatchdogMux
-from hacore.core.documents.schema import LrmStatus
+from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.core.documents.schema import SETTINGS
+from hacore.core.documents.document_keys import SETTINGS
 from tests.simulation.daemons.simulated_machines import TIMING, Pair
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, DECISION_FILE

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.membership.etcd_member import REJOIN_FILE
 from tests.simulation.daemons.generation_scenarios import recover_from_old_copy
 from tests.simulation.daemons.simulated_machines import TIMING, Pair, Trio

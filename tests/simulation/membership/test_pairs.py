@@ -2,7 +2,8 @@
 
 import pytest
 
-from hacore.core.documents.schema import COMMANDS, Resource
+from hacore.core.documents.document_keys import COMMANDS
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.properties import TRUE_CONFIRMATION
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin

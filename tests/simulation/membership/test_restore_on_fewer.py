@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from tests.simulation.daemons.simulated_machines import SERVICES, TIMING, Machines

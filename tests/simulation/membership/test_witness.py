@@ -2,8 +2,8 @@
 
 import pytest
 
+from hacore.core.documents.lrm_status import agent_lock_of
 from hacore.core.documents.node_reports import DEVICES_REPORT
-from hacore.core.documents.schema import agent_lock_of
 from tests.simulation.daemons.simulated_machines import SERVICES, Trio
 from tests.simulation.tracing import untraced
 

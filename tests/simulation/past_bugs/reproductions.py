@@ -10,7 +10,8 @@ from functools import partial
 from typing import Any
 
 from hacore.core.daemons.crm import Crm
-from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.documents.document_keys import SETTINGS
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.durations import Timing
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.state_checker import ConvergenceError

@@ -9,16 +9,10 @@ import msgspec
 import pytest
 
 from hacore.core.documents.instructions import INSTRUCTION_TYPES
+from hacore.core.documents.operator_documents import commands_of
+from hacore.core.documents.resources import SERVICE_SETTINGS, ServiceConfig, resources_of
 from hacore.core.documents.rules import Rule, rules_of
-from hacore.core.documents.schema import (
-    CLUSTER_SETTINGS,
-    SERVICE_SETTINGS,
-    ServiceConfig,
-    Settings,
-    commands_of,
-    resources_of,
-    settings_of,
-)
+from hacore.core.documents.settings_document import CLUSTER_SETTINGS, Settings, settings_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Snapshot
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, SERVICES, FaultRun

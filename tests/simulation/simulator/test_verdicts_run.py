@@ -9,7 +9,8 @@ from types import CodeType
 
 import pytest
 
-from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.documents.document_keys import SETTINGS
+from hacore.core.documents.resources import Resource
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.membership.generation_guards import NoticeReceiver, StartGuard
 from hacore.core.operations.searches import CopySearch

@@ -11,7 +11,8 @@ from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.incidents import explain_move
 from hacore.admin.explain.why import explain
-from hacore.core.documents.schema import RESOURCES, RULES, Resource
+from hacore.core.documents.document_keys import RESOURCES, RULES
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.operators import Operator

@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.documents.schema import NEW_CLUSTER_SETTINGS, SETTINGS
+from hacore.core.documents.document_keys import SETTINGS
+from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.tracing import traced_in_long_tests

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.status_reader import StatusReader
-from hacore.core.documents.schema import RULES
+from hacore.core.documents.document_keys import RULES
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.recorded_history import record_history
 from tests.simulation.tracing import untraced

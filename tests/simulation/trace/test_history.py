@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from hacore import Cluster
 from hacore.admin.api.store_access import connect_store
-from hacore.core.documents.schema import STATUS
+from hacore.core.documents.document_keys import STATUS
 from hacore.node.history.cluster_history import DAY_S, FAILOVERS, MAX_BYTES
 from hacore.node.history.history_store import append, read_history
 from hacore_lab.sim.operators import Operator

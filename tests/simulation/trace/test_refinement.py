@@ -8,7 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.admin.cli import main
-from hacore.core.documents.schema import STATUS, Resource
+from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.resources import Resource
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator

@@ -10,8 +10,8 @@ import pytest
 from hacore.admin.api import metrics
 from hacore.admin.api.metrics import METRICS
 from hacore.admin.api.status_reader import build_status
+from hacore.core.documents.document_keys import RESOURCES, STATUS
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT
-from hacore.core.documents.schema import RESOURCES, STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.condition_examples import EXAMPLES
 from tests.support.needs import needs

@@ -7,7 +7,10 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.explain.codes import WarningCode
-from hacore.core.documents.schema import MEMBERS, RESOURCES, Resource, dump, lrm_of
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.resources import Resource
 from hacore.linux import procfs
 from hacore.services.local_host import StartedConfigs
 from tests.support.cluster_operator import CommandError

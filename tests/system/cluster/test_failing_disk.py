@@ -5,7 +5,7 @@ from contextlib import closing
 from pathlib import Path
 
 from hacore.admin.explain.codes import WarningCode
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.disk_faults import shut_file_system_down
 from tests.support.needs import needs

@@ -9,7 +9,7 @@ import pytest
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
-from hacore.core.documents.schema import PAIR_KEY
+from hacore.core.documents.document_keys import PAIR_KEY
 from tests.support.cluster_operator import (
     CommandError,
     Operator,

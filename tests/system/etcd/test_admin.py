@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.admin.machine.etcd_setup import list_users, set_up_users
-from hacore.core.documents.schema import SECRET_KEY
+from hacore.core.documents.document_keys import SECRET_KEY
 from hacore.core.protocol.requests import HISTORY, Snapshot
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import StoreError

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from hacore.admin.machine.etcd_setup import list_users, set_up_users
 from hacore.admin.machine.template import ensure_config
-from hacore.core.documents.schema import MEMBERS
+from hacore.core.documents.document_keys import MEMBERS
 from hacore.node.config.machine import load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import StoreError

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import asdict, replace
 
 from hacore.core.daemons.takeover import Takeover
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY
 from hacore.core.membership import etcd_member
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.departure import leave_pair

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.documents.schema import PAIR_KEY
+from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import read_applied_revision, read_known_etcd_members
 from tests.support.etcd.cluster import commit

@@ -11,7 +11,7 @@ from hacore.admin.api.doctor import check_store
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.credentials import LIFETIME
-from hacore.core.documents.schema import listener_key
+from hacore.core.documents.document_keys import listener_key
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.protocol.requests import Votes
 from hacore.node.config.machine import load_config, open_store

@@ -13,8 +13,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.progress import read_schema_level
-from hacore.core.documents.schema import SCHEMA_LEVEL, lrm_of, resources_of, status_of
+from hacore.core.documents.resources import resources_of
+from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux import procfs
 from tests.support.cluster_operator import Operator

@@ -20,8 +20,9 @@ import pytest
 from hacore.admin.api.cluster_file import read_cluster_file
 from hacore.admin.api.configuration import Draft
 from hacore.admin.importing.translation import Remark, Translation
+from hacore.core.documents.document_keys import MEMBERS
 from hacore.core.documents.rules import close_transitively
-from hacore.core.documents.schema import MEMBERS, Settings
+from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Document, Snapshot
 from hacore_lab.sim import cluster_state, simulated_host

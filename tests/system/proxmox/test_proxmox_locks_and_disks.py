@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from hacore.admin.api.change_checks import check_new_service
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import MoveFailedError, ServiceError
 from hacore.core.protocol.requests import Busy

@@ -13,7 +13,9 @@ import pytest
 
 from hacore.admin.api.service_configs import validate
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import MoveFailedError, NodeTies, ServiceError
 from hacore.core.operations.searches import explain_outside_starts
 from hacore.core.protocol.requests import Job, Outcome, Spawn

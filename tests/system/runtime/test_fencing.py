@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 
 from hacore.admin.explain.vocabulary import NodeState
-from hacore.core.documents.schema import SETTINGS, settings_of
+from hacore.core.documents.document_keys import SETTINGS
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import (
     CollectPowerOutcomes,

@@ -9,7 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from hacore.core.documents.schema import SETTINGS, FenceDevice, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import SETTINGS
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.protocol import requests
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import Document, PowerOutcome, PowerReport, Snapshot

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import Condition, WarningCode
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import Config
 from hacore.core.protocol.requests import Outcome
 from hacore.linux.procfs import read_file

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from contextlib import closing
 
-from hacore.core.documents.schema import RESOURCES, SETTINGS, STATUS
+from hacore.core.documents.document_keys import RESOURCES, SETTINGS, STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY
 from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import ProcessCluster

@@ -4,7 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.documents.schema import SETTINGS, dump, settings_of
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import SETTINGS
+from hacore.core.documents.settings_document import settings_of
 from hacore.node.config.machine import CONFIG_NAME
 from tests.system.runtime.running_clusters import (
     count_events,

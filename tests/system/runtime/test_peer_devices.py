@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hacore.core.daemons.takeover import QueryPeerPower
-from hacore.core.documents.schema import FenceDevice
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.membership.machine_requests import MonitorDevices, QueryDevices, SwitchOff
 from hacore.linux.clock import now_s
 from hacore.node.fence_agents import PowerError

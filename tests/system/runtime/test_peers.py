@@ -20,8 +20,10 @@ from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.first_documents import create
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import SECRET_KEY, listener_key, machine_key
 from hacore.core.documents.generation import GENERATION_KEY, Generation
-from hacore.core.documents.schema import LOOPBACK, SECRET_KEY, dump, listener_key, machine_key
+from hacore.core.documents.node_list import LOOPBACK
 from hacore.core.manager.node_lifecycle import MachineBoot
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement

@@ -8,8 +8,9 @@ import pytest
 
 from hacore.admin.api.store_access import update
 from hacore.admin.cli.json_output import ErrorKind
+from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.node_reports import REPLICAS_REPORT, read_current
-from hacore.core.documents.schema import RESOURCES, Resource
+from hacore.core.documents.resources import Resource
 from tests.support.cluster_operator import expect_error
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.plugins import write_metadata

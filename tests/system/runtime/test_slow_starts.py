@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
-from hacore.core.documents.schema import RESOURCES, Resource
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.resources import Resource
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.worker_node import install_agent
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.redaction import hide_document
-from hacore.core.documents.schema import RESOURCES
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (

@@ -13,7 +13,8 @@ import pytest
 from hacore.admin.api.store_access import update
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.machine.processes import lock_holder_pid
-from hacore.core.documents.schema import UPDATE, Update, update_of
+from hacore.core.documents.document_keys import UPDATE
+from hacore.core.documents.operator_documents import Update, update_of
 from hacore.linux.own_process import own_command
 from hacore.node.config.machine import CONFIG_NAME
 from tests.support.cluster_operator import Operator, expect_error, quote

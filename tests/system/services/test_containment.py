@@ -72,7 +72,7 @@ for own_services in ((), (own,)):
 CHECK_HOLDS = """
 import sys
 from hacore.admin.api.holds import check_holds
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 check_holds(sys.argv[1], Resource("node1", holds=sys.argv[2:]))
 """
 USER_MANAGER = "user.slice/user-7.slice/user@7.service"

@@ -45,7 +45,10 @@ LIST_LACKS = """
 import os
 from pathlib import Path
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
+from hacore.core.documents.manager_status import Status
 from hacore.node.reports import prerequisites
 prerequisites.CHECK_PAUSE_S = 0.0
 prerequisites.PATIENCE_S = 60.0

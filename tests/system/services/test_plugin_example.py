@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
-from hacore.core.documents.schema import RESOURCES
+from hacore.core.documents.document_keys import RESOURCES
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import check_needs, needs
 from tests.support.processes import run_captured, run_command

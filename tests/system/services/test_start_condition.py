@@ -344,7 +344,10 @@ RUN_KEEPER = """
 import sys
 from pathlib import Path
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.settings_document import Settings
 from hacore.linux.clock import now_s
 from hacore.node.runtime.condition_keeper import ConditionKeeper
 from hacore.node.runtime.workers import Workers

@@ -13,17 +13,12 @@ import pytest
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.disk_records import identities_of
-from hacore.core.documents.schema import (
-    RESOURCES,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    Settings,
-    Status,
-    dump,
-    machine_key,
-    resources_of,
-)
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES, machine_key
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.resources import Resource, resources_of
+from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import Config, StartRefusedError
 from hacore.core.operations.service import Service
 from hacore.core.protocol.durations import Timing

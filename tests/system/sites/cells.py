@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from hacore.core.documents.schema import join_names
+from hacore.core.documents.names import join_names
 from hacore.linux.clock import now_s
 from tests.support.cluster_operator import quote
 from tests.system.sites.events import Event

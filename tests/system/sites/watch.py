@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from hacore.admin.api.status_reader import ClusterStatus
-from hacore.core.documents.schema import join_names
+from hacore.core.documents.names import join_names
 from hacore.linux.clock import now_s
 from tests.support.processes import run_in_background
 from tests.system.sites.clients import Client

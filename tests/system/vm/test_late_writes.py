@@ -18,7 +18,9 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.machine.first_documents import create
-from hacore.core.documents.schema import RESOURCES, STATUS, Status, lrm_key, lrm_of, status_of
+from hacore.core.documents.document_keys import RESOURCES, STATUS, lrm_key
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import read_documents

@@ -6,7 +6,10 @@ from pathlib import Path
 import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import Status
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import Part, ServiceError, StartRefusedError
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
 from hacore.services import drbd

@@ -4,7 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.core.documents.schema import RESOURCES, Resource, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.service_facts import collect_facts, digest_uses
 from hacore.core.operations.driver import Config
 from hacore.core.protocol.requests import Document, Snapshot

@@ -27,17 +27,11 @@ from hacore.admin.machine.processes import is_active
 from hacore.admin.machine.template import format_config, write_config
 from hacore.admin.machine.unit_files import install_own_units
 from hacore.admin.machine.watchdog_tools import driver_modules
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RULES, SETTINGS, machine_key
+from hacore.core.documents.node_list import PAIR_SIZE
 from hacore.core.documents.progress import read_schema_level
-from hacore.core.documents.schema import (
-    MEMBERS,
-    PAIR_KEY,
-    PAIR_SIZE,
-    RULES,
-    SCHEMA_LEVEL,
-    SETTINGS,
-    machine_key,
-    resources_of,
-)
+from hacore.core.documents.resources import resources_of
+from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY

@@ -31,16 +31,13 @@ from hacore.admin.api.setup import (
 from hacore.admin.api.setup.create import start_first_etcd_member
 from hacore.admin.api.store_access import Report, connect_store, read_unchecked, record_in_history, report_nothing
 from hacore.admin.machine.relay import read_health
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, RULES
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import (
-    MEMBERS,
-    RULES,
-    dump,
-    node_names_of,
-    resources_of,
-    settings_of,
-)
+from hacore.core.documents.resources import resources_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
 from hacore.core.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError

@@ -38,7 +38,9 @@ from hacore.admin.machine.etcd_setup import (
 )
 from hacore.admin.machine.first_documents import check_timing_names
 from hacore.admin.machine.processes import is_active
-from hacore.core.documents.schema import PAIR_SIZE, Settings, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.node_list import PAIR_SIZE
+from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.membership.etcd_member import (

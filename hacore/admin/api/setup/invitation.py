@@ -26,7 +26,8 @@ from hacore.admin.machine.credentials import (
     read_addresses,
     rotate_credentials,
 )
-from hacore.core.documents.schema import check_node, node_names_of
+from hacore.core.documents.names import check_node
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.shape import find_host
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError, StoreError

@@ -31,8 +31,8 @@ from hacore.admin.machine.credentials import (
 )
 from hacore.admin.machine.etcd_setup import has_etcd_authority_of, prepare_etcd
 from hacore.admin.machine.template import format_witness_config
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
-from hacore.core.documents.schema import node_names_of
 from hacore.core.documents.shape import endpoints_of, etcd_urls_of, find_host
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.evidence.observations import EtcdMember

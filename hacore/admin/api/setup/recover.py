@@ -17,7 +17,8 @@ from hacore.admin.api.store_access import Report, is_keyless_witness, report_not
 from hacore.admin.explain.codes import format_age
 from hacore.admin.machine.credentials import create_credentials, install_archive, read_addresses
 from hacore.core.daemons.takeover import Takeover
-from hacore.core.documents.schema import commands_of, status_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.operator_documents import commands_of
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT

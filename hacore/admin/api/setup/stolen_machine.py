@@ -28,7 +28,8 @@ from hacore.admin.machine.credentials import (
     rotate_credentials,
 )
 from hacore.admin.machine.etcd_setup import change_passwords, list_users
-from hacore.core.documents.schema import SECRET_KEY, check_node
+from hacore.core.documents.document_keys import SECRET_KEY
+from hacore.core.documents.names import check_node
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, find_host
 from hacore.core.errors import ArgumentError, HacoreError, NotFoundError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import SETTINGS_FILE, format_url

@@ -21,7 +21,8 @@ from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.credentials import create_credentials, install_archive
 from hacore.admin.machine.etcd_setup import prepare_etcd
 from hacore.admin.machine.template import format_witness_config
-from hacore.core.documents.schema import check_node, node_names_of
+from hacore.core.documents.names import check_node
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.shape import find_host
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.membership.etcd_member import (

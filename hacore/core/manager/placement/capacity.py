@@ -31,17 +31,11 @@ from typing import TypeAlias
 from msgspec import Struct
 from msgspec.structs import astuple
 
+from hacore.core.documents.load_figures import DynamicStats, StaticStats, Usage
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord
+from hacore.core.documents.memory_sizes import format_memory
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CompiledRules
-from hacore.core.documents.schema import (
-    NOT_RUNNING_STATES,
-    UNREADABLE,
-    DynamicStats,
-    Resource,
-    ServiceRecord,
-    StaticStats,
-    Usage,
-    format_memory,
-)
 
 FULL_LOAD = 1 << 60
 """The load of a fully used node."""

@@ -43,7 +43,7 @@ from operator import add
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import ServiceRecord
+from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.manager.placement.capacity import Loads, topsis_scores
 from hacore.core.manager.placement.filters import APART, LATE_MOUNT, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
 from hacore.core.manager.remedies import select_faults

@@ -10,7 +10,7 @@ from hacore.admin.api.members import Membership, create_cluster
 from hacore.admin.api.node_queries import DeviceStatus
 from hacore.admin.api.timing import preview_timing
 from hacore.core.documents.rules import NodeAffinity
-from hacore.core.documents.schema import FenceDevice, Secret
+from hacore.core.documents.settings_document import FenceDevice, Secret
 from hacore.core.errors import NotFoundError, RefusedError
 from hacore.core.protocol.durations import Timing
 from hacore.node.config.store_backends import EtcdBackend

@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api import change_checks
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT
-from hacore.core.documents.schema import RESOURCES, dump, resources_of
+from hacore.core.documents.resources import resources_of
 from hacore.node.reports.boot_starters import find_boot_starters
 from hacore.services.holds import boot_mounts
 from tests.unit.admin.cli.fake_cluster import FakeCluster

@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from hacore import Cluster
+from hacore.core.documents.document_keys import ADMITTED
 from hacore.core.documents.node_reports import PRESENCE_REPORT
 from hacore.core.documents.redaction import hide_document
-from hacore.core.documents.schema import ADMITTED
 from hacore.core.errors import RefusedError
 from tests.unit.admin.cli.fake_cluster import NODES, RESOURCES, FakeCluster
 

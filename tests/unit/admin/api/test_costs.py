@@ -9,7 +9,9 @@ import pytest
 
 from hacore import Cluster
 from hacore.admin.api.control import follow
-from hacore.core.documents.schema import Admitted, LrmStatus, Resource, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import Status
+from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.errors import RefusedError
 from hacore.core.operations.service import Service
 from hacore.services.local_host import open_service

@@ -9,8 +9,8 @@ import pytest
 
 from hacore import Cluster
 from hacore.admin.api.redundancy import check_redundancy
+from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.node_reports import DISK_NAMES_REPORT
-from hacore.core.documents.schema import RESOURCES
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.services.holds.mount import MountHold
 from tests.support.cibs import list_refused, make_cib, primitive, translate

@@ -6,7 +6,8 @@ import pytest
 
 from hacore.admin.api.goals import Progress, arrive, check_goal, reach_states, run_after_moves, stop_all_services
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.core.documents.schema import Resource, ServiceRecord
+from hacore.core.documents.manager_status import ServiceRecord
+from hacore.core.documents.resources import Resource
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason

@@ -6,7 +6,7 @@ import pytest
 
 from hacore.admin.api.setup.invitation import Invitation
 from hacore.admin.api.setup.join import _choose_vote
-from hacore.core.documents.schema import MEMBERS
+from hacore.core.documents.document_keys import MEMBERS
 from hacore.core.errors import RefusedError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.protocol.locks import heartbeat_key

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.node_reports import POOLS_REPORT
-from hacore.core.documents.schema import RESOURCES
 from hacore.services.holds import zfs_pool
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 

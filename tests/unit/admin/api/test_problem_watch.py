@@ -16,8 +16,8 @@ from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.cli import main
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.problem_changes import LONG_DELAY_S
+from hacore.core.documents.document_keys import STATUS, lrm_key
 from hacore.core.documents.notices import NOTICES
-from hacore.core.documents.schema import STATUS, lrm_key
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import Unavailable
 from hacore.node.config.machine import URLS_FILE, Config, load_config

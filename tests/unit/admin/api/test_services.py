@@ -12,8 +12,8 @@ import pytest
 from hacore import Cluster
 from hacore.admin.api.control import Operation
 from hacore.admin.api.goals import Progress
+from hacore.core.documents.document_keys import COMMANDS, RULES, lrm_key
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT
-from hacore.core.documents.schema import COMMANDS, RULES, lrm_key
 from hacore.core.errors import (
     ArgumentError,
     InvalidInputError,

@@ -4,14 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.documents.progress import progress_key
-from hacore.core.documents.schema import (
-    CLUSTER_SETTINGS,
-    HOLD_LEVELS,
-    SCHEMA_LEVEL,
-    SERVICE_SETTINGS,
-    TYPE_KEY_LEVELS,
-    TYPE_LEVELS,
-)
+from hacore.core.documents.resources import SERVICE_SETTINGS
+from hacore.core.documents.schema_levels import HOLD_LEVELS, SCHEMA_LEVEL, TYPE_KEY_LEVELS, TYPE_LEVELS
+from hacore.core.documents.settings_document import CLUSTER_SETTINGS
 from hacore.core.protocol.requests import JSON
 from hacore.services.registry import BUILT_IN_TYPES
 from tests.unit.admin.cli.fake_cluster import FakeCluster

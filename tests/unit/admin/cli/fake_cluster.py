@@ -22,19 +22,13 @@ from click.testing import CliRunner, Result
 
 from hacore.admin.cli import main
 from hacore.admin.cli.plan_commands import ConfigurationChange
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS, STATUS, lrm_key
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, checked_entry
 from hacore.core.documents.progress import LastRound, progress_key
-from hacore.core.documents.schema import (
-    MEMBERS,
-    RESOURCES,
-    SCHEMA_LEVEL,
-    SETTINGS,
-    STATUS,
-    LrmStatus,
-    dump,
-    lrm_key,
-    status_of,
-)
+from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, Committed, Snapshot

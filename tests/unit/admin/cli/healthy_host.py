@@ -13,7 +13,7 @@ from hacore.admin.api import machine_checks
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.api.watchdog_checks import WatchdogStatus
-from hacore.core.documents.schema import RESOURCES, SETTINGS
+from hacore.core.documents.document_keys import RESOURCES, SETTINGS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.services import systemd
 from hacore.services.unit import unit_reader

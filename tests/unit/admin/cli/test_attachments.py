@@ -8,7 +8,7 @@ import jsonschema
 import pytest
 
 from hacore.admin.api.file_keys import make_schema
-from hacore.core.documents.schema import ADMITTED
+from hacore.core.documents.document_keys import ADMITTED
 from hacore.services.registry import list_parts
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS
 from tests.support.guest_definitions import NBD, RBD, write_guest
 from tests.unit.admin.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 

@@ -11,7 +11,9 @@ import pytest
 
 from hacore.admin.api.cluster_file import read_cluster_file
 from hacore.admin.cli.service_commands import ServiceAddition
-from hacore.core.documents.schema import RULES, dump, resources_of
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RULES
+from hacore.core.documents.resources import resources_of
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from hacore.admin.api import setup
 from hacore.admin.cli import main
-from hacore.core.documents.schema import SECRET_KEY
+from hacore.core.documents.document_keys import SECRET_KEY
 from hacore.core.errors import OperationFailedError, StoreUnavailableError
 from hacore.node.config.directory import read_settings
 from hacore.node.config.machine import load_config

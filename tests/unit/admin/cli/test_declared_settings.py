@@ -4,7 +4,8 @@ import msgspec
 import pytest
 
 from hacore.admin.api.file_keys import make_schema
-from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
+from hacore.core.documents.resources import SERVICE_SETTINGS
+from hacore.core.documents.setting_fields import SettingField
 from hacore.core.protocol.requests import JSON
 from hacore_lab.sim.scenario_format import Scenario, initial_documents
 from tests.unit.admin.cli.fake_cluster import RESOURCES, FakeCluster

@@ -4,7 +4,7 @@ from contextlib import closing
 from pathlib import Path
 from uuid import uuid4
 
-from hacore.core.documents.schema import RESOURCES
+from hacore.core.documents.document_keys import RESOURCES
 from tests.support.needs import needs
 from tests.support.own_namespaces import run_shell
 from tests.support.processes import attach_loop

@@ -12,7 +12,7 @@ from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.codes import Subject, WarningCode
 from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.node_lifecycle import Registration
 from hacore.core.operations.driver import Starters

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
+from hacore.core.documents.document_keys import COMMANDS, MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.core.protocol.requests import JSON
 from tests.unit.admin.cli.fake_cluster import FakeCluster, make_record, make_stored_rule, resource
 

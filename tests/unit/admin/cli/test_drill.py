@@ -7,7 +7,9 @@ import msgspec
 import pytest
 
 from hacore.admin.api.drill import DrillReport
-from hacore.core.documents.schema import STATIC_STATS, lrm_key, resources_of, status_of
+from hacore.core.documents.document_keys import STATIC_STATS, lrm_key
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.resources import resources_of
 from tests.unit.admin.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 WEB = "proc:web"

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.documents.schema import RULES
+from hacore.core.documents.document_keys import RULES
 from tests.unit.admin.cli.fake_cluster import RESOURCES, FakeCluster, make_stored_rule, resource
 
 HOME = make_stored_rule("node-affinity", "proc:web", "proc:old", nodes={"node1": 0})

@@ -4,7 +4,7 @@ import tomllib
 
 import pytest
 
-from hacore.core.documents.schema import RULES
+from hacore.core.documents.document_keys import RULES
 from tests.unit.admin.cli.fake_cluster import FakeCluster, make_stored_rule
 
 PROXY = '[every_node.haproxy]\nunit = "haproxy.service"\n'

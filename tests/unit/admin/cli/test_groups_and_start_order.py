@@ -1,8 +1,8 @@
 """The commands for groups and start order."""
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.document_keys import RESOURCES, RULES, STATUS, lrm_key
 from hacore.core.documents.rules import compile_rules, rules_of
-from hacore.core.documents.schema import RESOURCES, RULES, STATUS, lrm_key
 from tests.unit.admin.cli.fake_cluster import FakeCluster, make_record, make_stored_rule
 
 ADD = "add group:shop --node node1"

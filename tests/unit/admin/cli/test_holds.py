@@ -14,8 +14,9 @@ from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.admin.explain.why import explain
 from hacore.core.documents.checks import UNMONITORED
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import AUTOSTART_REPORT
-from hacore.core.documents.schema import STATUS, resources_of
+from hacore.core.documents.resources import resources_of
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import WHOLE, Health, HoldsReport, HoldState, do_nothing
 from hacore.node.history.cluster_history import ClusterHistory

@@ -2,7 +2,8 @@
 
 import pytest
 
-from hacore.core.documents.schema import resources_of, settings_of
+from hacore.core.documents.resources import resources_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import DocumentFilter
 from tests.unit.admin.cli.fake_cluster import RESOURCES, FakeCluster, resource
 

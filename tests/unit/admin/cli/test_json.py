@@ -22,7 +22,7 @@ from hacore.admin.cli.results import Change
 from hacore.admin.cli.service_commands import ServiceAddition
 from hacore.admin.cli.setup_commands import Certificates, MembershipChange
 from hacore.admin.cli.timing_commands import TimingReport
-from hacore.core.documents.schema import STATUS, UPDATE
+from hacore.core.documents.document_keys import STATUS, UPDATE
 from hacore.core.protocol.requests import Unavailable
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.command_tree import ARGUMENTS

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from hacore.core.documents.schema import RESOURCES, machine_key
+from hacore.core.documents.document_keys import RESOURCES, machine_key
 from hacore.core.operations.driver import NoSuchServiceError, ServiceError, Starters
 from hacore.core.operations.service import Service
 from tests.unit.admin.cli.fake_cluster import FakeCluster, resource

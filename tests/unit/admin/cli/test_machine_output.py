@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.cli.setup_commands import Watchdogs
-from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.watchdogs import watchdog_info
 from tests.support.json_answers import decode_answer

@@ -7,9 +7,10 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.admin.cli.results import Change
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS, STATUS, lrm_key, machine_key
 from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
-from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, dump, lrm_key, machine_key
 from hacore.core.protocol.locks import SWITCHED_OFF, Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import Unavailable
 from hacore.node.runtime.joining import identify_machine

@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from hacore.admin.api.status_reader import ClusterMonitor
 from hacore.admin.web import metrics_server
 from hacore.admin.web.metrics_server import MAX_CONNECTIONS, MetricsServer
-from hacore.core.documents.schema import STATUS
+from hacore.core.documents.document_keys import STATUS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
 from tests.support.etcd.stand_in import write_store_config

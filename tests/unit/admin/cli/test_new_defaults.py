@@ -5,7 +5,8 @@ import tomllib
 import pytest
 
 from hacore.admin.machine.first_documents import create
-from hacore.core.documents.schema import CLUSTER_SETTINGS, NEW_CLUSTER_SETTINGS, Settings, convert
+from hacore.core.documents.document_codec import convert
+from hacore.core.documents.settings_document import CLUSTER_SETTINGS, NEW_CLUSTER_SETTINGS, Settings
 from hacore.core.protocol.requests import JSON
 from tests.unit.admin.cli.fake_cluster import MEMBERS, NODES, SETTINGS, FakeCluster
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from hacore.core.documents.document_keys import RULES
 from hacore.core.documents.node_reports import CHECKS_REPORT
-from hacore.core.documents.schema import RULES
 from tests.unit.admin.cli.fake_cluster import (
     NODES,
     ONLINE,

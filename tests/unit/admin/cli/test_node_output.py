@@ -8,7 +8,7 @@ import pytest
 import uvicorn
 
 from hacore.admin.cli.results import Change
-from hacore.core.documents.schema import UPDATE
+from hacore.core.documents.document_keys import UPDATE
 from hacore.node.config.machine import CONFIG_NAME, URLS_FILE, state_path
 from hacore.services.proc import ProcessDriver
 from tests.support.json_answers import decode_answer

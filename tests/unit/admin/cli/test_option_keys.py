@@ -6,7 +6,8 @@ import click
 import pytest
 
 from hacore.admin.cli.service_commands import add, change
-from hacore.core.documents.schema import RULES, SERVICE_SETTINGS
+from hacore.core.documents.document_keys import RULES
+from hacore.core.documents.resources import SERVICE_SETTINGS
 from hacore.core.protocol.requests import JSON
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 

@@ -2,7 +2,8 @@
 
 import pytest
 
-from hacore.core.documents.schema import RULES, STATUS, CrashLoop
+from hacore.core.documents.document_keys import RULES, STATUS
+from hacore.core.documents.manager_status import CrashLoop
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import Problem
 from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_stored_rule, resource

@@ -1,6 +1,6 @@
 """hacore plan."""
 
-from hacore.core.documents.schema import RESOURCES, RULES
+from hacore.core.documents.document_keys import RESOURCES, RULES
 from tests.unit.admin.cli.fake_cluster import NODES, ONLINE, FakeCluster, make_record, make_stored_rule
 
 

@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.documents.document_keys import MEMBERS, RULES, STATIC_STATS, STATUS, UPDATE, lrm_key
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.node_reports import COPIES_REPORT, PREREQUISITES_REPORT
-from hacore.core.documents.schema import MEMBERS, RULES, STATIC_STATS, STATUS, UPDATE, lrm_key, lrm_of
 from hacore.core.protocol.locks import heartbeat_key
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 

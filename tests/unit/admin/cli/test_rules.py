@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from hacore.admin.api.file_words import show_rule
-from hacore.core.documents.schema import RESOURCES, RULES
+from hacore.core.documents.document_keys import RESOURCES, RULES
 from tests.unit.admin.cli.fake_cluster import FakeCluster, make_stored_rule, resource
 from tests.unit.admin.cli.transcript import compare_with_golden
 

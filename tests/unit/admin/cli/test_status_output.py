@@ -12,7 +12,9 @@ from hacore.admin.api.status_reader import build_status
 from hacore.admin.api.store_access import describe_service, read_unchecked
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.why import explain
-from hacore.core.documents.schema import PAIR_KEY, RULES, STATIC_STATS, advice_entry, dump, reason_entry
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import PAIR_KEY, RULES, STATIC_STATS
+from hacore.core.documents.lrm_status import advice_entry, reason_entry
 from hacore.core.manager.dry_run import plan
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import WHOLE, Unavailable, Votes

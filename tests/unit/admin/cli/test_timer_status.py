@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from hacore.core.documents.schema import RESOURCES
+from hacore.core.documents.document_keys import RESOURCES
 from tests.unit.admin.cli.fake_cluster import FakeCluster, resource
 
 TIMER = "unit:backup.timer"

@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.admin.api.reserved_addresses import list_store_addresses
-from hacore.core.documents.schema import RESOURCES
+from hacore.core.documents.document_keys import RESOURCES
 from hacore.node.config.store_backends import EtcdBackend
 from tests.unit.admin.cli.fake_cluster import FakeCluster, resource
 

@@ -18,7 +18,7 @@ from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
-from hacore.core.documents.schema import RESOURCES, RULES, UPDATE
+from hacore.core.documents.document_keys import RESOURCES, RULES, UPDATE
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import Document, Snapshot

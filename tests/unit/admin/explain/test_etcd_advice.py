@@ -15,8 +15,8 @@ from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.explain.request_conditions import warn_of_lost_redundancy
 from hacore.admin.machine.credentials import create_credentials
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.node.config.machine import Config

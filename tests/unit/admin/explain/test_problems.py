@@ -14,7 +14,8 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
 from hacore.admin.machine import etcd_health
-from hacore.core.documents.schema import PAIR_KEY, RESOURCES, Listener
+from hacore.core.documents.document_keys import PAIR_KEY, RESOURCES
+from hacore.core.documents.node_list import Listener
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact
 from hacore.core.protocol.requests import Votes

@@ -3,7 +3,9 @@
 from typing import Any, Generic, TypeVar
 
 from hacore.core.daemons.base import Daemon
-from hacore.core.documents.schema import STATUS, Status, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.manager_status import Status
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.requests import (

@@ -9,19 +9,11 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties, needs_monitoring
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import UNREADABLE, CrashLoop, Disarm, ServiceRecord, Status, StuckNode
+from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import (
-    UNREADABLE,
-    Admitted,
-    CrashLoop,
-    Disarm,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    Settings,
-    Status,
-    StuckNode,
-)
+from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol.requests import PACKAGE_UPGRADE, Busy, Job
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 from hacore.core.protocol.tables.service_table import SERVICE

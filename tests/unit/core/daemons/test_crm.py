@@ -7,32 +7,18 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.crm import CUT_REPORT_S, Crm
 from hacore.core.daemons.node_watch import EXPIRY_DELAY_S
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import COMMANDS, MEMBERS, PAIR_KEY, RESOURCES, RULES, SETTINGS, STATUS
+from hacore.core.documents.lrm_status import CheckReport, LrmStatus
+from hacore.core.documents.manager_status import CrashLoop, NodeFailure, PowerRecord, ServiceRecord, Status
 from hacore.core.documents.node_reports import CHECKS_REPORT
+from hacore.core.documents.operator_documents import Commands
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.progress import REFRESH_S, describe_stall
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
-from hacore.core.documents.schema import (
-    COMMANDS,
-    MEMBERS,
-    PAIR_KEY,
-    RESOURCES,
-    RULES,
-    SETTINGS,
-    STATUS,
-    CheckReport,
-    Commands,
-    CrashLoop,
-    FenceDevice,
-    LrmStatus,
-    NodeFailure,
-    PowerRecord,
-    Resource,
-    ServiceRecord,
-    Settings,
-    Status,
-    dump,
-)
 from hacore.core.documents.service_facts import collect_facts
+from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import Event, NodeObservations
 from hacore.core.protocol.durations import Timing

@@ -1,7 +1,7 @@
 """Services return to a node when it has been online for long enough since its last failure."""
 
 from hacore.core.daemons.node_watch import FailureTimer
-from hacore.core.documents.schema import NodeFailure
+from hacore.core.documents.manager_status import NodeFailure
 from hacore.core.protocol.durations import MAX_FAILBACK_DOUBLINGS, Timing
 
 FENCED = NodeFailure("n1")

@@ -12,7 +12,10 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.local_service import LocalServices, is_retried
 from hacore.core.daemons.second_copies import PresenceChecks
-from hacore.core.documents.schema import CrashLoop, LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import CrashLoop, ServiceRecord, Status
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (

@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, LeaseExtension, PeerSelection, WatchdogDeadline
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS, STATUS
+from hacore.core.documents.manager_status import Status
 from hacore.core.documents.node_reports import DEVICES_REPORT
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, Status
 from hacore.core.protocol.locks import DEPARTED, Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import (
     ABSENT,

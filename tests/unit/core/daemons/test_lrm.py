@@ -10,6 +10,18 @@ from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.daemons.job_queue import SLOW_JOB_S
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.shutdown import PEER_DELAY_S
+from hacore.core.documents.document_keys import (
+    ADMITTED,
+    MEMBERS,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    STATUS,
+    UPDATE,
+    machine_key,
+)
+from hacore.core.documents.lrm_status import CopyReport, LrmStatus
+from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
     COPIES_REPORT,
@@ -19,26 +31,9 @@ from hacore.core.documents.node_reports import (
     PRESENCE_REPORT,
     LateMountReport,
 )
+from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, StartOrder
-from hacore.core.documents.schema import (
-    ADMITTED,
-    MEMBERS,
-    RESOURCES,
-    RULES,
-    SETTINGS,
-    STATUS,
-    UPDATE,
-    Admitted,
-    CopyReport,
-    Disarm,
-    FenceDevice,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    Settings,
-    Status,
-    machine_key,
-)
+from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.manager.remedies import STUCK_AFTER_S
 from hacore.core.protocol.locks import FENCING_OWNER, Lock
 from hacore.core.protocol.requests import (

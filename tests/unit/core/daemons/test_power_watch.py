@@ -6,7 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.power_watch import PowerWatch
-from hacore.core.documents.schema import STATUS, FenceDevice, Status, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.manager_status import Status
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import DEPARTED, MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import (

@@ -4,7 +4,10 @@ import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.start_permissions import PermissionChange, decide_permission
-from hacore.core.documents.schema import Disarm, LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
 
 SID = "unit:web"
 REVOKE, KEEP, GRANT = PermissionChange

@@ -11,7 +11,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS, Resource, ServiceRecord, Status, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
+from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.resources import Resource
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     JSON,

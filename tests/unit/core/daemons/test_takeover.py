@@ -21,18 +21,11 @@ from hacore.core.daemons.takeover import (
     distrust_replicas,
     find_turn,
 )
+from hacore.core.documents.document_keys import COMMANDS, MEMBERS, SETTINGS
+from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import (
-    COMMANDS,
-    MEMBERS,
-    SETTINGS,
-    Command,
-    Commands,
-    FenceDevice,
-    ServiceRecord,
-    Settings,
-    commands_of,
-)
+from hacore.core.documents.operator_documents import Command, Commands, commands_of
+from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.protocol.locks import (
     DEPARTED,
     Lock,

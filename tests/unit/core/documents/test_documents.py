@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.core.documents import schema
-from hacore.core.documents.schema import (
+from hacore.core.documents.document_codec import DocumentError, dump
+from hacore.core.documents.document_keys import (
     COMMANDS,
     DYNAMIC_STATS,
     MEMBERS,
@@ -16,25 +16,23 @@ from hacore.core.documents.schema import (
     SETTINGS,
     STATIC_STATS,
     STATUS,
-    Capacity,
-    Command,
-    Commands,
-    Disarm,
-    DocumentError,
-    DynamicStats,
-    InvalidNameError,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    Settings,
-    StaticStats,
-    Status,
-    Usage,
-    check_node,
-    check_sid,
-    dump,
     lrm_key,
 )
+from hacore.core.documents.load_figures import (
+    Capacity,
+    DynamicStats,
+    StaticStats,
+    Usage,
+    dynamic_stats_of,
+    static_stats_of,
+)
+from hacore.core.documents.lrm_status import LrmStatus, lrm_of
+from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status, status_of
+from hacore.core.documents.names import InvalidNameError, check_node, check_sid
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.operator_documents import Command, Commands, commands_of
+from hacore.core.documents.resources import Resource, resources_of
+from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.protocol.requests import Snapshot
 from tests.unit.core.manager.cluster_state import make_snapshot
@@ -43,9 +41,9 @@ EMPTY = Snapshot({}, 0)
 
 
 def test_absent_documents_do_not_share_their_defaults() -> None:
-    schema.status_of(EMPTY).nodes["n1"] = "online"
-    schema.commands_of(EMPTY).queue.append(Command(1, "arm-ha"))
-    schema.lrm_of(EMPTY, "n1").results["1"] = "success"
+    status_of(EMPTY).nodes["n1"] = "online"
+    commands_of(EMPTY).queue.append(Command(1, "arm-ha"))
+    lrm_of(EMPTY, "n1").results["1"] = "success"
     assert (Status().nodes, Commands().queue, LrmStatus().results) == ({}, [], {})
     assert ServiceRecord("started", "n1", "1").failed_nodes is not ServiceRecord("started", "n1", "1").failed_nodes
 
@@ -53,18 +51,18 @@ def test_absent_documents_do_not_share_their_defaults() -> None:
 @pytest.mark.parametrize("field", sorted({*LrmStatus.__struct_fields__} - {"generation"}))
 def test_invalid_entry_of_an_lrm_status_leaves_the_other_fields_valid(field: str) -> None:
     seen = leave_out_invalid(make_snapshot({lrm_key("n1"): {"generation": 4, field: {"vm:1": 1.5}}}))
-    assert schema.lrm_of(seen, "n1") == LrmStatus(generation=4)
+    assert lrm_of(seen, "n1") == LrmStatus(generation=4)
 
 
 READERS: dict[str, Any] = {
-    STATUS: schema.status_of,
-    RESOURCES: schema.resources_of,
-    SETTINGS: schema.settings_of,
-    STATIC_STATS: schema.static_stats_of,
-    DYNAMIC_STATS: schema.dynamic_stats_of,
-    MEMBERS: schema.node_names_of,
-    COMMANDS: schema.commands_of,
-    lrm_key("n1"): lambda seen: schema.lrm_of(seen, "n1"),
+    STATUS: status_of,
+    RESOURCES: resources_of,
+    SETTINGS: settings_of,
+    STATIC_STATS: static_stats_of,
+    DYNAMIC_STATS: dynamic_stats_of,
+    MEMBERS: node_names_of,
+    COMMANDS: commands_of,
+    lrm_key("n1"): lambda seen: lrm_of(seen, "n1"),
 }
 RECORDS = {"vm:1": ServiceRecord("migrate", "n1", "4", target="n2")}
 EXAMPLES = {

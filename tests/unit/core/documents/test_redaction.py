@@ -7,8 +7,8 @@ import json
 import msgspec
 import pytest
 
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.core.documents.redaction import DocumentHider, hide_document, hide_request, mask_secrets
-from hacore.core.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import find_invalid_parts
 from hacore.core.protocol.requests import (

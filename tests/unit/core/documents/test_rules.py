@@ -7,6 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.core.documents.document_codec import DocumentError
+from hacore.core.documents.document_keys import RULES
 from hacore.core.documents.rules import (
     CHECKS,
     NO_RULES,
@@ -20,7 +22,6 @@ from hacore.core.documents.rules import (
     parse_rules,
     rules_of,
 )
-from hacore.core.documents.schema import RULES, DocumentError
 from hacore.core.protocol.requests import Snapshot
 from tests.support.placement_rules import keep_apart, keep_on, keep_together, name_rules, sids_of
 from tests.unit.core.manager.cluster_state import make_snapshot

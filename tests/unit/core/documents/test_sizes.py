@@ -5,8 +5,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.load_figures import Capacity, Usage
 from hacore.core.documents.node_reports import LOAD_REPORT, LoadReport, sizes_of
-from hacore.core.documents.schema import Capacity, Resource, Usage, dump
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.requests import Snapshot

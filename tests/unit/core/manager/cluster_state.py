@@ -9,10 +9,8 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from hacore.core.documents.instructions import parse_instruction
-from hacore.core.documents.node_reports import PRESENCE_REPORT
-from hacore.core.documents.rules import Rule
-from hacore.core.documents.schema import (
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import (
     COMMANDS,
     MEMBERS,
     RESOURCES,
@@ -20,19 +18,18 @@ from hacore.core.documents.schema import (
     SETTINGS,
     STATIC_STATS,
     STATUS,
-    Commands,
-    FenceDevice,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    Settings,
-    StaticStats,
-    Status,
-    dump,
     lrm_key,
-    status_of,
 )
+from hacore.core.documents.instructions import parse_instruction
+from hacore.core.documents.load_figures import StaticStats
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, Status, status_of
+from hacore.core.documents.node_reports import PRESENCE_REPORT
+from hacore.core.documents.operator_documents import Commands
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.rules import Rule
 from hacore.core.documents.service_facts import collect_facts
+from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.manager import dry_run
 from hacore.core.manager import round as master
 from hacore.core.manager.commands import append

@@ -2,17 +2,11 @@
 
 from hypothesis import strategies as st
 
-from hacore.core.documents.schema import (
-    Command,
-    Commands,
-    Disarm,
-    FenceDevice,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    Settings,
-    Status,
-)
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status
+from hacore.core.documents.operator_documents import Command, Commands
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import FENCING_OWNER, Lock
 from hacore.core.protocol.tables.service_table import SERVICE

@@ -6,16 +6,10 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import (
-    COMMANDS,
-    RESOURCES,
-    STATUS,
-    LrmStatus,
-    ServiceRecord,
-    Status,
-    resources_of,
-    status_of,
-)
+from hacore.core.documents.document_keys import COMMANDS, RESOURCES, STATUS
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, Status, status_of
+from hacore.core.documents.resources import resources_of
 from hacore.core.manager import services
 from hacore.core.manager.queries import read_state
 from hacore.core.manager.round import Decision

@@ -6,6 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import COMMANDS, STATUS, lrm_key
 from hacore.core.documents.instructions import (
     INSTRUCTION_TYPES,
     ArmCluster,
@@ -25,21 +27,12 @@ from hacore.core.documents.instructions import (
     list_instructions,
     parse_instruction,
 )
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import Disarm, status_of
+from hacore.core.documents.names import InvalidNameError
+from hacore.core.documents.operator_documents import Command, Commands, commands_of
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity
-from hacore.core.documents.schema import (
-    COMMANDS,
-    STATUS,
-    Command,
-    Commands,
-    Disarm,
-    InvalidNameError,
-    LrmStatus,
-    Resource,
-    commands_of,
-    dump,
-    lrm_key,
-    status_of,
-)
 from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round_state import MAX_REFUSALS

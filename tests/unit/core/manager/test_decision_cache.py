@@ -6,18 +6,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from hacore.core.documents.document_codec import DocumentError, dump
+from hacore.core.documents.document_keys import RULES, STATUS
+from hacore.core.documents.load_figures import Capacity, StaticStats
+from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.node_reports import CHECKS_REPORT
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, StartOrder
-from hacore.core.documents.schema import (
-    RULES,
-    STATUS,
-    Capacity,
-    DocumentError,
-    Resource,
-    StaticStats,
-    dump,
-    status_of,
-)
 from hacore.core.manager import round_state, services
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import with_documents

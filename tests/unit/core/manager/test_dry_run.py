@@ -8,18 +8,14 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import COMMANDS
 from hacore.core.documents.instructions import parse_instruction
+from hacore.core.documents.manager_status import Disarm, NodeFailure, ServiceRecord
+from hacore.core.documents.operator_documents import commands_of
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
-from hacore.core.documents.schema import (
-    COMMANDS,
-    Disarm,
-    NodeFailure,
-    Resource,
-    ServiceRecord,
-    Settings,
-    commands_of,
-    dump,
-)
+from hacore.core.documents.settings_document import Settings
 from hacore.core.manager import dry_run as module
 from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents

@@ -5,25 +5,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import ADMITTED, STATUS, machine_key
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import UNREADABLE, Disarm, PowerRecord, ServiceRecord, StuckNode, status_of
 from hacore.core.documents.node_reports import DEFECTS_REPORT, PRESENCE_REPORT
+from hacore.core.documents.operator_documents import Command
+from hacore.core.documents.resources import Admitted, Resource, admitted_of
 from hacore.core.documents.rules import NodeAffinity
-from hacore.core.documents.schema import (
-    ADMITTED,
-    STATUS,
-    UNREADABLE,
-    Admitted,
-    Command,
-    Disarm,
-    LrmStatus,
-    PowerRecord,
-    Resource,
-    ServiceRecord,
-    StuckNode,
-    admitted_of,
-    dump,
-    machine_key,
-    status_of,
-)
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.manager import nodes
 from hacore.core.manager.admission import admit, apply_admitted

@@ -3,8 +3,8 @@
 import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.node_list import Listener
 from hacore.core.documents.node_reports import NetworkReach
-from hacore.core.documents.schema import Listener
 from hacore.core.manager.node_checks import judge_networks
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.runtime import network_watch

@@ -5,17 +5,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import (
-    MEMBERS,
-    PAIR_KEY,
-    SETTINGS,
-    STATUS,
-    CrashLoop,
-    FenceDevice,
-    LrmStatus,
-    Settings,
-    Status,
-)
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS, STATUS
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import CrashLoop, Status
+from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.evidence.observations import EtcdMemberHealth
 from hacore.core.manager.remedies import add_crash, find_restart_pause_s, find_stable_run_s
 from hacore.core.manager.round_state import NodeObservations, RoundState

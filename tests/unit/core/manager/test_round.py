@@ -9,20 +9,13 @@ import pytest
 from hypothesis import given, settings
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import (
-    COMMANDS,
-    RESOURCES,
-    STATUS,
-    Capacity,
-    DocumentError,
-    LrmStatus,
-    Resource,
-    ServiceRecord,
-    Settings,
-    StaticStats,
-    resources_of,
-    status_of,
-)
+from hacore.core.documents.document_codec import DocumentError
+from hacore.core.documents.document_keys import COMMANDS, RESOURCES, STATUS
+from hacore.core.documents.load_figures import Capacity, StaticStats
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, status_of
+from hacore.core.documents.resources import Resource, resources_of
+from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round import MASTER_TABLES, can_be_master, has_pending_work
 from hacore.core.manager.round_state import NodeObservations

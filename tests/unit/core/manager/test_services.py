@@ -6,7 +6,11 @@ from typing import Any
 
 import pytest
 
-from hacore.core.documents.schema import Capacity, Disarm, LrmStatus, Resource, ServiceRecord, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.load_figures import Capacity
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import Disarm, ServiceRecord
+from hacore.core.documents.resources import Resource
 from hacore.core.manager.queries import read_state
 from hacore.core.protocol.requests import Problem
 from hacore.core.protocol.tables.service_table import SERVICE

@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.core.documents.node_reports import Lack, checked_entry
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.resources import Resource
 from hacore.core.manager.standbys import Standbys
 
 SID = "ip:public"

@@ -6,17 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.core.documents.schema import (
-    MEMBERS,
-    SETTINGS,
-    STATUS,
-    UPDATE,
-    Disarm,
-    ServiceRecord,
-    Settings,
-    Status,
-    Update,
-)
+from hacore.core.documents.document_keys import MEMBERS, SETTINGS, STATUS, UPDATE
+from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status
+from hacore.core.documents.operator_documents import Update
+from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.node_lifecycle import TimingChange, can_coexist, timing_key
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock

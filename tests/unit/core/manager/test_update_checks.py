@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS, UPDATE, lrm_key
+from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS, UPDATE, lrm_key
 from hacore.core.manager.node_lifecycle import first_difference, has_released_lock, refusal_reason
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import Snapshot

@@ -8,8 +8,10 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import PairSettings, QueryPeerPower
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY
 from hacore.core.documents.generation import GENERATION_FILE, GENERATION_KEY, Generation
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, FenceDevice, dump
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.documents.shape import ETCD_KEY, find_host
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import EtcdMember

@@ -5,7 +5,9 @@ from typing import Any
 import pytest
 
 from hacore.core.daemons.takeover import Takeover
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, STATUS, LrmStatus, ServiceRecord, Status
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, STATUS
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.departure import CLAIM_KEY, can_leave, is_peer_leaving, leave_pair
 from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY

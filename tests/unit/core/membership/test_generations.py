@@ -3,8 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from hacore.core.documents.document_keys import PAIR_KEY, SETTINGS
 from hacore.core.documents.generation import GENERATION_KEY, OUTDATED_FILE, Generation
-from hacore.core.documents.schema import PAIR_KEY, SETTINGS, FenceDevice, Settings
+from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.documents.shape import WITHDRAWN
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.membership import generations

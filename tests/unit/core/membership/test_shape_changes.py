@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY
 from hacore.core.documents.generation import GENERATION_KEY, Generation
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY, WITHDRAWN
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember

@@ -9,7 +9,7 @@ from hypothesis import given, reject
 from hypothesis import strategies as st
 
 from hacore.admin.machine.first_documents import check_timing_names
-from hacore.core.documents.schema import Settings
+from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol.durations import SLOW_PROBE_S, Timing, TimingError, start_pause_s
 from hacore.node.config.directory import timing_of
 

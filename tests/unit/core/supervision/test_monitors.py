@@ -4,7 +4,9 @@ import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.checks import is_unmonitored
-from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.settings_document import Settings
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Report, Unmonitored
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, Health

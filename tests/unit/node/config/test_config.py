@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from hacore.admin.machine.first_documents import create
-from hacore.core.documents.schema import Settings
+from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol.durations import PRESETS, Timing, guarded_round_s, min_offline_s
 from hacore.node.config.directory import timing_of
 from hacore.node.config.machine import (

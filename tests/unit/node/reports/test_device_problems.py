@@ -7,7 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import FenceDevice, Secret, Settings, dump
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.settings_document import FenceDevice, Secret, Settings
 from hacore.linux.clock import now_s
 from hacore.node.config.machine import CONFIG_NAME, state_path
 from hacore.node.reports.collectors import DeviceCollector

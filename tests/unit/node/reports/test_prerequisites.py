@@ -10,8 +10,11 @@ import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.attachments import STORED_KEYS
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import Status
 from hacore.core.documents.node_reports import Lack, checked_entry
-from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import MissingDeviceError
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s

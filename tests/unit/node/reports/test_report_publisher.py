@@ -8,8 +8,11 @@ import pytest
 
 from hacore.admin.machine.first_documents import create
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ObsoleteEntries, Status
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, checked_entry
-from hacore.core.documents.schema import LrmStatus, ObsoleteEntries, Resource, Settings, Status
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
 from hacore.node.reports.collectors import Collector, ReportPublisher

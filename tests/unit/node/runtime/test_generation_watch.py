@@ -7,6 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, SECRET_KEY, listener_key
 from hacore.core.documents.generation import (
     GENERATION_FILE,
     GENERATION_KEY,
@@ -14,7 +16,7 @@ from hacore.core.documents.generation import (
     choose_generation,
     raise_generation,
 )
-from hacore.core.documents.schema import MEMBERS, SECRET_KEY, Listener, dump, listener_key
+from hacore.core.documents.node_list import Listener
 from hacore.core.membership import generation_guards, generations
 from hacore.core.membership.etcd_member import DATA_DIRECTORY
 from hacore.core.membership.machine_requests import (

@@ -9,9 +9,13 @@ import pytest
 from hacore.admin.machine.first_documents import create
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status, dump
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import Part, ServiceError, StartRefusedError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Document, Snapshot, Unavailable

@@ -3,7 +3,10 @@
 import threading
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
 from hacore.node.runtime import mount_keeper
 from hacore.services import data_mounts
 

@@ -9,8 +9,14 @@ import pytest
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.node_conditions import check_networks
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, STATUS
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import Status
+from hacore.core.documents.node_list import Listener
 from hacore.core.documents.node_reports import NETWORKS_REPORT, Lack
-from hacore.core.documents.schema import MEMBERS, STATUS, Listener, LrmStatus, Resource, Settings, Status, dump
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.manager.node_checks import judge_networks
 from hacore.core.protocol.requests import Document, Snapshot

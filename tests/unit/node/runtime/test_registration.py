@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.admin.machine.first_documents import create
-from hacore.core.documents.schema import dump
+from hacore.core.documents.document_codec import dump
 from hacore.core.manager.node_lifecycle import (
     MachineBoot,
     MachineRefusedError,

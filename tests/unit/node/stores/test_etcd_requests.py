@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from hacore.core.documents.schema import PAIR_KEY
+from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key

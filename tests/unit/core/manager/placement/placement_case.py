@@ -4,16 +4,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from hacore.core.documents.load_figures import Capacity, DynamicStats, StaticStats, Usage
+from hacore.core.documents.manager_status import NodeFailure, ServiceRecord
 from hacore.core.documents.rules import Rule, compile_rules
-from hacore.core.documents.schema import (
-    Capacity,
-    DynamicStats,
-    NodeFailure,
-    ServiceRecord,
-    Settings,
-    StaticStats,
-    Usage,
-)
+from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.placement.filters import Placement
 
 NODES = ("n1", "n2", "n3")

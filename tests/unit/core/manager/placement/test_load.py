@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.core.documents.schema import Capacity, DynamicStats, ServiceRecord, StaticStats, Usage
+from hacore.core.documents.load_figures import Capacity, DynamicStats, StaticStats, Usage
+from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.manager.placement.capacity import FULL_LOAD, Load, Loads, topsis_scores
 from hacore.core.manager.placement.selection import choose_node
 from tests.unit.core.manager.placement.placement_case import (

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.core.documents.load_figures import Capacity, DynamicStats, StaticStats, Usage
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
-from hacore.core.documents.schema import Capacity, DynamicStats, StaticStats, Usage
 from hacore.core.manager.placement.capacity import Loads
 from hacore.core.manager.placement.selection import RebalanceMove, imbalance, rebalance
 from tests.unit.core.manager.placement.placement_case import (

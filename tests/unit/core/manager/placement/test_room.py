@@ -7,17 +7,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.load_figures import Capacity
+from hacore.core.documents.manager_status import Disarm, ServiceRecord, status_of
+from hacore.core.documents.memory_sizes import parse_memory
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
-from hacore.core.documents.schema import (
-    RESOURCES,
-    Capacity,
-    Disarm,
-    Resource,
-    ServiceRecord,
-    dump,
-    parse_memory,
-    status_of,
-)
 from hacore.core.errors import InvalidInputError
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import assign_first_nodes, plan, with_documents
