@@ -12,7 +12,7 @@ from typing import ClassVar
 from msgspec import Struct
 
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore.node.config.store_backends import StoreBackend
 from hacore.node.stores import Store
 from hacore.proxmox.pmxcfs import PmxcfsStore

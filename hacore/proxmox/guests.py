@@ -55,7 +55,7 @@ from hacore.core.operations.driver import (
     find_stop_timeout_s,
 )
 from hacore.core.operations.service import require_end
-from hacore.core.protocol.requests import Busy
+from hacore.core.protocol.service_results import Busy
 from hacore.linux import process_search
 from hacore.linux.control_group import find_root
 from hacore.linux.process_search import command_line, is_from_trusted_user, list_open_files

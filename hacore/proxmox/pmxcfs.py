@@ -53,7 +53,8 @@ from zipfile import ZipFile
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from hacore.core.protocol.requests import ABSENT, HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import ABSENT, HISTORY, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.node.stores import StoreError, is_selected

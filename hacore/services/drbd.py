@@ -28,7 +28,7 @@ from hacore.core.operations.driver import (
     Uses,
 )
 from hacore.core.operations.service import require_end
-from hacore.core.protocol.requests import Busy
+from hacore.core.protocol.service_results import Busy
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import command_line, is_from_trusted_user, processes_newest_first
 from hacore.services.execution import is_start_aborted, pause

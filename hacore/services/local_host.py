@@ -19,7 +19,7 @@ from hacore.core.evidence.observations import Observations, PackageActivity, Pen
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error, is_duration
 from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
 from hacore.core.operations.service import Service
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import is_locked
 from hacore.linux.netlink import list_server_ports

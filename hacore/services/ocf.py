@@ -57,7 +57,7 @@ from hacore.core.operations.driver import (
     find_stop_timeout_s,
     observe_error,
 )
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux import process_search
 from hacore.linux.process_search import command_line
 from hacore.services import daemon_clients, engines, holds, known_agents

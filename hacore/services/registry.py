@@ -25,7 +25,7 @@ from hacore.core.operations.driver import (
     is_registered,
     split_config,
 )
-from hacore.core.protocol.requests import ServiceDescription
+from hacore.core.protocol.description_requests import ServiceDescription
 from hacore.plugins import PluginError, Plugins
 from hacore.services.group import is_group, list_members
 

@@ -27,7 +27,7 @@ from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import own_command
 from hacore.linux.procfs import descendants

@@ -45,7 +45,8 @@ from sqlite3 import (
 from tempfile import NamedTemporaryFile
 from typing import ClassVar, TypeVar
 
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Unavailable
 from hacore.linux.file_access import make_private_directory
 from hacore.node.config.store_backends import StoreBackend
 from hacore.node.stores import StoreError

@@ -27,7 +27,9 @@ from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.load_figures import Capacity, DynamicStats, StaticStats, Usage
 from hacore.core.documents.lrm_status import member_key
 from hacore.core.documents.node_reports import Lack
-from hacore.core.protocol.requests import ABSENT, JSON, Busy, Committed, Conflict, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.service_results import Busy
+from hacore.core.protocol.store_requests import ABSENT, Committed, Conflict, Document, Snapshot
 from hacore_lab.sim.part_faults import PartFaults
 
 Place: TypeAlias = tuple[str, str]

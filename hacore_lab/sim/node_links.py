@@ -14,23 +14,21 @@ from msgspec import Struct
 from hacore.core.documents.document_keys import lrm_key
 from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
 from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
-from hacore.core.protocol.properties import ONE_LOCK_OWNER
-from hacore.core.protocol.requests import (
-    JSON,
-    AskPeers,
+from hacore.core.protocol.lease_requests import AskPeers, LeaseMessage, SendAgreement
+from hacore.core.protocol.power_requests import (
     CollectPowerOnOutcomes,
     CollectPowerOutcomes,
     CollectPowerReports,
-    Committed,
-    LeaseMessage,
     PowerOff,
     PowerOn,
     PowerOnOutcome,
     PowerOutcome,
     PowerReport,
     QueryPower,
-    SendAgreement,
 )
+from hacore.core.protocol.properties import ONE_LOCK_OWNER
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Committed
 from hacore_lab.sim.node_state import LATE_PROBABILITY, Node, SimProcess
 from hacore_lab.sim.simulator_control import SimulatorControl
 from hacore_lab.sim.simulator_core import Task

@@ -15,19 +15,12 @@ from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import Baseline, Footprint
 from hacore.core.operations.driver import Config, Part, Starters
 from hacore.core.operations.footprints import SideEffectHost
-from hacore.core.protocol.requests import (
-    Facility,
-    Message,
-    Outcome,
-    PowerOnOutcome,
-    PowerOutcome,
-    PowerReport,
-    Request,
-    RequestGenerator,
-    ServiceNews,
-    Sleep,
-    Unavailable,
-)
+from hacore.core.protocol.job_requests import Facility, Outcome, ServiceNews
+from hacore.core.protocol.power_requests import PowerOnOutcome, PowerOutcome, PowerReport
+from hacore.core.protocol.requests import Request, RequestGenerator
+from hacore.core.protocol.round_requests import Sleep
+from hacore.core.protocol.store_requests import Unavailable
+from hacore.core.protocol.watchdog_requests import Message
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import PartTask, Supervision
 

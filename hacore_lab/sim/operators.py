@@ -13,7 +13,8 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.unowned import add_dismissals, unowned_of
 from hacore.core.manager import commands
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 from hacore_lab.sim.cluster_state import LoadStats, MemoryStore, Services
 
 

@@ -20,66 +20,58 @@ from hacore.core.evidence.reset import find_reset_reasons
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.searches import CopySearch, explain_outside_starts, is_present
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_service
-from hacore.core.protocol.locks import Lock
-from hacore.core.protocol.requests import (
-    NO_ANSWER,
-    AbortOperation,
-    Accepted,
-    AskPeers,
+from hacore.core.protocol.description_requests import DescribeServices
+from hacore.core.protocol.job_requests import (
     CanMigrate,
-    Clock,
-    CloseHardware,
-    CloseWatchdog,
-    CollectAgreements,
     CollectCheckResults,
-    CollectLeaseRequests,
     CollectOutcomes,
-    CountVotes,
-    DescribeServices,
-    EmitEvent,
     EndOrphans,
-    FeedHardware,
     FindCopies,
     FindResetReasons,
     FindServices,
-    Flush,
     HangNotice,
     Job,
-    KeepAlive,
     KillServices,
     ListStarted,
+    Outcome,
+    Purpose,
+    RunCheck,
+    Spawn,
+    StopCopy,
+)
+from hacore.core.protocol.lease_requests import AskPeers, CollectAgreements, CollectLeaseRequests, SendAgreement
+from hacore.core.protocol.locks import Lock
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, RowFired, RowsDecided, WallClock
+from hacore.core.protocol.service_results import Problem
+from hacore.core.protocol.store_requests import CountVotes, Read, Snapshot, Transact, Unavailable
+from hacore.core.protocol.watchdog_requests import (
+    NO_ANSWER,
+    Accepted,
+    CloseHardware,
+    CloseWatchdog,
+    FeedHardware,
+    KeepAlive,
     Message,
-    Migrate,
     OpenHardware,
     OpenWatchdog,
-    Outcome,
-    PendingSignals,
-    Probe,
-    Problem,
-    Purpose,
-    Read,
     Receive,
     Refused,
-    RemoveLock,
     Reply,
-    Request,
-    RestartMembers,
     ResumeWatchdog,
-    RowFired,
-    RowsDecided,
-    RunCheck,
     SaveDeadlines,
-    SendAgreement,
     ShortenTimeout,
-    Snapshot,
-    Spawn,
+)
+from hacore.core.protocol.worker_requests import (
+    AbortOperation,
+    Flush,
+    Migrate,
+    Probe,
+    RemoveLock,
+    RestartMembers,
     Start,
     Stop,
-    StopCopy,
     StopMembers,
-    Transact,
-    Unavailable,
-    WallClock,
 )
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import Waiting

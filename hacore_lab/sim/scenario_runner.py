@@ -18,7 +18,7 @@ from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.manager.placement.filters import NODE_CHECK, REPLICA
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.round_state import NodeObservations, RoundState
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.cluster_state import failure_digit
 from hacore_lab.sim.operators import Operator

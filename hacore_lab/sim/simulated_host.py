@@ -57,16 +57,12 @@ from hacore.core.operations.driver import (
 )
 from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
 from hacore.core.operations.unit_starters import StartLinks, find_starters, list_relevant
+from hacore.core.protocol.description_requests import ServiceDescription
 from hacore.core.protocol.durations import CallTimeout
-from hacore.core.protocol.requests import (
-    JSON,
-    Busy,
-    EmitEvent,
-    RequestGenerator,
-    ServiceDescription,
-    Start,
-    ask,
-)
+from hacore.core.protocol.requests import JSON, RequestGenerator, ask
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.service_results import Busy
+from hacore.core.protocol.worker_requests import Start
 from hacore_lab.sim.cluster_state import RESTORABLE_ADDRESS, list_parts, name_part
 from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess

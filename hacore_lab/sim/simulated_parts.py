@@ -8,7 +8,7 @@ from math import inf
 from hacore.core.documents.checks import CheckResult
 from hacore.core.evidence.health import HealthTracker, Monitor
 from hacore.core.operations.driver import Part, ServiceError
-from hacore.core.protocol.requests import (
+from hacore.core.protocol.job_requests import (
     ExitNotice,
     Facility,
     HangingJob,

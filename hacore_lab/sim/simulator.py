@@ -36,13 +36,10 @@ from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, check
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import TimingChange, timing_key
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    JSON,
-    Problem,
-    Request,
-    Sleep,
-    Transact,
-)
+from hacore.core.protocol.requests import JSON, Request
+from hacore.core.protocol.round_requests import Sleep
+from hacore.core.protocol.service_results import Problem
+from hacore.core.protocol.store_requests import Transact
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.node_links import Clones
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess

@@ -11,7 +11,8 @@ from functools import partial
 from typing import Any, Protocol
 
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Request, Transact
+from hacore.core.protocol.requests import JSON, Request
+from hacore.core.protocol.store_requests import Committed, Conflict, Transact
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator_core import Args, SimulatorCore

@@ -15,7 +15,7 @@ from hacore.core.operations.hold_watch import HoldWatch
 from hacore.core.operations.part_stop import PartStop
 from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 from hacore.core.supervision.parts import PartsRequest, PartTask, Supervision, Supervisor, Waiting
 from hacore.services.execution import OperationThread
 from hacore.services.local_host import LocalHost

@@ -18,6 +18,7 @@ from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.documents.progress import mark_key, progress_key
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.job_requests import Purpose
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
 from hacore.core.protocol.properties import (
     CLIENT_CONFORMANCE,
@@ -25,7 +26,7 @@ from hacore.core.protocol.properties import (
     STOP_EXCLUDES_WORKERS,
     TABLE_CONFORMANCE,
 )
-from hacore.core.protocol.requests import JSON, Purpose
+from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.table import FactSource, Row, Table
 from hacore.core.protocol.tables import HEARTBEAT
 from hacore.core.protocol.tables.copy_table import COPY, STOP_COPY

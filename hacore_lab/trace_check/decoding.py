@@ -9,24 +9,13 @@ from typing import Any
 import msgspec
 
 from hacore.core.documents.validation import valid_value
-from hacore.core.protocol.requests import (
-    Accepted,
-    Committed,
-    Conflict,
-    LeaseMessage,
-    Message,
-    Notice,
-    Observation,
-    Outcome,
-    PowerOnOutcome,
-    PowerOutcome,
-    PowerReport,
-    Refused,
-    ServiceFacts,
-    Snapshot,
-    Unavailable,
-    Votes,
-)
+from hacore.core.protocol.description_requests import ServiceFacts
+from hacore.core.protocol.job_requests import Notice, Outcome
+from hacore.core.protocol.lease_requests import LeaseMessage
+from hacore.core.protocol.power_requests import PowerOnOutcome, PowerOutcome, PowerReport
+from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Unavailable, Votes
+from hacore.core.protocol.watchdog_requests import Accepted, Message, Refused
+from hacore.core.protocol.worker_requests import Observation
 
 ANSWER_KINDS = {
     kind.__name__: kind

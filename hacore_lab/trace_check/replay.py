@@ -20,8 +20,9 @@ from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.worker import Worker
+from hacore.core.protocol.job_requests import Job, Outcome
 from hacore.core.protocol.properties import REPLAY
-from hacore.core.protocol.requests import Job, Outcome, RequestGenerator
+from hacore.core.protocol.requests import RequestGenerator
 from hacore.node.trace.format import request_fields
 from hacore_lab.table_stepper import use_table_stepper
 from hacore_lab.trace_check.decoding import as_recorded, decode_answer

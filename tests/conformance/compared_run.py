@@ -7,7 +7,10 @@ from random import Random
 from typing import Any
 
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.protocol.requests import Committed, Conflict, Job, Request, RequestGenerator, Sleep, Transact
+from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.requests import Request, RequestGenerator
+from hacore.core.protocol.round_requests import Sleep
+from hacore.core.protocol.store_requests import Committed, Conflict, Transact
 from hacore.core.protocol.table import Row
 from hacore.core.protocol.tables import crm_table, lrm_table
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, FaultRun

@@ -11,7 +11,7 @@ from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.resources import resources_of
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from tests.conformance.formulas import Values
 
 

@@ -10,7 +10,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from hacore.core.protocol.requests import Clock, Committed, Read, Request, RowFired, Snapshot, Transact
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import Clock, RowFired
+from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Transact
 from hacore.core.protocol.table import FactSource, Row
 from hacore.core.protocol.tables import QUORATE
 from hacore_lab.sim.node_state import SimProcess

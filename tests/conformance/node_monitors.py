@@ -7,32 +7,24 @@ from math import inf
 from typing import Any
 
 from hacore.core.documents.document_keys import lrm_key
+from hacore.core.protocol.job_requests import CollectOutcomes, EndOrphans, Job, KillServices, Outcome, Purpose, Spawn
 from hacore.core.protocol.locks import agent_lock_key
-from hacore.core.protocol.requests import (
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import RowFired
+from hacore.core.protocol.tables import lrm_table as protocol
+from hacore.core.protocol.tables import worker_table
+from hacore.core.protocol.watchdog_requests import (
     NO_ANSWER,
     Accepted,
     CloseWatchdog,
-    CollectOutcomes,
-    EndOrphans,
-    Flush,
-    Job,
     KeepAlive,
-    KillServices,
     Message,
     OpenWatchdog,
-    Outcome,
-    Probe,
-    Purpose,
     Refused,
-    Request,
     ResumeWatchdog,
-    RowFired,
     SaveDeadlines,
-    Spawn,
-    Stop,
 )
-from hacore.core.protocol.tables import lrm_table as protocol
-from hacore.core.protocol.tables import worker_table
+from hacore.core.protocol.worker_requests import Flush, Probe, Stop
 from hacore_lab.sim.node_state import SimProcess
 from model_check.models.lrm import JOB_KIND_BY_STATE
 from tests.conformance.documents import Documents, is_listed

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from hacore.core.operations.driver import Part, StartRefusedError
-from hacore.core.protocol.requests import RequestGenerator, RowFired
+from hacore.core.protocol.requests import RequestGenerator
+from hacore.core.protocol.round_requests import RowFired
 from hacore.core.protocol.table import Row
 from hacore.core.protocol.tables import part_table as protocol
 from hacore.core.supervision.parts import PartMachine, PartsRequest, PartTask, Supervisor

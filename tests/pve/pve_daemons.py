@@ -33,19 +33,12 @@ from hacore.core.manager.placement.selection import most_frequent
 from hacore.core.manager.round import MASTER_TABLES, NO_DECISION, Decision, run_round
 from hacore.core.manager.round_state import Event, PendingCommand, RoundState
 from hacore.core.manager.services import ServiceStep
+from hacore.core.protocol.description_requests import ServiceFacts
+from hacore.core.protocol.job_requests import CanMigrate
 from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
-from hacore.core.protocol.requests import (
-    JSON,
-    Accepted,
-    CanMigrate,
-    Migrate,
-    Reply,
-    RequestGenerator,
-    ServiceFacts,
-    Sleep,
-    Snapshot,
-    ask,
-)
+from hacore.core.protocol.requests import JSON, RequestGenerator, ask
+from hacore.core.protocol.round_requests import Sleep
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Action, CompiledTable, Fact
 from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED
 from hacore.core.protocol.tables.crm_table import WRITE_CHANGES
@@ -54,6 +47,8 @@ from hacore.core.protocol.tables.lrm_table import POLICY_FREEZE, POLICY_MIGRATE
 from hacore.core.protocol.tables.service_table import ASSIGN_FOUND_NODE, RECORD_FAILED_MOVE
 from hacore.core.protocol.tables.watchdog_table import ACCEPT
 from hacore.core.protocol.tables.worker_table import MOVE_SERVICE, SEND_DATA
+from hacore.core.protocol.watchdog_requests import Accepted, Reply
+from hacore.core.protocol.worker_requests import Migrate
 from model_check.pve_rows import substitution
 from tests.pve.pve_variant import PVE_TABLES
 

@@ -7,7 +7,9 @@ from functools import cache, partial
 from typing import Any
 
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import Busy, Committed, Conflict, Document, Migrate, Transact
+from hacore.core.protocol.service_results import Busy
+from hacore.core.protocol.store_requests import Committed, Conflict, Document, Transact
+from hacore.core.protocol.worker_requests import Migrate
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulated_host import SimulatedDriver, SimulatedHost
 from hacore_lab.sim.simulator import Simulator

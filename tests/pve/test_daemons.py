@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore_lab.sim.faults.campaign import find_failure
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from tests.pve.pve_daemons import RestartableTracker

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from hacore.core.daemons import assignments
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 from hacore_lab.sim.scenario_format import ScenarioError
 from tests.pve import lockstep_simulator as module
 from tests.pve.lockstep_simulator import LockstepSimulator

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.trace_writer import Tracer

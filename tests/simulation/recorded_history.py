@@ -10,7 +10,8 @@ from typing import Any
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import machine_key
 from hacore.core.manager.node_lifecycle import MachineBoot, upgraded_key
-from hacore.core.protocol.requests import EmitEvent, Request
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.node.history.cluster_history import MAX_BYTES, Entry
 from hacore.node.history.history_store import append
 from hacore.node.history.observer import DaemonObserver

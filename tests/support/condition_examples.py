@@ -19,7 +19,8 @@ from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMembe
 from hacore.core.manager.node_lifecycle import timing_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import WHOLE, Document, Snapshot
+from hacore.core.protocol.service_results import WHOLE
+from hacore.core.protocol.store_requests import Document, Snapshot
 from tests.unit.admin.cli.fake_cluster import NODES, make_check_report, make_report, resource
 
 WEB, NOW_S, GIB = "proc:web", 1_000_000.0, 2**30

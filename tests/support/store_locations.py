@@ -12,7 +12,8 @@ from itertools import count
 from pathlib import Path
 from typing import TypeAlias
 
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Unavailable
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
 from hacore.proxmox.pmxcfs import PmxcfsStore

@@ -16,7 +16,7 @@ from hacore.admin.machine.first_documents import create
 from hacore.core.documents.document_keys import ADMITTED, RESOURCES, STATUS
 from hacore.core.operations.driver import DriverUnavailableError
 from hacore.core.operations.service import Service, find_survivor, kill_service
-from hacore.core.protocol.requests import (
+from hacore.core.protocol.job_requests import (
     CollectOutcomes,
     FindCopies,
     FindServices,
@@ -25,8 +25,8 @@ from hacore.core.protocol.requests import (
     Outcome,
     ServiceNews,
     Spawn,
-    Start,
 )
+from hacore.core.protocol.worker_requests import Start
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import read_node_names
 from hacore.node.config.machine import CONFIG_NAME, ConfigError, load_config

@@ -10,7 +10,7 @@ from hacore.core.documents.names import InvalidNameError, check_node, check_sid
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 MAX_LISTED_NAMES = 8
 UNIT_SUFFIXES = (".service", ".timer")

@@ -35,7 +35,7 @@ from hacore.core.errors import NotFoundError, StoreError
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.manager.placement.filters import Placement
 from hacore.core.manager.queries import read_state
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:

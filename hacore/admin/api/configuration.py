@@ -65,7 +65,8 @@ from hacore.core.manager.dry_run import (
     with_documents,
 )
 from hacore.core.manager.queries import list_managed
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 
 READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED, PAIR_KEY)

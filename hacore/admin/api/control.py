@@ -49,7 +49,7 @@ from hacore.core.manager import commands
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, explain_old_nodes
 from hacore.core.manager.queries import choose_move_target, find_move_rejection, read_state
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
-from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s, time_of_day_s
 
 if TYPE_CHECKING:

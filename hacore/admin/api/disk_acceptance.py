@@ -18,7 +18,7 @@ from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.names import join_names
 from hacore.core.documents.resources import resources_of
 from hacore.core.errors import ArgumentError, RefusedError
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 
 class DiskAcceptor(ServiceEditor):

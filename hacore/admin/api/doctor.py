@@ -27,7 +27,7 @@ from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.node.config.machine import CONFIG_NAME, ConfigError, find_exposure, has_authority, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend

@@ -8,7 +8,7 @@ from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.machine.etcd_health import read_store_health
 from hacore.core.documents.node_list import index_addresses, listeners_of
 from hacore.core.evidence.observations import EtcdHealth
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.node.stores import Store
 

@@ -15,7 +15,7 @@ from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.resources import NOTHING
 from hacore.core.documents.schema_levels import HOLD_REPORT_LEVEL
 from hacore.core.errors import OperationFailedError
-from hacore.core.protocol.requests import NO_HOLDS, HoldsReport
+from hacore.core.protocol.service_results import NO_HOLDS, HoldsReport
 
 LATE_HOLD_S = 30.0
 """How long after its start a new service may take to create its holds, until the command that has added it fails."""

@@ -19,7 +19,8 @@ from hacore.admin.machine.unit_files import NEEDRESTART_DIRECTORY, NEEDRESTART_S
 from hacore.core.documents.document_keys import RESOURCES, SETTINGS
 from hacore.core.documents.rules import NodeCheck
 from hacore.core.operations.driver import ServiceError
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.control_group import find_cgroup
 from hacore.linux.netlink import TcpConnection, abort_connection
 from hacore.linux.systemd_units import run_program

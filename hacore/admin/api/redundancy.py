@@ -26,7 +26,7 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.evidence.reset import covers_crash
 from hacore.core.manager.dry_run import plan, settle
 from hacore.core.manager.queries import find_shortages
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 
 NO_NODE, NO_QUORUM = "the rules allow no other node", "the store has no majority"
 NO_PREDECESSOR, NO_STABLE_NODE = "a service that must start first does not run", "services keep moving"

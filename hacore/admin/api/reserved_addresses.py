@@ -17,7 +17,7 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import ADDRESSES_REPORT, AddressRole
 from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import Config, ServiceError
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.node.config.machine import load_config
 from hacore.node.config.store_backends import EtcdBackend, StoreBackend
 from hacore.node.reports.addresses import find_reserved_addresses

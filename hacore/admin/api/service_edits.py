@@ -61,7 +61,7 @@ from hacore.core.manager.dry_run import (
     UNSTABLE_STATES,
     check_stable,
 )
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 
 CHECK_TIMEOUT_S = 10.0

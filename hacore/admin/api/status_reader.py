@@ -49,7 +49,7 @@ from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
-from hacore.core.protocol.requests import Snapshot, Votes
+from hacore.core.protocol.store_requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S

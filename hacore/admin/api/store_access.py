@@ -10,7 +10,9 @@ from typing import TypeAlias, TypeVar
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.validation import keep_unread_parts, leave_out_invalid
 from hacore.core.errors import OUTAGE_ADVICE, StoreError, StoreUnavailableError
-from hacore.core.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable
+from hacore.core.protocol.description_requests import ServiceDescription
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
 from hacore.linux.file_access import read_head
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config

@@ -21,7 +21,7 @@ from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.membership.etcd_member import find_member, read_own_address
 from hacore.core.membership.machine_requests import AskEtcdMembers
 from hacore.core.protocol.durations import TimingError
-from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
 from hacore.node.config.machine import load_config

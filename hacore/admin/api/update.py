@@ -41,7 +41,7 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Committed, Document, Snapshot, Unavailable
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_locks import ProcessLock

@@ -44,7 +44,8 @@ from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.dry_run import (
     Plan,
 )
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 
 PROPOSAL_TIMEOUT_S = 30.0
 """How long a command waits for a node to examine new holds."""

@@ -12,7 +12,7 @@ import click
 from hacore.admin.api.store_access import connect_store, read
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.resources import resources_of
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 BASH_SCRIPT = r"""
 _hacore_completion() {

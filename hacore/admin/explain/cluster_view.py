@@ -71,9 +71,11 @@ from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.standbys import Standby
 from hacore.core.manager.start_order import describe_waits
 from hacore.core.protocol.durations import Timing, TimingError
+from hacore.core.protocol.job_requests import Facility, HangingJob
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import WHOLE, Busy, Facility, HangingJob, Health, Snapshot, Votes
+from hacore.core.protocol.service_results import WHOLE, Busy, Health
+from hacore.core.protocol.store_requests import Snapshot, Votes
 
 
 class MasterStatus(Struct, frozen=True):

@@ -10,7 +10,8 @@ from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
 from hacore.core.documents.node_reports import advise_acceptance, record_key
 from hacore.core.documents.validation import InvalidPart, find_invalid_parts
 from hacore.core.errors import NotFoundError
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot
 
 REMOVED = object()
 """Stands for a value that is to be deleted."""

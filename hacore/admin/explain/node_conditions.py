@@ -44,7 +44,7 @@ from hacore.core.documents.unowned import list_unowned_autostarts
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine, machine_of
 from hacore.core.protocol.locks import has_departed, is_switched_off
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.tables.service_table import SERVICE
 
 _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}

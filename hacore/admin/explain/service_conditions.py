@@ -55,7 +55,7 @@ from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_retry_wait_s, find_stable_run_s
 from hacore.core.manager.start_order import STOPPING_STATES, describe_requirement, find_awaited_stops
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import NO_HOLDS, HoldState
+from hacore.core.protocol.service_results import NO_HOLDS, HoldState
 
 STABLE_NAMES = "a name in /dev/disk/by-id or /dev/disk/by-uuid, or that of the DRBD, LVM or multipath device"
 

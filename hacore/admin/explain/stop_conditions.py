@@ -12,7 +12,7 @@ from hacore.core.documents.time_units import format_duration
 from hacore.core.documents.timer_records import MAX_MOVE_DELAY_S
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.timer_waits import find_awaited_job
-from hacore.core.protocol.requests import WHOLE, RunningAction
+from hacore.core.protocol.service_results import WHOLE, RunningAction
 
 
 def check_stops(view: ClusterView) -> Conditions:

@@ -16,7 +16,7 @@ from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS, format_command
 from hacore.core.documents.names import join_names
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import HISTORY
+from hacore.core.protocol.store_requests import HISTORY
 from hacore.node.history.cluster_history import MOVING_STATES, TAKEOVER_EVENT, ClusterHistory, Entry
 from hacore.node.history.event_types import EVENTS, format_event
 from hacore.node.history.observer import SILENCE

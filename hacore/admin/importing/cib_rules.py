@@ -30,7 +30,8 @@ from hacore.core.documents.document_keys import MEMBERS, RULES
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import Rule, compile_rules
 from hacore.core.manager.dry_run import assign_first_nodes
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.services.registry import describe_service
 
 RULE_TABLES: dict[Bond, dict[str, JSON]] = {

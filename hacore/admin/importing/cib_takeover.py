@@ -17,7 +17,7 @@ from hacore.admin.importing.cib_model import (
 from hacore.admin.importing.cib_services import unmanage_held
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, RULES
 from hacore.core.manager.dry_run import plan, with_documents
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.services.registry import describe_service
 
 

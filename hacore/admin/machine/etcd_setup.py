@@ -17,7 +17,7 @@ from hacore.core.documents.document_keys import SECRET_KEY
 from hacore.core.errors import RefusedError, StoreError
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, ETCD_DIRECTORY, HEADING, SETTINGS_FILE
 from hacore.core.membership.machine_requests import CLIENT_PORT, ReadFile
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.systemd_units import run_program
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.store_backends import EtcdBackend, read_password

@@ -13,7 +13,7 @@ from hacore.core.documents.document_keys import MEMBERS, SETTINGS
 from hacore.core.documents.names import check_node
 from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS, Settings
 from hacore.core.protocol.durations import SETTING_NAMES, TimingError
-from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, timing_of
 from hacore.node.config.machine import load_config

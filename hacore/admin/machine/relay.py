@@ -21,7 +21,8 @@ from hacore.core.documents.redaction import hide_document, mask_document
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError, RefusedError
 from hacore.core.evidence.observations import EtcdHealth
-from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import HISTORY, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.config.machine import SYSTEM_DIRECTORY
 from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.stores import Store, StoreError

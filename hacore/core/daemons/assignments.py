@@ -20,7 +20,8 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.unowned import Unowned, list_declared, select_unowned
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.start_order import STOPPING_STATES, OrderedStarts, find_awaited_stops, find_dependents
-from hacore.core.protocol.requests import WHOLE, Job, Purpose
+from hacore.core.protocol.job_requests import Job, Purpose
+from hacore.core.protocol.service_results import WHOLE
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
 
 MAX_PROBES = 4

@@ -12,21 +12,9 @@ from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import (
-    JSON,
-    Clock,
-    Committed,
-    Conflict,
-    EmitEvent,
-    PendingSignals,
-    RequestGenerator,
-    Sleep,
-    Snapshot,
-    Transact,
-    Unavailable,
-    WallClock,
-    ask,
-)
+from hacore.core.protocol.requests import JSON, RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, Sleep, WallClock
+from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Transact, Unavailable
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 

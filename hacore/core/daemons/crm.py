@@ -34,7 +34,9 @@ from hacore.core.manager.remedies import (
 from hacore.core.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.core.manager.round_state import Event, NodeObservations
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.description_requests import DescribeServices, ServiceFacts
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.lease_requests import CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.core.protocol.locks import (
     DEPARTED,
     FENCING_OWNER,
@@ -44,31 +46,10 @@ from hacore.core.protocol.locks import (
     expiry_key,
     heartbeat_key,
 )
-from hacore.core.protocol.requests import (
-    JSON,
-    Clock,
-    CollectLeaseRequests,
-    CollectPowerOnOutcomes,
-    CollectPowerOutcomes,
-    Committed,
-    CountVotes,
-    DescribeServices,
-    Document,
-    EmitEvent,
-    LeaseMessage,
-    PowerOff,
-    PowerOn,
-    Read,
-    RequestGenerator,
-    RowDecision,
-    SendAgreement,
-    ServiceFacts,
-    Sleep,
-    Snapshot,
-    Unavailable,
-    WallClock,
-    ask,
-)
+from hacore.core.protocol.power_requests import CollectPowerOnOutcomes, CollectPowerOutcomes, PowerOff, PowerOn
+from hacore.core.protocol.requests import JSON, RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock, EmitEvent, RowDecision, Sleep, WallClock
+from hacore.core.protocol.store_requests import Committed, CountVotes, Document, Read, Snapshot, Unavailable
 from hacore.core.protocol.table import Action, Fact, Row, Table
 from hacore.core.protocol.tables import crm_table as protocol
 

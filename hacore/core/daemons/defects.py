@@ -19,16 +19,9 @@ from hacore.core.documents.progress import describe_stall, is_stalled, mark_key,
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.manager.node_lifecycle import has_released_lock
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    JSON,
-    Facility,
-    HangNotice,
-    HangSubject,
-    Notice,
-    Outcome,
-    ServiceNews,
-    Snapshot,
-)
+from hacore.core.protocol.job_requests import Facility, HangNotice, HangSubject, Notice, Outcome, ServiceNews
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 
 # Further keys of a node's report of defects.
 WATCHDOG = "watchdog"

@@ -15,8 +15,9 @@ from hacore.core.documents.lrm_status import JobWait
 from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.manager.remedies import find_restart_pause_s
 from hacore.core.protocol.durations import start_pause_s
+from hacore.core.protocol.job_requests import Job, Purpose
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Job, Purpose, RowDecision
+from hacore.core.protocol.round_requests import RowDecision
 from hacore.core.protocol.table import Action, CompiledTable, Fact, Row, Table
 from hacore.core.protocol.tables import gate_table as protocol
 

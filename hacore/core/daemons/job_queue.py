@@ -14,7 +14,7 @@ from hacore.core.daemons.local_service import LocalService, LocalServices
 from hacore.core.daemons.shutdown import ShutdownStops
 from hacore.core.documents.checks import is_ready
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import ExitNotice, Job, Outcome, Purpose, ServiceNews
+from hacore.core.protocol.job_requests import ExitNotice, Job, Outcome, Purpose, ServiceNews
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables.gate_table import GATE
 

@@ -18,26 +18,19 @@ from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.documents.node_reports import list_working_levels
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.job_requests import EndOrphans, FindResetReasons, Job, KillServices
+from hacore.core.protocol.lease_requests import AskPeers, LeaseMessage
 from hacore.core.protocol.locks import ChangeTracker, Lock, has_departed, heartbeat_key
-from hacore.core.protocol.requests import (
-    JSON,
+from hacore.core.protocol.requests import JSON, RequestGenerator, ask
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.store_requests import Document, Snapshot
+from hacore.core.protocol.watchdog_requests import (
     NO_DEADLINE,
     Accepted,
-    AskPeers,
     CloseWatchdog,
-    Document,
-    EmitEvent,
-    EndOrphans,
-    FindResetReasons,
-    Job,
     KeepAlive,
-    KillServices,
-    LeaseMessage,
     OpenWatchdog,
-    RequestGenerator,
     ResumeWatchdog,
-    Snapshot,
-    ask,
 )
 
 

@@ -19,17 +19,10 @@ from hacore.core.documents.progress import is_stalled
 from hacore.core.documents.rules import NO_RULES, CompiledRules
 from hacore.core.manager.node_checks import NO_REPORT, read_checks
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    Clock,
-    CollectCheckResults,
-    EmitEvent,
-    Job,
-    RequestGenerator,
-    RunCheck,
-    Snapshot,
-    WallClock,
-    ask,
-)
+from hacore.core.protocol.job_requests import CollectCheckResults, Job, RunCheck
+from hacore.core.protocol.requests import RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock, EmitEvent, WallClock
+from hacore.core.protocol.store_requests import Snapshot
 
 _NOT_PASSING = frozenset({"failing", "unknown"})
 EARLY_SHARE = 0.1

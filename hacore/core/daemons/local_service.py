@@ -15,8 +15,9 @@ from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import CrashLoop
 from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.job_requests import Job, Outcome, Purpose
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import NO_HOLDS, Job, Outcome, Purpose
+from hacore.core.protocol.service_results import NO_HOLDS
 from hacore.core.protocol.tables.gate_table import GATE
 
 MAX_EARLY_CHECKS = 2

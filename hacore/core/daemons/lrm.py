@@ -55,28 +55,13 @@ from hacore.core.documents.settings_document import settings_of
 from hacore.core.evidence.hold_rules import list_unseen
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.job_requests import CollectOutcomes, FindServices, ListStarted, Outcome, Spawn
+from hacore.core.protocol.lease_requests import CollectAgreements
 from hacore.core.protocol.locks import Lock, agent_lock_key, heartbeat_key
-from hacore.core.protocol.requests import (
-    JSON,
-    NO_HOLDS,
-    Clock,
-    CollectAgreements,
-    CollectOutcomes,
-    Committed,
-    Document,
-    EmitEvent,
-    FindServices,
-    ListStarted,
-    Outcome,
-    Read,
-    RequestGenerator,
-    RowsDecided,
-    Sleep,
-    Snapshot,
-    Spawn,
-    Unavailable,
-    ask,
-)
+from hacore.core.protocol.requests import JSON, RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock, EmitEvent, RowsDecided, Sleep
+from hacore.core.protocol.service_results import NO_HOLDS
+from hacore.core.protocol.store_requests import Committed, Document, Read, Snapshot, Unavailable
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED
 from hacore.core.protocol.tables import lrm_table as protocol

@@ -33,7 +33,7 @@ from hacore.core.protocol.locks import (
     heartbeat_key,
     is_switched_off,
 )
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 ABSENCE_TIMEOUT_S = 3600.0
 """A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""

@@ -24,15 +24,10 @@ from hacore.core.protocol.locks import (
     has_departed,
     heartbeat_key,
 )
-from hacore.core.protocol.requests import (
-    CollectPowerReports,
-    EmitEvent,
-    PowerReport,
-    QueryPower,
-    RequestGenerator,
-    Snapshot,
-    ask,
-)
+from hacore.core.protocol.power_requests import CollectPowerReports, PowerReport, QueryPower
+from hacore.core.protocol.requests import RequestGenerator, ask
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.store_requests import Snapshot
 
 MIN_QUERY_INTERVAL_S = 1.5
 """Each query costs a process here, and one of the few sessions of a BMC."""

@@ -21,16 +21,8 @@ from hacore.core.documents.node_reports import (
     record_key,
 )
 from hacore.core.errors import RefusedError
-from hacore.core.protocol.requests import (
-    Committed,
-    Read,
-    Request,
-    RequestGenerator,
-    Snapshot,
-    Transact,
-    Unavailable,
-    ask,
-)
+from hacore.core.protocol.requests import Request, RequestGenerator, ask
+from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Transact, Unavailable
 from hacore.core.protocol.table import Fact, Table
 from hacore.core.protocol.tables import GRANTED, QUORATE
 from hacore.core.protocol.tables import replica_table as protocol

@@ -12,7 +12,8 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.checks import is_ready
 from hacore.core.documents.lrm_status import JobWait, LrmStatus, member_key
 from hacore.core.documents.manager_status import CrashLoop
-from hacore.core.protocol.requests import NO_HOLDS, Busy, Health, HoldsReport, Job, Outcome, Problem, Purpose, StopKill
+from hacore.core.protocol.job_requests import Job, Outcome, Purpose
+from hacore.core.protocol.service_results import NO_HOLDS, Busy, Health, HoldsReport, Problem, StopKill
 
 _NO_CRASHES = CrashLoop()
 

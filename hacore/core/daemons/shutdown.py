@@ -13,8 +13,9 @@ from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.job_requests import HangingJob, HangSubject, Job
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed
-from hacore.core.protocol.requests import HangingJob, HangSubject, Job, Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 
 MAX_GUARD_ATTEMPTS = 3

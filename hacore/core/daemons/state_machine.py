@@ -15,12 +15,8 @@ from typing import Any, ClassVar, TypeVar
 from msgspec import Struct
 from transitions import EventData, Machine
 
-from hacore.core.protocol.requests import (
-    Request,
-    RequestGenerator,
-    RowDecision,
-    RowFired,
-)
+from hacore.core.protocol.requests import Request, RequestGenerator
+from hacore.core.protocol.round_requests import RowDecision, RowFired
 from hacore.core.protocol.table import Action, Fact, FactSource, Row, Table, TableError
 
 

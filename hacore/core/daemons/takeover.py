@@ -23,7 +23,9 @@ from hacore.core.evidence.reset import find_switch_time_s
 from hacore.core.manager import commands
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import DEPARTED, SWITCHED_OFF, agent_lock_key, expiry_key, has_departed, heartbeat_key
-from hacore.core.protocol.requests import JSON, Clock, Request, RequestGenerator, Snapshot, ask
+from hacore.core.protocol.requests import JSON, Request, RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import takeover_table as protocol
 

@@ -7,25 +7,23 @@ from typing import ClassVar
 
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
+from hacore.core.protocol.requests import RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock, EmitEvent
+from hacore.core.protocol.table import Action, Fact, Table
+from hacore.core.protocol.tables import watchdog_table as protocol
+from hacore.core.protocol.watchdog_requests import (
     NO_DEADLINE,
     Accepted,
-    Clock,
     CloseHardware,
-    EmitEvent,
     FeedHardware,
     Message,
     OpenHardware,
     Receive,
     Refused,
     Reply,
-    RequestGenerator,
     SaveDeadlines,
     ShortenTimeout,
-    ask,
 )
-from hacore.core.protocol.table import Action, Fact, Table
-from hacore.core.protocol.tables import watchdog_table as protocol
 
 
 class WatchdogMux(StateMachine):

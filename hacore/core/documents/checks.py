@@ -13,7 +13,7 @@ from msgspec import Struct
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import MAX_VALUE
-from hacore.core.protocol.requests import WHOLE, Health
+from hacore.core.protocol.service_results import WHOLE, Health
 
 STARTING = "starting"
 HEALTHY = "healthy"

@@ -8,7 +8,7 @@ from hacore.core.documents.document_codec import T
 from hacore.core.documents.document_keys import lrm_key
 from hacore.core.documents.lrm_status import LrmStatus, lrm_of
 from hacore.core.documents.manager_status import list_obsolete_services
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 
 class DocumentCache:

@@ -50,7 +50,7 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.documents.timer_records import TimerRecord, timer_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key, heartbeat_key
-from hacore.core.protocol.requests import HISTORY
+from hacore.core.protocol.store_requests import HISTORY
 from hacore.core.protocol.tables.disarm_table import DISARM
 from hacore.core.protocol.tables.node_table import NODE
 from hacore.core.protocol.tables.power_table import POWER
@@ -105,7 +105,7 @@ def _find_unknown_state(status: Status) -> str:
 
 
 _OUTCOMES = frozenset(state.name for state in WORKER.states if state.final) - {"busy"}
-"""The outcomes that an LRM can publish: see :class:`hacore.core.protocol.requests.Outcome`."""
+"""The outcomes that an LRM can publish: see :class:`hacore.core.protocol.job_requests.Outcome`."""
 
 
 def _find_unknown_outcome(lrm: LrmStatus) -> str:

@@ -7,7 +7,8 @@ from typing import TypeVar
 import msgspec
 
 from hacore.core.errors import InvalidInputError
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot
 
 
 class DocumentError(InvalidInputError):

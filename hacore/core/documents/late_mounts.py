@@ -21,7 +21,7 @@ from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import LATE_MOUNTS_REPORT, SEEN_DISKS_REPORT
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.unowned import list_declared
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 
 class LateMount(Struct, frozen=True):

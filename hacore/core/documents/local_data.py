@@ -13,7 +13,7 @@ from shlex import quote
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import LOCAL_DATA_REPORT
 from hacore.core.documents.resources import Resource
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 MAX_SHOWN = 3
 

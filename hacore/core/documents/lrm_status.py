@@ -10,7 +10,8 @@ from hacore.core.documents.document_keys import lrm_key, machine_key
 from hacore.core.documents.manager_status import CrashLoop, drop_entries, list_obsolete_services
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Reason
-from hacore.core.protocol.requests import Busy, Health, HoldsReport, Problem, Snapshot, StopKill
+from hacore.core.protocol.service_results import Busy, Health, HoldsReport, Problem, StopKill
+from hacore.core.protocol.store_requests import Snapshot
 
 RELEASE_MODES = frozenset({"restart", "disarm"})
 """Modes by which an LRM requests release from guarding its services; each request has its own generation."""

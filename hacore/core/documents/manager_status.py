@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from hacore.core.documents.document_codec import T, convert, make_reader
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
 """The states of a record in which its service is known not to run."""

@@ -11,7 +11,8 @@ from collections.abc import Set
 from msgspec import Struct
 
 from hacore.core.documents.document_codec import convert, dump
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 
 NEEDED_MOUNTS = "needed_mounts"
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from hacore.core.documents.document_codec import make_reader
 from hacore.core.documents.document_keys import LISTENERS, MEMBERS
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 PAIR_SIZE = 2
 node_names_of = make_reader(MEMBERS, list[str])

@@ -52,8 +52,11 @@ from hacore.core.documents.memory_sizes import parse_memory
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import FenceDevice, settings_of
+from hacore.core.protocol.job_requests import Facility, HangingJob, HangSubject
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, Facility, HangingJob, HangSubject, Health, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.service_results import Health
+from hacore.core.protocol.store_requests import Snapshot
 
 T = TypeVar("T")
 

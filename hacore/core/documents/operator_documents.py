@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from hacore.core.documents.document_codec import make_reader, read_if_valid
 from hacore.core.documents.document_keys import COMMANDS, DISMISSED, UPDATE
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 
 class Command(Struct, omit_defaults=True):

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 
 from hacore.core.documents import node_reports
 from hacore.core.documents.document_keys import STATUS, lrm_key
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 
 OMITTED = "see `hacore status` for the cause"
 

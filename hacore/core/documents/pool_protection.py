@@ -14,7 +14,7 @@ from hacore.core.documents.names import join_names
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import POOLS_REPORT, PoolReport
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 
 def read_pool_reports(snapshot: Snapshot) -> dict[str, PoolReport]:

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from hacore.core.documents.document_codec import read_if_valid
 from hacore.core.documents.settings_document import settings_of
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 
 class PowerCut(Struct, frozen=True, omit_defaults=True):

@@ -21,7 +21,8 @@ from msgspec.structs import replace
 from hacore.core.documents.document_codec import dump, read_if_valid
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 
 REFRESH_S = 4.0
 """A newer time alone is written only this often, because each document adds to the idle cost of the store."""

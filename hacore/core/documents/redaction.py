@@ -28,7 +28,10 @@ from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.validation import list_parts
 from hacore.core.errors import InvalidInputError
-from hacore.core.protocol.requests import JSON, Clock, Job, Request, RowFired, Snapshot, Transact
+from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.requests import JSON, Request
+from hacore.core.protocol.round_requests import Clock, RowFired
+from hacore.core.protocol.store_requests import Snapshot, Transact
 
 MASK = "***"
 """Stands for a hidden text."""

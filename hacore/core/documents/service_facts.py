@@ -13,7 +13,9 @@ from typing import TypeAlias
 from hacore.core.documents.document_keys import ADMITTED, RESOURCES
 from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.documents.resources import NOTHING, STORAGE_HOLDS, admitted_of, resources_of
-from hacore.core.protocol.requests import JSON, UNKNOWN_USE, ServiceDescription, ServiceFacts, Snapshot
+from hacore.core.protocol.description_requests import UNKNOWN_USE, ServiceDescription, ServiceFacts
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 
 Describer: TypeAlias = Callable[[str, Mapping[str, JSON]], ServiceDescription]
 """Returns the driver's description of a service with a configuration."""

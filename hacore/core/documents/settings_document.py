@@ -12,7 +12,7 @@ from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.setting_fields import ISOLATION_POLICIES, MAX_FACTOR, Setting, find_settings
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 
 class Secret(Struct, forbid_unknown_fields=True):

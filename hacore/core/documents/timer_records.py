@@ -20,7 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.document_codec import read_if_valid
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 SUCCESS = "success"
 SKIPPED = "skipped"

@@ -34,7 +34,8 @@ from hacore.core.documents.node_reports import (
 )
 from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import NO_HOLDS, HoldsReport, Snapshot
+from hacore.core.protocol.service_results import NO_HOLDS, HoldsReport
+from hacore.core.protocol.store_requests import Snapshot
 
 FENCED_STATES = frozenset({"fence", "recovery"})
 """The states in which a service leaves its node whatever has appeared there."""

@@ -27,7 +27,8 @@ from hacore.core.documents.document_catalog import DocumentType, type_of
 from hacore.core.documents.document_codec import DocumentError, dump
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
 from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
-from hacore.core.protocol.requests import ABSENT, JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import ABSENT, Document, Snapshot
 
 Path = tuple[str | int, ...]
 """The keys and indices that lead to a part of a document."""

@@ -17,7 +17,8 @@ from contextlib import suppress
 
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, Check, CheckCounter, CheckResult, parse_check
 from hacore.core.errors import InvalidInputError
-from hacore.core.protocol.requests import JSON, Health, do_nothing
+from hacore.core.protocol.requests import JSON, do_nothing
+from hacore.core.protocol.service_results import Health
 
 
 class Monitor:

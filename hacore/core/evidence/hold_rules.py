@@ -18,7 +18,7 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from hacore.core.evidence.observations import Unknown
-from hacore.core.protocol.requests import HoldsReport, HoldState
+from hacore.core.protocol.service_results import HoldsReport, HoldState
 
 
 class Activity(Struct, frozen=True):

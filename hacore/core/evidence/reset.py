@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.evidence.observations import Unknown, abbreviate
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 
 
 def find_reset_reasons(

@@ -26,7 +26,7 @@ from hacore.core.documents.lrm_status import PROPOSAL_PREFIX
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord
 from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.manager.round_state import RoundState
-from hacore.core.protocol.requests import UNKNOWN_USE, ServiceFacts
+from hacore.core.protocol.description_requests import UNKNOWN_USE, ServiceFacts
 
 _STOPPED_ANSWERS = frozenset(
     {("started", "down"), ("started", "failed"), ("relocate", "success"), ("request_stop", "success")}

@@ -42,7 +42,7 @@ from hacore.core.manager.placement.filters import APART
 from hacore.core.manager.round_state import PendingCommand, RoundState
 from hacore.core.manager.start_order import find_dependents, start_orders_of
 from hacore.core.protocol.locks import agent_lock_key, is_switched_off
-from hacore.core.protocol.requests import Snapshot, Transact
+from hacore.core.protocol.store_requests import Snapshot, Transact
 
 _STOPPABLE_STATES = frozenset({"started", "request_stop", "migrate", "relocate", "freeze"})
 

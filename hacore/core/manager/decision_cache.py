@@ -46,7 +46,10 @@ from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.capacity import Budget, make_budget
 from hacore.core.manager.placement.filters import Placement
 from hacore.core.manager.standbys import Standbys
-from hacore.core.protocol.requests import JSON, Busy, ServiceFacts, Snapshot
+from hacore.core.protocol.description_requests import ServiceFacts
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.service_results import Busy
+from hacore.core.protocol.store_requests import Snapshot
 
 
 class NodeCondition(Struct, frozen=True):

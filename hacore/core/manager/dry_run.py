@@ -54,7 +54,8 @@ from hacore.core.manager.round import decide
 from hacore.core.manager.round_state import Event, NodeObservations, RoundState
 from hacore.core.manager.standbys import Prospect, Readiness, Standby
 from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot
 
 MAX_DECISIONS = 200
 """Per round. Beyond that, the simulation is stopped."""

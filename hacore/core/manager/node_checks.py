@@ -36,7 +36,8 @@ from hacore.core.documents.node_reports import (
     read_current,
 )
 from hacore.core.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 
 NO_REPORT = CheckReport("pending")
 

@@ -47,7 +47,7 @@ from hacore.core.protocol.durations import (
     min_watchdog_s,
 )
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
-from hacore.core.protocol.requests import Snapshot, Transact
+from hacore.core.protocol.store_requests import Snapshot, Transact
 
 _STATES_AWAITING_NODE = frozenset({"request_start", "recovery"})
 STABLE_STATES = _STATES_AWAITING_NODE | {"started", "stopped"}

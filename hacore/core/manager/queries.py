@@ -34,7 +34,7 @@ from hacore.core.manager.placement.filters import (
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.round_state import NodeObservations, RoundState
 from hacore.core.manager.standbys import Readiness
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 
 def read_state(

@@ -40,8 +40,9 @@ from hacore.core.documents.progress import is_stalled, name_stall
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings, timing_or_default
 from hacore.core.protocol.durations import MAX_FAILBACK_DOUBLINGS, Timing, start_pause_s
+from hacore.core.protocol.job_requests import Facility, HangSubject
 from hacore.core.protocol.reasons import Reason
-from hacore.core.protocol.requests import Facility, HangSubject, Snapshot, Votes
+from hacore.core.protocol.store_requests import Snapshot, Votes
 
 # ------------------------------------------------------------------------------------- fencing of a node that is alive
 

@@ -19,7 +19,7 @@ from hacore.core.manager.round_state import OWN_COMMAND_ID, RoundState
 from hacore.core.manager.standbys import Prospect
 from hacore.core.manager.timer_waits import find_awaited_job
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import Problem
+from hacore.core.protocol.service_results import Problem
 from hacore.core.protocol.table import Action, Fact, Row
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
 from hacore.core.protocol.tables import service_table as table

@@ -30,7 +30,7 @@ from hacore.core.documents.rules import (
     select_rules,
 )
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 STOPPING_STATES = frozenset({"request_stop", "relocate"})
 _AWAITED_STATES = STOPPING_STATES | {"started", "migrate", "new"}

@@ -36,7 +36,10 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.membership.unit_control import control_unit, reload_units, start_unit, stop_unit
-from hacore.core.protocol.requests import WORKED_FILE, Clock, Read, RequestGenerator, Snapshot, WallClock, ask
+from hacore.core.protocol.job_requests import WORKED_FILE
+from hacore.core.protocol.requests import RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock, WallClock
+from hacore.core.protocol.store_requests import Read, Snapshot
 
 ETCD_DIRECTORY = "/etc/etcd"
 ETCD_MEMBER_NAME = "hacore-etcd-member"

@@ -16,7 +16,8 @@ from hacore.core.errors import HacoreError
 from hacore.core.membership import generations
 from hacore.core.membership.etcd_member import read_generation
 from hacore.core.membership.machine_requests import MachineRequest
-from hacore.core.protocol.requests import RequestGenerator, Snapshot, Transact
+from hacore.core.protocol.requests import RequestGenerator
+from hacore.core.protocol.store_requests import Snapshot, Transact
 
 NOTICE_INTERVAL_S = 1.0
 """Shorter than the time for which a node waits after a boot until it registers its machine."""

@@ -32,7 +32,8 @@ from hacore.core.membership.machine_requests import (
     ResetMachine,
 )
 from hacore.core.membership.unit_control import reload_units, stop_unit
-from hacore.core.protocol.requests import RequestGenerator, Snapshot
+from hacore.core.protocol.requests import RequestGenerator
+from hacore.core.protocol.store_requests import Snapshot
 
 STATE_DIRECTORY = "/var/lib/hacore"
 DEVICES_FILE = f"{STATE_DIRECTORY}/fence-devices.json"

@@ -15,7 +15,9 @@ from msgspec import Struct
 from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerFinding, PowerHistory
-from hacore.core.protocol.requests import Clock, Request, RequestGenerator, Snapshot, ask
+from hacore.core.protocol.requests import Request, RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock
+from hacore.core.protocol.store_requests import Snapshot
 
 A = TypeVar("A")
 

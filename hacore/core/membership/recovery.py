@@ -35,7 +35,9 @@ from hacore.core.membership.machine_requests import (
 )
 from hacore.core.membership.takeover_steps import TakeoverSteps, read_note
 from hacore.core.membership.unit_control import control_unit, reload_units
-from hacore.core.protocol.requests import JSON, Committed, Read, RequestGenerator, Snapshot, Transact, WallClock, ask
+from hacore.core.protocol.requests import JSON, RequestGenerator, ask
+from hacore.core.protocol.round_requests import WallClock
+from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Transact
 from hacore.core.protocol.tables import takeover_table as protocol
 
 ETCD_MEMBER_START_S = 40.0

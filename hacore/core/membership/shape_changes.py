@@ -43,7 +43,8 @@ from hacore.core.membership.machine_requests import (
     poll,
 )
 from hacore.core.membership.unit_control import control_unit
-from hacore.core.protocol.requests import JSON, Committed, Read, RequestGenerator, Snapshot, Transact
+from hacore.core.protocol.requests import JSON, RequestGenerator
+from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Transact
 
 TAKEOVER_UNIT = "hacore-takeover"
 SHAPE_KEYS = (MEMBERS, ETCD_KEY, PAIR_KEY)

@@ -26,7 +26,9 @@ from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import Observations, Software, Unknown
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, Busy, EmitEvent, do_nothing
+from hacore.core.protocol.requests import JSON, do_nothing
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.service_results import Busy
 
 Config = Mapping[str, JSON]
 

@@ -86,7 +86,7 @@ class Footprints(Struct, frozen=True):
     host: SideEffectHost
     holds: Collection[str] = ()
     unrelated: Collection[str] = ()
-    """See :class:`hacore.core.protocol.requests.Job` for both."""
+    """See :class:`hacore.core.protocol.job_requests.Job` for both."""
 
     @property
     def declared(self) -> list[str]:

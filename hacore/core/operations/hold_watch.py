@@ -18,7 +18,7 @@ from hacore.core.evidence.side_effects import Footprint
 from hacore.core.evidence.units import is_timer
 from hacore.core.operations.driver import Part, ServiceError, ServiceLoss
 from hacore.core.operations.service import Service
-from hacore.core.protocol.requests import HoldState
+from hacore.core.protocol.service_results import HoldState
 
 
 class HoldFindings(Struct, frozen=True):

@@ -13,7 +13,7 @@ from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceEr
 from hacore.core.operations.footprints import SideEffectHost
 from hacore.core.operations.part_stop import PartStop
 from hacore.core.protocol.reasons import Reason
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 
 ServerPorts: TypeAlias = Collection[tuple[bytes, int]]
 """The packed IP addresses and the ports on which TCP sockets listen."""

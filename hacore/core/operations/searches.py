@@ -29,7 +29,7 @@ from hacore.core.operations.driver import (
 from hacore.core.operations.host import ServiceHost, StartRecords
 from hacore.core.operations.service import Service, collect, list_joint_holds, list_probed_names
 from hacore.core.operations.write_barrier import pass_full_barrier
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 
 
 def is_present(host: ServiceHost, job: Job, working: Iterable[Job]) -> bool:

@@ -54,8 +54,11 @@ from hacore.core.operations.driver import (
 from hacore.core.operations.footprints import Footprints
 from hacore.core.operations.host import ServiceHost
 from hacore.core.operations.part_stop import PartStop
+from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import EmitEvent, Job, Migrate, Start, StopKill
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.service_results import StopKill
+from hacore.core.protocol.worker_requests import Migrate, Start
 
 D = TypeVar("D", bound=ServiceDriver)
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.core.operations.host import ServerPorts, ServiceHost
 from hacore.core.operations.service import require_end
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 
 
 def pass_full_barrier(host: ServiceHost, job: Job, server_ports: ServerPorts = ()) -> None:

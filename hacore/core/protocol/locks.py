@@ -31,7 +31,8 @@ from msgspec.structs import replace
 
 from hacore.core.protocol.durations import MAX_VALUE
 from hacore.core.protocol.immutable import Immutable
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot
 
 MANAGER_LOCK_KEY = "lock/manager"
 FENCING_OWNER = "fencing"

@@ -36,24 +36,18 @@ from hacore.core.operations.hold_watch import HoldFindings, HoldWatch
 from hacore.core.operations.host import ServerPorts, ServiceHost
 from hacore.core.operations.service import Service, is_upgrading, require_end
 from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier, postpone_barrier
-from hacore.core.protocol.requests import (
-    NO_HOLDS,
-    PACKAGE_UPGRADE,
-    WHOLE,
+from hacore.core.protocol.job_requests import Job, Outcome
+from hacore.core.protocol.service_results import NO_HOLDS, PACKAGE_UPGRADE, WHOLE, Busy, HoldsReport, StopKill
+from hacore.core.protocol.worker_requests import (
     AbortOperation,
-    Busy,
     Flush,
-    HoldsReport,
-    Job,
     Migrate,
     Observation,
-    Outcome,
     Probe,
     RemoveLock,
     RestartMembers,
     Start,
     Stop,
-    StopKill,
     StopMembers,
 )
 from hacore.core.supervision.parts import PartMachine, PartsRequest, Supervision, Supervisor, Waiting, select_settings

@@ -44,8 +44,10 @@ from hacore.core.operations.driver import (
 )
 from hacore.core.operations.part_stop import PartStop
 from hacore.core.operations.service import Service, require_end
+from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, WHOLE, Health, HoldState, Job, RunningAction, do_nothing
+from hacore.core.protocol.requests import JSON, do_nothing
+from hacore.core.protocol.service_results import WHOLE, Health, HoldState, RunningAction
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import part_table as protocol
 

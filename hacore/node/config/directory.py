@@ -20,7 +20,7 @@ from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import OUTAGE_ADVICE
 from hacore.core.protocol.durations import Timing, TimingError
-from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.node.config.machine import open_store
 from hacore.node.stores import StoreError
 

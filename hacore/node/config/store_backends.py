@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS, CallTimeout
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore.linux.user_files import read_user_text
 from hacore.node.stores import Store, StoreError
 from hacore.plugins import Plugins

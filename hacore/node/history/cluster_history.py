@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import HISTORY, Snapshot
+from hacore.core.protocol.store_requests import HISTORY, Snapshot
 
 FAILOVERS, CHANGES, MOVES, NODES, SERVICES = (
     f"{HISTORY}{name}" for name in ("failovers", "changes", "moves", "nodes", "services")

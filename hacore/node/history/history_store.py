@@ -33,7 +33,8 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.validation import valid_value
 from hacore.core.errors import OUTAGE_ADVICE, StoreUnavailableError
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import HISTORY, Committed, Conflict, Snapshot, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore.node.history.cluster_history import (
     MAX_BYTES,

@@ -27,17 +27,9 @@ from hacore.core.manager.node_lifecycle import machine_of
 from hacore.core.manager.remedies import find_faults
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import (
-    JSON,
-    Committed,
-    EmitEvent,
-    Request,
-    RowDecision,
-    RowFired,
-    Snapshot,
-    Transact,
-    Unavailable,
-)
+from hacore.core.protocol.requests import JSON, Request
+from hacore.core.protocol.round_requests import EmitEvent, RowDecision, RowFired
+from hacore.core.protocol.store_requests import Committed, Snapshot, Transact, Unavailable
 from hacore.core.protocol.table import Row, Table
 from hacore.node.history.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES, Entry, read_heartbeat_s, shorten
 

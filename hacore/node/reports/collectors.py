@@ -45,7 +45,8 @@ from hacore.core.operations.driver import (
     ServiceError,
 )
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Committed, Problem
+from hacore.core.protocol.service_results import Problem
+from hacore.core.protocol.store_requests import Committed
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
 from hacore.linux.error_log import ErrorLog

@@ -18,7 +18,8 @@ from typing import Any
 import msgspec
 
 from hacore.core.errors import StoreError, StoreUnavailableError
-from hacore.core.protocol.requests import EmitEvent, Request
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux.background_writer import MAX_QUEUED
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import Task

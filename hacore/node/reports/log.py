@@ -18,7 +18,8 @@ from contextlib import suppress
 from typing import Any
 
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import EmitEvent, Unavailable
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.store_requests import Unavailable
 from hacore.linux.background_writer import MAX_QUEUED, BackgroundWriter
 from hacore.linux.clock import now_s
 from hacore.linux.priority import ordinary_priority_prefix

@@ -20,7 +20,8 @@ from msgspec import convert
 from hacore.core.documents.checks import CheckResult
 from hacore.core.documents.rules import CheckOfNode
 from hacore.core.evidence.health import Monitor
-from hacore.core.protocol.requests import CollectCheckResults, RunCheck, Sleep
+from hacore.core.protocol.job_requests import CollectCheckResults, RunCheck
+from hacore.core.protocol.round_requests import Sleep
 from hacore.linux.clock import now_s
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.procfs import open_pidfd

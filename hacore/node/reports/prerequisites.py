@@ -27,8 +27,8 @@ from hacore.core.operations.driver import (
     ServiceError,
 )
 from hacore.core.operations.service import Service, is_upgrading
+from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Job
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import Task
 from hacore.node.reports.collectors import Collector, make_problem

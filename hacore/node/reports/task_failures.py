@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import closing
 
-from hacore.core.protocol.requests import Committed
+from hacore.core.protocol.store_requests import Committed
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.stores import Store, StoreError
 

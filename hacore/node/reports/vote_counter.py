@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
 

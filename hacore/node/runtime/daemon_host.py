@@ -18,19 +18,9 @@ from hacore.core.documents.decoders import prepare_decoders
 from hacore.core.documents.node_reports import TASK_REPORTS
 from hacore.core.documents.own_causes import drop_event_output
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    Clock,
-    EmitEvent,
-    Handlers,
-    PendingSignals,
-    Read,
-    RowFired,
-    Sleep,
-    Snapshot,
-    Transact,
-    WallClock,
-    run_requests,
-)
+from hacore.core.protocol.requests import Handlers, run_requests
+from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, RowFired, Sleep, WallClock
+from hacore.core.protocol.store_requests import Read, Snapshot, Transact
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.error_log import ErrorLog

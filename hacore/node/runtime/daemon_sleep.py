@@ -15,7 +15,7 @@ from queue import SimpleQueue
 
 from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.turns import time_to_turn_s
-from hacore.core.protocol.requests import PendingSignals, Sleep
+from hacore.core.protocol.round_requests import PendingSignals, Sleep
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import Task
 from hacore.node.config.store_backends import StoreBackend

@@ -26,7 +26,8 @@ from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError, StoreError
 from hacore.core.membership import generation_guards as guards
 from hacore.core.membership import generations
-from hacore.core.protocol.requests import Handlers, RequestGenerator, Snapshot
+from hacore.core.protocol.requests import Handlers, RequestGenerator
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask, map_in_parallel
 from hacore.node.config.directory import read_documents

@@ -32,7 +32,7 @@ from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.operations.driver import Config, MissingDeviceError, Part, ServiceError
-from hacore.core.protocol.requests import Committed, Snapshot
+from hacore.core.protocol.store_requests import Committed, Snapshot
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.stores import Store, StoreError

@@ -30,7 +30,8 @@ from hacore.core.manager.node_lifecycle import (
     timing_key,
 )
 from hacore.core.protocol.durations import TimingError
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Transact, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Transact, Unavailable
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import ProcessLock
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_documents, require_readable_timing

@@ -30,17 +30,16 @@ from msgspec.structs import replace
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import SECRET_KEY, listener_key
 from hacore.core.documents.node_list import LOOPBACK, MAX_ADDRESSES, Listener, listeners_of
-from hacore.core.protocol.requests import (
-    JSON,
-    WORKED_FILE,
+from hacore.core.protocol.job_requests import WORKED_FILE
+from hacore.core.protocol.lease_requests import (
     AskPeers,
     CollectAgreements,
     CollectLeaseRequests,
-    Handlers,
     LeaseMessage,
     SendAgreement,
-    Snapshot,
 )
+from hacore.core.protocol.requests import JSON, Handlers
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private

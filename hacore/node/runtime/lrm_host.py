@@ -11,8 +11,7 @@ from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.document_keys import MEMBERS
 from hacore.core.operations.driver import Part
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    CloseWatchdog,
+from hacore.core.protocol.job_requests import (
     CollectCheckResults,
     CollectOutcomes,
     EndOrphans,
@@ -23,21 +22,18 @@ from hacore.core.protocol.requests import (
     HangingJob,
     HangNotice,
     HangSubject,
-    KeepAlive,
     KillServices,
     ListStarted,
     Notice,
-    OpenWatchdog,
     Outcome,
-    ResumeWatchdog,
-    RowsDecided,
     RunCheck,
-    Sleep,
-    Snapshot,
     Spawn,
     StopCopy,
-    run_requests,
 )
+from hacore.core.protocol.requests import run_requests
+from hacore.core.protocol.round_requests import RowsDecided, Sleep
+from hacore.core.protocol.store_requests import Snapshot
+from hacore.core.protocol.watchdog_requests import CloseWatchdog, KeepAlive, OpenWatchdog, ResumeWatchdog
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.boot_starters import BootStarterCollector

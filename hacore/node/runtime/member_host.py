@@ -19,16 +19,9 @@ from hacore.core.errors import HacoreError, RefusedError, StoreError
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY, FORCED_PORT, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
-from hacore.core.protocol.requests import (
-    Clock,
-    Handlers,
-    Read,
-    RequestGenerator,
-    RowFired,
-    Transact,
-    Unavailable,
-    WallClock,
-)
+from hacore.core.protocol.requests import Handlers, RequestGenerator
+from hacore.core.protocol.round_requests import Clock, RowFired, WallClock
+from hacore.core.protocol.store_requests import Read, Transact, Unavailable
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
 from hacore.linux.peer_socket import find_addresses, has_carrier

@@ -16,7 +16,7 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts, needed_mounts_of
 from hacore.core.operations.driver import Config, Part, ServiceError, as_service_error, with_timeouts_of
 from hacore.core.operations.service import Service
-from hacore.core.protocol.requests import Conflict, Snapshot
+from hacore.core.protocol.store_requests import Conflict, Snapshot
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.stores import Store, StoreError

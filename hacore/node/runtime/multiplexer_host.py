@@ -18,20 +18,16 @@ from typing import Any, NoReturn
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    Clock,
+from hacore.core.protocol.requests import Handlers, Request, run_requests
+from hacore.core.protocol.round_requests import Clock, EmitEvent, RowFired
+from hacore.core.protocol.watchdog_requests import (
     CloseHardware,
-    EmitEvent,
     FeedHardware,
-    Handlers,
     OpenHardware,
     Receive,
     Reply,
-    Request,
-    RowFired,
     SaveDeadlines,
     ShortenTimeout,
-    run_requests,
 )
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import boot_id, now_s, time_of_day_s

@@ -24,7 +24,7 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import NETWORKS_REPORT, REACH_REPORT, LostPath, NetworkReach
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.node_checks import judge_networks
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux import netlink
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.error_log import ErrorLog

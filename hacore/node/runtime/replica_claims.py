@@ -9,16 +9,9 @@ from typing import TypeVar
 
 from hacore.core.daemons import replica_runs
 from hacore.core.documents.node_reports import record_key
-from hacore.core.protocol.requests import (
-    Conflict,
-    Handlers,
-    Read,
-    RequestGenerator,
-    RowFired,
-    Snapshot,
-    Transact,
-    run_requests,
-)
+from hacore.core.protocol.requests import Handlers, RequestGenerator, run_requests
+from hacore.core.protocol.round_requests import RowFired
+from hacore.core.protocol.store_requests import Conflict, Read, Snapshot, Transact
 from hacore.node.stores import Store, call_store
 
 A = TypeVar("A")

@@ -13,7 +13,8 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import REPLICAS_REPORT, ReplicaReport
 from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import NotInstalledError, Part, Replicated, StartRefusedError
-from hacore.core.protocol.requests import EmitEvent, Handlers
+from hacore.core.protocol.requests import Handlers
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.node.reports.collectors import Collector, make_problem
 from hacore.node.runtime.replica_claims import run_on_store
 from hacore.node.stores import Store

@@ -19,7 +19,8 @@ from hacore.core.evidence.reset import find_reset_reasons
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.core.operations.searches import explain_outside_starts
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_instances, kill_service
-from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
+from hacore.core.protocol.job_requests import EndOrphans, FindResetReasons, Job, KillServices
+from hacore.core.protocol.worker_requests import Start
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private

@@ -17,7 +17,7 @@ from hacore.core.evidence.verdicts import UNKNOWN, judge
 from hacore.core.operations.driver import Part, ServiceError, as_service_error
 from hacore.core.operations.searches import CopySearch, is_present, shows_copy
 from hacore.core.operations.service import Service
-from hacore.core.protocol.requests import FindCopies, FindServices, Job, Outcome, StopCopy
+from hacore.core.protocol.job_requests import FindCopies, FindServices, Job, Outcome, StopCopy
 from hacore.linux.tasks import Task, TaskRunner, start_all
 from hacore.node.reports.collectors import make_problem
 from hacore.node.runtime.workers import Workers

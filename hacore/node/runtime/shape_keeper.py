@@ -16,7 +16,8 @@ from hacore.core.documents.shape import endpoints_of
 from hacore.core.membership.etcd_member import refresh_unit_settings
 from hacore.core.membership.machine_requests import SaveShape
 from hacore.core.membership.shape_changes import adopt_shape, settle_pair
-from hacore.core.protocol.requests import Handlers, Snapshot
+from hacore.core.protocol.requests import Handlers
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
 from hacore.linux.tasks import BackgroundTask
 from hacore.linux.user_files import decode_text, read_user_bytes

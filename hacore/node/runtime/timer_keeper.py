@@ -21,7 +21,8 @@ from hacore.core.documents.timer_records import (
 )
 from hacore.core.evidence.units import is_timer
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, as_service_error
-from hacore.core.protocol.requests import Committed, Job, Snapshot
+from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.store_requests import Committed, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.stores import Store, StoreError

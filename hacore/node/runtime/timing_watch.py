@@ -16,7 +16,7 @@ from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.manager.node_lifecycle import TimingChange
 from hacore.core.protocol.durations import Timing, TimingError
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import own_command
 from hacore.node.config.directory import timing_of

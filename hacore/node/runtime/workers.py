@@ -17,31 +17,30 @@ from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.operations.driver import Config, Part, ServiceError, is_duration, split_config, with_timeouts_of
 from hacore.core.operations.service import Service
-from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import (
-    AbortOperation,
+from hacore.core.protocol.job_requests import (
     CanMigrate,
     CollectOutcomes,
-    EmitEvent,
     ExitNotice,
-    Flush,
-    Handlers,
     Job,
-    Migrate,
-    Probe,
-    Problem,
     ProgressNotice,
-    RemoveLock,
-    Request,
-    RestartMembers,
-    RowFired,
     ServiceNews,
     ServiceNotice,
     Spawn,
+)
+from hacore.core.protocol.reasons import Cause, Reason
+from hacore.core.protocol.requests import Handlers, Request, run_requests
+from hacore.core.protocol.round_requests import EmitEvent, RowFired
+from hacore.core.protocol.service_results import Problem
+from hacore.core.protocol.worker_requests import (
+    AbortOperation,
+    Flush,
+    Migrate,
+    Probe,
+    RemoveLock,
+    RestartMembers,
     Start,
     Stop,
     StopMembers,
-    run_requests,
 )
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import PartTask, Supervision, Waiting

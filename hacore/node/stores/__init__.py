@@ -12,7 +12,8 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from hacore.core.errors import StoreError as StoreError
-from hacore.core.protocol.requests import HIDDEN, JSON, Committed, Conflict, Read, Snapshot, Transact, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import HIDDEN, Committed, Conflict, Read, Snapshot, Transact, Unavailable
 
 
 def is_selected(key: str, prefixes: tuple[str, ...]) -> bool:

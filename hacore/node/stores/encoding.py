@@ -11,7 +11,8 @@ from math import isfinite
 import msgspec
 
 from hacore.core.errors import ArgumentError
-from hacore.core.protocol.requests import HIDDEN, JSON, Document
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import HIDDEN, Document
 
 MAX_DEPTH = 100
 """How deeply lists and objects may be nested, the document itself included. Programs fail at some depth."""

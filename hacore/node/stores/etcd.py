@@ -34,7 +34,8 @@ from typing import Any
 from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.shape import list_daemon_endpoints
 from hacore.core.protocol.durations import CallTimeout
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.node.stores.encoding import DocumentDecoder, encode_key, encode_value, leave_out_key, prefix_range
 from hacore.node.stores.etcd_connection import NoAnswerError, TlsFiles

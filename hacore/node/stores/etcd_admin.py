@@ -15,7 +15,7 @@ from typing import Any, TypeAlias, TypeVar
 from urllib.parse import urlsplit
 
 from hacore.core.evidence.observations import EtcdMember, EtcdMemberHealth
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore.linux.clock import now_s
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd_connection import (

@@ -26,17 +26,10 @@ import msgspec
 
 from hacore import __version__
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    CloseHardware,
-    EmitEvent,
-    Message,
-    OpenHardware,
-    Reply,
-    Request,
-    RowFired,
-    ShortenTimeout,
-)
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import EmitEvent, RowFired
 from hacore.core.protocol.tables.watchdog_table import WATCHDOG
+from hacore.core.protocol.watchdog_requests import CloseHardware, Message, OpenHardware, Reply, ShortenTimeout
 
 HARDWARE_EVENTS_FILE = "events.jsonl"
 """The log of a local cluster's emulated hardware: watchdog resets, and nodes that were switched on or off."""

@@ -7,7 +7,10 @@ from pathlib import Path
 from typing import Any
 
 from hacore.core.documents.redaction import DocumentHider, EncodedValue, hide_request, to_json_text
-from hacore.core.protocol.requests import DescribeServices, FindCopies, Job, Request, Snapshot, Transact
+from hacore.core.protocol.description_requests import DescribeServices
+from hacore.core.protocol.job_requests import FindCopies, Job
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.store_requests import Snapshot, Transact
 from hacore.node.trace.format import request_line
 from hacore.node.trace.tables_digest import TABLES_DIGEST
 from hacore.node.trace.writer import PlainTrace

@@ -22,7 +22,8 @@ from typing import IO, Any
 import msgspec
 
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import EmitEvent, Request
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.trace import trace_file

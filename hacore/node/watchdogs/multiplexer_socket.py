@@ -27,7 +27,7 @@ import msgspec
 from msgspec import Struct
 
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import NO_ANSWER, Accepted, Message, Refused
+from hacore.core.protocol.watchdog_requests import NO_ANSWER, Accepted, Message, Refused
 from hacore.linux import unix_socket
 from hacore.linux.clock import now_s, read_slew_s
 from hacore.linux.own_process import SurvivingRecord

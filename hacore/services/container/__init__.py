@@ -48,7 +48,8 @@ from hacore.core.operations.driver import (
     Uses,
     as_service_error,
 )
-from hacore.core.protocol.requests import JSON, Busy
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.service_results import Busy
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup

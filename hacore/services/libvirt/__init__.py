@@ -39,7 +39,7 @@ from hacore.core.operations.driver import (
     Uses,
     as_service_error,
 )
-from hacore.core.protocol.requests import Busy
+from hacore.core.protocol.service_results import Busy
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id
 from hacore.linux.control_group import find_cgroup

@@ -71,7 +71,7 @@ from hacore.core.operations.driver import (
     observe_error,
 )
 from hacore.core.operations.unit_starters import StartLinks, find_starters
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_root

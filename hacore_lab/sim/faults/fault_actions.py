@@ -14,7 +14,8 @@ from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
-from hacore.core.protocol.requests import NO_HOLDS, Facility
+from hacore.core.protocol.job_requests import Facility
+from hacore.core.protocol.service_results import NO_HOLDS
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.mirror import Mirror

@@ -18,8 +18,9 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, compile_rules, rules_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.protocol.durations import PRESETS, Timing
+from hacore.core.protocol.job_requests import CollectOutcomes, Spawn
 from hacore.core.protocol.properties import AVAILABILITY, CALM, TRUTH
-from hacore.core.protocol.requests import CollectOutcomes, Read, Spawn
+from hacore.core.protocol.store_requests import Read
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK, Action
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun

@@ -38,8 +38,10 @@ from hacore.core.membership.machine_requests import (
     Systemctl,
     WriteFile,
 )
+from hacore.core.protocol.job_requests import WORKED_FILE, Facility
 from hacore.core.protocol.properties import AVAILABILITY, CALM
-from hacore.core.protocol.requests import WORKED_FILE, Facility, Request, Transact
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.store_requests import Transact
 from hacore_lab.sim.faults.fault_actions import COIN_FLIP
 from hacore_lab.sim.faults.fault_injection import Fault, FaultRun
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING

@@ -25,8 +25,8 @@ from hacore.core.documents.node_list import PAIR_SIZE
 from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.membership.etcd_member import CURRENT_FILE, DECISION_FILE
+from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.properties import AVAILABILITY
-from hacore.core.protocol.requests import Facility
 from hacore_lab.sim.faults.member_faults import (
     CRASH_EFFECTS,
     FIRMWARE_S,

@@ -51,26 +51,13 @@ from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_checks import read_checks
+from hacore.core.protocol.job_requests import CollectOutcomes, Facility, HangNotice
 from hacore.core.protocol.properties import AVAILABILITY, CALM, DEPENDENTS_FOLLOW, TRUTH, PropertyDeclaration
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import (
-    JSON,
-    CollectOutcomes,
-    Committed,
-    Facility,
-    HangNotice,
-    Migrate,
-    Probe,
-    Read,
-    Request,
-    RestartMembers,
-    RowDecision,
-    RowFired,
-    Snapshot,
-    Start,
-    Stop,
-    StopMembers,
-)
+from hacore.core.protocol.requests import JSON, Request
+from hacore.core.protocol.round_requests import RowDecision, RowFired
+from hacore.core.protocol.store_requests import Committed, Read, Snapshot
+from hacore.core.protocol.worker_requests import Migrate, Probe, RestartMembers, Start, Stop, StopMembers
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.observer import MasterTransaction
 from hacore_lab.sim.cluster_state import list_parts

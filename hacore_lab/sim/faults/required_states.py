@@ -18,7 +18,8 @@ from hacore.core.documents.generation import generation_of
 from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.progress import progress_key
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import Request, RowFired
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import RowFired
 from hacore_lab.sim.faults.fault_actions import EXTRA_SIDS
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.faults.local_faults import CROWD

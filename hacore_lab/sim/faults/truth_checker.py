@@ -20,9 +20,9 @@ from hacore.admin.explain.why import Answer, explain
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.documents.node_reports import hangs_of
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.job_requests import Facility, HangingJob
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.core.protocol.properties import TRUTH
-from hacore.core.protocol.requests import Facility, HangingJob
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.simulator import Simulator

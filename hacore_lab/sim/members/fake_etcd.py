@@ -19,7 +19,8 @@ from hacore.core.documents.shape import find_host
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
-from hacore.core.protocol.requests import Document, Facility
+from hacore.core.protocol.job_requests import Facility
+from hacore.core.protocol.store_requests import Document
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.node_state import Node
 

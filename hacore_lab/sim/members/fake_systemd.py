@@ -27,9 +27,9 @@ from hacore.core.membership.etcd_member import (
 )
 from hacore.core.membership.generation_guards import NoticeReceiver
 from hacore.core.membership.machine_requests import CLIENT_PORT, MachineConfig
+from hacore.core.protocol.job_requests import WORKED_FILE
 from hacore.core.protocol.locks import is_switched_off
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, TRUE_CONFIRMATION
-from hacore.core.protocol.requests import WORKED_FILE
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk
 from hacore_lab.sim.members.fake_etcd import EtcdServer, MemberData, RaftLog, RaftState, change_members, list_members

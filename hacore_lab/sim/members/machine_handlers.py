@@ -56,20 +56,12 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.membership.takeover_steps import ROUND_S
+from hacore.core.protocol.job_requests import WORKED_FILE
 from hacore.core.protocol.locks import has_departed, heartbeat_key
 from hacore.core.protocol.properties import CALM
-from hacore.core.protocol.requests import (
-    WORKED_FILE,
-    Clock,
-    Committed,
-    Conflict,
-    Handlers,
-    Read,
-    RequestGenerator,
-    RowFired,
-    Transact,
-    WallClock,
-)
+from hacore.core.protocol.requests import Handlers, RequestGenerator
+from hacore.core.protocol.round_requests import Clock, RowFired, WallClock
+from hacore.core.protocol.store_requests import Committed, Conflict, Read, Transact
 from hacore_lab.sim.members.fake_disk import VOLATILE
 from hacore_lab.sim.members.fake_etcd import MemberData, Quorum, change_members, list_members
 from hacore_lab.sim.members.fake_systemd import EtcdUnits, SimMachine

@@ -64,16 +64,8 @@ from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.properties import NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
-from hacore.core.protocol.requests import (
-    JSON,
-    Committed,
-    Conflict,
-    Read,
-    RequestGenerator,
-    Snapshot,
-    Transact,
-    Votes,
-)
+from hacore.core.protocol.requests import JSON, RequestGenerator
+from hacore.core.protocol.store_requests import Committed, Conflict, Read, Snapshot, Transact, Votes
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk
 from hacore_lab.sim.members.fake_etcd import MemberData, Quorum, RaftLog, RaftState, change_members

@@ -6,7 +6,7 @@ from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.generation import OUTDATED_FILE
 from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY
 from hacore.core.membership.generation_guards import RECORD_TIMEOUT_S
-from hacore.core.protocol.requests import Facility
+from hacore.core.protocol.job_requests import Facility
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from tests.simulation.daemons.simulated_machines import SERVICES, TIMING, Machines, Pair

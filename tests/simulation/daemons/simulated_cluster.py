@@ -19,7 +19,9 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
 from hacore.core.protocol import properties
 from hacore.core.protocol.properties import PropertyDeclaration
-from hacore.core.protocol.requests import JSON, Migrate, RowFired
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.round_requests import RowFired
+from hacore.core.protocol.worker_requests import Migrate
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.operators import Operator

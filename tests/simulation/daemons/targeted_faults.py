@@ -16,7 +16,9 @@ from typing import Any, cast
 
 from hacore.core.protocol.catalog import TABLES, flatten
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import Request, RowFired, Transact
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import RowFired
+from hacore.core.protocol.store_requests import Transact
 from hacore.core.protocol.table import And, Table
 from hacore_lab.sim.faults.fault_actions import COIN_FLIP
 from hacore_lab.sim.faults.fault_injection import MEAN_FAULT_INTERVALS_S, SERVICES, FaultInjector, FaultRun

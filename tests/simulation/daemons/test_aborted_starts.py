@@ -8,7 +8,7 @@ from hacore.admin.explain.why import explain
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES, STATIC_STATS
 from hacore.core.documents.resources import Resource
-from hacore.core.protocol.requests import Start, Stop
+from hacore.core.protocol.worker_requests import Start, Stop
 from hacore.core.supervision import parts
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim import simulated_parts

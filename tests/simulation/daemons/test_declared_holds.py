@@ -9,7 +9,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.operations.hold_watch import HoldFindings, HoldWatch
 from hacore.core.operations.searches import CopySearch
-from hacore.core.protocol.requests import HoldsReport
+from hacore.core.protocol.service_results import HoldsReport
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError

@@ -16,8 +16,10 @@ from hacore.core.daemons.defects import LRM_START_S
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import describe_defects
 from hacore.core.documents.rules import StartOrder
+from hacore.core.protocol.description_requests import DescribeServices
 from hacore.core.protocol.durations import PRESETS, Timing
-from hacore.core.protocol.requests import CollectOutcomes, DescribeServices, Facility, Read, Spawn, Transact
+from hacore.core.protocol.job_requests import CollectOutcomes, Facility, Spawn
+from hacore.core.protocol.store_requests import Read, Transact
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import TIMING

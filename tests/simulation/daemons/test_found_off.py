@@ -8,7 +8,7 @@ import pytest
 
 from hacore.core.evidence.reset import Device
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import PowerOff, QueryPower
+from hacore.core.protocol.power_requests import PowerOff, QueryPower
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds

@@ -19,8 +19,8 @@ from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.resources import Resource, admitted_of
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, StartOrder
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Facility
 from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE, STOPS_FAILED
 from hacore.core.protocol.tables.part_table import HAS_FAILED, PART, SEEN_RUNNING
 from hacore.core.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED

@@ -5,7 +5,7 @@ import pytest
 from hacore.core.documents.node_reports import REACH_REPORT, Lack
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import Rule, StartOrder
-from hacore.core.protocol.requests import Start
+from hacore.core.protocol.worker_requests import Start
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
 
 SID = "ip:public"

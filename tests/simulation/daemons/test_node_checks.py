@@ -13,7 +13,7 @@ from hacore.core.documents.document_keys import UPDATE, machine_key
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.operator_documents import Update
 from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, Rule
-from hacore.core.protocol.requests import Start, Stop
+from hacore.core.protocol.worker_requests import Start, Stop
 from hacore_lab.sim.part_faults import ANY
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, prefer, together
 from tests.simulation.tracing import traced_in_long_tests

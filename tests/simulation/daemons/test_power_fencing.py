@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from hacore.core.daemons.crm import Crm, PowerOffs
-from hacore.core.protocol.requests import PowerOff
+from hacore.core.protocol.power_requests import PowerOff
 from hacore.core.protocol.tables import crm_table
 from hacore_lab.sim import node_links
 from hacore_lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, FenceDevices, fencing_setting

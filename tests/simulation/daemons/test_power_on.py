@@ -14,8 +14,9 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS
 from hacore.core.manager.power_steps import POWER_ON_INTERVAL_S
 from hacore.core.operations.driver import Starters
+from hacore.core.protocol.power_requests import PowerOn
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, PowerOn
+from hacore.core.protocol.requests import JSON
 from hacore_lab.sim.node_links import MAX_LATE_S, fencing_setting
 from hacore_lab.sim.skip_idle import skip_idle_time
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from hacore.core.daemons.crm import Crm
-from hacore.core.protocol.requests import RequestGenerator, Snapshot
+from hacore.core.protocol.requests import RequestGenerator
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Fact
 from hacore_lab.sim.faults.campaign import describe_faults, find_failure, shrink
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, SERVICES, FaultInjector, FaultRun, assign_round_robin

@@ -11,7 +11,8 @@ from hacore.core.documents.document_keys import STATIC_STATS
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Facility, RestartMembers, Start, Stop
+from hacore.core.protocol.job_requests import Facility
+from hacore.core.protocol.worker_requests import RestartMembers, Start, Stop
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.part_faults import ANY, Symptom
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, pin, prefer, together

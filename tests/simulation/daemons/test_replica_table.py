@@ -9,7 +9,9 @@ from hacore.core.daemons.replica_runs import START_TRIES
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
-from hacore.core.protocol.requests import Read, Request, RowFired
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import RowFired
+from hacore.core.protocol.store_requests import Read
 from hacore_lab.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess

@@ -8,7 +8,7 @@ from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import Start
+from hacore.core.protocol.worker_requests import Start
 from hacore.node.history.event_types import WARNING, severity
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

@@ -5,7 +5,8 @@ from collections.abc import Iterator
 import pytest
 
 from hacore.core.documents.node_reports import COPIES_REPORT
-from hacore.core.protocol.requests import FindCopies, RowsDecided
+from hacore.core.protocol.job_requests import FindCopies
+from hacore.core.protocol.round_requests import RowsDecided
 from hacore.core.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.trace_check.checker import find_problems

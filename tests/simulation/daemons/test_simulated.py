@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.crm import Crm
 from hacore.core.documents.document_keys import lrm_key
-from hacore.core.protocol.requests import Request, Start
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.worker_requests import Start
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.operators import Operator

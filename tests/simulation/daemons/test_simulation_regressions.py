@@ -11,7 +11,8 @@ from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.manager_status import CrashLoop
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, StartOrder
-from hacore.core.protocol.requests import Stop, Transact
+from hacore.core.protocol.store_requests import Transact
+from hacore.core.protocol.worker_requests import Stop
 from hacore_lab.sim.cluster_state import name_part
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin

@@ -14,7 +14,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore_lab.sim.simulated_host import describe_service
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, together
 

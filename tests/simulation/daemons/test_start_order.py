@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.rules import StartOrder
-from hacore.core.protocol.requests import Start
+from hacore.core.protocol.worker_requests import Start
 from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests

@@ -1,6 +1,6 @@
 """A live move waits until the watchdog guards its target, because nothing else would end the service there."""
 
-from hacore.core.protocol.requests import Migrate
+from hacore.core.protocol.worker_requests import Migrate
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 VM = "vm:101"

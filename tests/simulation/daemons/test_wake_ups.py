@@ -9,7 +9,9 @@ import pytest
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.protocol.durations import PRESETS, Timing
-from hacore.core.protocol.requests import RunCheck, Start, Stop, Transact
+from hacore.core.protocol.job_requests import RunCheck
+from hacore.core.protocol.store_requests import Transact
+from hacore.core.protocol.worker_requests import Start, Stop
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, list_seeds

@@ -8,7 +8,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import MainProcess, Processes, Unknown
 from hacore.core.protocol.durations import PRESETS, Timing
-from hacore.core.protocol.requests import KillServices
+from hacore.core.protocol.job_requests import KillServices
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, violates

@@ -19,8 +19,11 @@ from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.lease_requests import LeaseMessage
 from hacore.core.protocol.locks import Lock, agent_lock_key
-from hacore.core.protocol.requests import Clock, LeaseMessage, RequestGenerator, Snapshot, ask
+from hacore.core.protocol.requests import RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import ALWAYS, Fact, Row, Table
 from hacore.core.protocol.tables import (
     RESTART_REQUESTED,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.core.protocol.requests import Facility
+from hacore.core.protocol.job_requests import Facility
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from tests.simulation.daemons.generation_scenarios import Room
 from tests.simulation.tracing import untraced

@@ -7,7 +7,7 @@ import pytest
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, StartOrder
 from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS
-from hacore.core.protocol.requests import Start, Stop
+from hacore.core.protocol.worker_requests import Start, Stop
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from tests.simulation.daemons.simulated_cluster import pin

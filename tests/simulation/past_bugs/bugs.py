@@ -18,7 +18,7 @@ from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import ChangeTracker, Lock
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import ALWAYS, Row, State, Table
 from hacore.core.protocol.tables import GRANTED, RESTART_REQUESTED, lrm_table, service_table
 from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME

@@ -14,7 +14,7 @@ from hacore.core.documents.resources import SERVICE_SETTINGS, ServiceConfig, res
 from hacore.core.documents.rules import Rule, rules_of
 from hacore.core.documents.settings_document import CLUSTER_SETTINGS, Settings, settings_of
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, SERVICES, FaultRun
 
 RULE_TYPES = get_args(Rule)

@@ -17,7 +17,7 @@ from hacore.core.manager import evacuation, remedies, services
 from hacore.core.manager.placement.filters import Placement
 from hacore.core.operations.service import Service
 from hacore.core.protocol import durations
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.tables.service_table import STOP_CHOSEN
 from hacore_lab.sim.faults.campaign import find_failure
 from hacore_lab.sim.faults.fault_injection import assign_round_robin

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from hacore.core.protocol.requests import Spawn
+from hacore.core.protocol.job_requests import Spawn
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, ANY, Symptom
 from hacore_lab.sim.simulated_parts import PROBE_GIVE_UP_S
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

@@ -13,7 +13,7 @@ from hacore.admin.explain.incidents import explain_move
 from hacore.admin.explain.why import explain
 from hacore.core.documents.document_keys import RESOURCES, RULES
 from hacore.core.documents.resources import Resource
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator

@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from hacore.core.protocol.requests import Committed
+from hacore.core.protocol.store_requests import Committed
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import open_pidfd, read_process, signal_pidfd
 from hacore.node.stores.etcd import EtcdStore

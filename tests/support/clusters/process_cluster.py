@@ -16,7 +16,7 @@ from typing import Any
 
 from hacore.admin.api.node_queries import LocalClusterError, call_cluster
 from hacore.admin.machine.first_documents import create
-from hacore.core.protocol.requests import Committed
+from hacore.core.protocol.store_requests import Committed
 from hacore.node.config.machine import open_store
 from hacore_lab.local.demo import SERVICES
 from hacore_lab.local.emulated_cluster import NODE_VARIABLE

@@ -9,7 +9,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from hacore.core.protocol.requests import JSON, Committed, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Committed, Snapshot
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, wait_for_answer

@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Self
 
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.procfs import die_with_parent
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore

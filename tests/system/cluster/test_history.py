@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
-from hacore.core.protocol.requests import HISTORY
+from hacore.core.protocol.store_requests import HISTORY
 from hacore.node.history.observer import SILENCE
 from tests.support.cluster_operator import quote
 from tests.support.clusters.namespace_cluster import NamespaceCluster

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from hacore.admin.machine.etcd_setup import list_users, set_up_users
 from hacore.core.documents.document_keys import SECRET_KEY
-from hacore.core.protocol.requests import HISTORY, Snapshot
+from hacore.core.protocol.store_requests import HISTORY, Snapshot
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd_admin import EtcdAdmin

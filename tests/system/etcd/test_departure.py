@@ -16,7 +16,8 @@ from hacore.core.membership import etcd_member
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.departure import leave_pair
 from hacore.core.protocol.locks import DEPARTED, heartbeat_key
-from hacore.core.protocol.requests import JSON, Committed, Handlers, Read, Transact
+from hacore.core.protocol.requests import JSON, Handlers
+from hacore.core.protocol.store_requests import Committed, Read, Transact
 from hacore.node.runtime.member_host import run_steps
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import EtcdAdmin, read_known_etcd_members

@@ -6,7 +6,7 @@ from typing import TypeVar
 
 import pytest
 
-from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import EtcdCluster, call_member, list_others, read_snapshot
 from tests.support.etcd.member import needs_etcd

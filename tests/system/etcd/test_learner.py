@@ -3,7 +3,7 @@
 from contextlib import closing, suppress
 from pathlib import Path
 
-from hacore.core.protocol.requests import Committed, Unavailable
+from hacore.core.protocol.store_requests import Committed, Unavailable
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import call_member
 from tests.support.etcd.member import (

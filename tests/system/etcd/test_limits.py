@@ -13,7 +13,7 @@ from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import read_space
 from hacore.admin.machine.first_documents import create
 from hacore.core.errors import OperationFailedError
-from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore

@@ -1,6 +1,6 @@
 """A process stops using an etcd cluster that has lost confirmed writes."""
 
-from hacore.core.protocol.requests import Unavailable
+from hacore.core.protocol.store_requests import Unavailable
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import commit
 from tests.support.etcd.member import EtcdMember, needs_etcd, wait_for_answer

@@ -12,7 +12,7 @@ from contextlib import closing
 
 import pytest
 
-from hacore.core.protocol.requests import Committed, Conflict, Unavailable
+from hacore.core.protocol.store_requests import Committed, Conflict, Unavailable
 from hacore.node.stores import etcd
 from hacore.node.stores.etcd_gateway import Gateway
 from tests.support.etcd.cluster import EtcdCluster, list_others, read_snapshot

@@ -13,7 +13,7 @@ from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.credentials import LIFETIME
 from hacore.core.documents.document_keys import listener_key
 from hacore.core.documents.shape import ETCD_KEY
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore.node.config.machine import load_config, open_store
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.cluster_operator import CommandError, expect_error, quote, select_subjects

@@ -6,7 +6,7 @@ from urllib.request import urlopen
 import pytest
 
 from hacore.core.daemons.crm import Crm
-from hacore.core.protocol.requests import HISTORY, Conflict, Unavailable
+from hacore.core.protocol.store_requests import HISTORY, Conflict, Unavailable
 from hacore.node.stores import etcd
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import call_member, commit

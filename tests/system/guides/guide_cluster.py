@@ -18,7 +18,7 @@ from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.resources import resources_of
 from hacore.core.documents.schema_levels import SCHEMA_LEVEL
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux import procfs
 from tests.support.cluster_operator import Operator
 from tests.support.clusters.namespace_cluster import NamespaceCluster

@@ -24,7 +24,7 @@ from hacore.core.documents.document_keys import MEMBERS
 from hacore.core.documents.rules import close_transitively
 from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore_lab.sim import cluster_state, simulated_host
 from hacore_lab.sim.simulator import Simulator
 from tests.support.cibs import location, number_ids, translate

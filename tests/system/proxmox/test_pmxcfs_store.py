@@ -15,7 +15,7 @@ from zipfile import ZipFile
 
 import pytest
 
-from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.stores import StoreError
 from hacore.proxmox import pmxcfs, pmxcfs_worker
 from hacore.proxmox.pmxcfs import REMOVALS_KEPT, PmxcfsStore

@@ -11,7 +11,7 @@ from hacore.admin.api.change_checks import check_new_service
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import MoveFailedError, ServiceError
-from hacore.core.protocol.requests import Busy
+from hacore.core.protocol.service_results import Busy
 from hacore.proxmox import guests
 from tests.support.fake_proxmox import EACH_SID, TOOLS, FakeProxmox, pve
 from tests.support.service_handle import fails

@@ -18,7 +18,7 @@ from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import MoveFailedError, NodeTies, ServiceError
 from hacore.core.operations.searches import explain_outside_starts
-from hacore.core.protocol.requests import Job, Outcome, Spawn
+from hacore.core.protocol.job_requests import Job, Outcome, Spawn
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.proxmox import guests

@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.protocol.requests import FindCopies, Job, StopCopy
+from hacore.core.protocol.job_requests import FindCopies, Job, StopCopy
 from hacore.node.runtime.service_searches import CopyFinder
 from hacore_lab.testing import ServiceCalls
 from tests.support.waiting import wait_until

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.evidence.observations import Unknown
-from hacore.core.protocol.requests import EndOrphans
+from hacore.core.protocol.job_requests import EndOrphans
 from hacore.linux import disk_flush, procfs, shared_storage
 from hacore.services import pending_writes
 from hacore.services.service_processes import service_file

@@ -15,14 +15,8 @@ from hacore.admin.explain.vocabulary import NodeState
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import (
-    CollectPowerOutcomes,
-    CollectPowerReports,
-    Document,
-    PowerOff,
-    QueryPower,
-    Snapshot,
-)
+from hacore.core.protocol.power_requests import CollectPowerOutcomes, CollectPowerReports, PowerOff, QueryPower
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.clock import now_s
 from hacore.node.runtime import crm_host
 from hacore_lab.local.demo import TIMING

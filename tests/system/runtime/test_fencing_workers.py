@@ -12,9 +12,18 @@ import pytest
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.settings_document import FenceDevice
-from hacore.core.protocol import requests
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import Document, PowerOutcome, PowerReport, Snapshot
+from hacore.core.protocol.power_requests import (
+    CollectPowerOnOutcomes,
+    CollectPowerOutcomes,
+    CollectPowerReports,
+    PowerOff,
+    PowerOn,
+    PowerOutcome,
+    PowerReport,
+    QueryPower,
+)
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.clock import now_s
 from hacore.node.runtime import crm_host
 from hacore.node.runtime.crm_host import FencingWorkers
@@ -65,17 +74,17 @@ class Fencing:
         wait_for_threads("monitor beta")
 
     def query(self) -> PowerReport:
-        self.workers.query_power(requests.QueryPower("beta", [self.device]))
-        return collect_one(lambda: self.workers.collect_reports(requests.CollectPowerReports()))
+        self.workers.query_power(QueryPower("beta", [self.device]))
+        return collect_one(lambda: self.workers.collect_reports(CollectPowerReports()))
 
     def power_off(self) -> PowerOutcome:
-        self.workers.power_off(requests.PowerOff("beta", 7, now_s() + PATIENCE_S, [[self.device]]))
-        return collect_one(lambda: self.workers.collect_outcomes(requests.CollectPowerOutcomes()))
+        self.workers.power_off(PowerOff("beta", 7, now_s() + PATIENCE_S, [[self.device]]))
+        return collect_one(lambda: self.workers.collect_outcomes(CollectPowerOutcomes()))
 
     def power_on(self) -> str:
         """Return why that has failed; "" if it has not."""
-        self.workers.power_on(requests.PowerOn("beta", now_s() + PATIENCE_S, [[self.device]], 1))
-        return collect_one(lambda: self.workers.collect_power_ons(requests.CollectPowerOnOutcomes())).reason
+        self.workers.power_on(PowerOn("beta", now_s() + PATIENCE_S, [[self.device]], 1))
+        return collect_one(lambda: self.workers.collect_power_ons(CollectPowerOnOutcomes())).reason
 
 
 @pytest.fixture

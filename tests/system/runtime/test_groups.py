@@ -7,7 +7,8 @@ from itertools import product
 import pytest
 
 from hacore.core.operations.driver import Config, split_config, with_timeouts_of
-from hacore.core.protocol.requests import FindServices, Health, Job
+from hacore.core.protocol.job_requests import FindServices, Job
+from hacore.core.protocol.service_results import Health
 from hacore.core.supervision import parts
 from hacore.node.runtime.service_searches import ServiceFinder
 from tests.support.waiting import wait_until

@@ -10,7 +10,7 @@ from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import Outcome
+from hacore.core.protocol.job_requests import Outcome
 from hacore.linux.procfs import read_file
 from hacore.services import pending_writes
 from hacore.services.execution import helper_process

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.core.documents.notices import NOTICES
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux.own_process import own_command
 from hacore.linux.procfs import read_file
 from hacore.node.config.machine import CONFIG_NAME, URLS_FILE

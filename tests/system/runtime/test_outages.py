@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.machine.processes import is_waiting_spare
-from hacore.core.protocol.requests import Committed
+from hacore.core.protocol.store_requests import Committed
 from hacore.linux.procfs import children
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME

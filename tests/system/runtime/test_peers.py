@@ -25,8 +25,14 @@ from hacore.core.documents.document_keys import SECRET_KEY, listener_key, machin
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.node_list import LOOPBACK
 from hacore.core.manager.node_lifecycle import MachineBoot
+from hacore.core.protocol.lease_requests import (
+    AskPeers,
+    CollectAgreements,
+    CollectLeaseRequests,
+    LeaseMessage,
+    SendAgreement,
+)
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import MAX_DATAGRAM_BYTES, Endpoint, PeerKeys, PeerMessage, PeerSocket
 from hacore.node.config.machine import Config, ConfigError, parse_config

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 import pytest
 
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import EndOrphans, Job, Migrate
+from hacore.core.protocol.job_requests import EndOrphans, Job
+from hacore.core.protocol.worker_requests import Migrate
 from hacore.linux.process_search import find_process
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls

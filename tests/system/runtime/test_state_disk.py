@@ -11,7 +11,7 @@ import pytest
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.node_reports import describe_hang
-from hacore.core.protocol.requests import Facility
+from hacore.core.protocol.job_requests import Facility
 from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.machine import freeze_file_system

@@ -15,19 +15,11 @@ import pytest
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.redaction import hide_document
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.description_requests import DescribeServices, ServiceFacts
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    Committed,
-    DescribeServices,
-    Document,
-    EmitEvent,
-    PowerOff,
-    Read,
-    ServiceFacts,
-    Snapshot,
-    Transact,
-    Unavailable,
-)
+from hacore.core.protocol.power_requests import PowerOff
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.store_requests import Committed, Document, Read, Snapshot, Transact, Unavailable
 from hacore.linux.procfs import descendants
 from hacore.linux.tasks import map_in_parallel
 from hacore.node.trace import writer as trace_writer

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
+from hacore.core.protocol.watchdog_requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
 from hacore.linux import background_writer
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import now_s

@@ -4,9 +4,8 @@ from pathlib import Path
 from typing import Any
 
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import (
+from hacore.core.protocol.job_requests import (
     CollectOutcomes,
-    EmitEvent,
     FindResetReasons,
     Job,
     KillServices,
@@ -14,6 +13,7 @@ from hacore.core.protocol.requests import (
     ServiceNews,
     Spawn,
 )
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux.clock import now_s
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.workers import Workers

@@ -57,7 +57,7 @@ for sid in sys.argv[1:]:
 """
 SEARCH_SHARE = """
 import pathlib, threading
-from hacore.core.protocol.requests import FindCopies, Job
+from hacore.core.protocol.job_requests import FindCopies, Job
 from hacore.node.runtime.service_searches import CopyFinder
 from hacore.node.runtime.workers import Workers
 parameters = {"device": "/usr", "directory": "/run/data", "fstype": "none", "options": "bind"}

@@ -35,7 +35,7 @@ import json, sys
 from pathlib import Path
 from hacore.services import local_host
 from hacore.core.operations.service import is_upgrading
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 local_host.DPKG_PAUSE_S = float(sys.argv[1])
 host = local_host.LocalHost(Path("/run/hacore"), "node1")
 host.started.write("unit:own", {})

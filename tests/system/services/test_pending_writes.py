@@ -12,7 +12,8 @@ import pytest
 from hacore.admin.api.machine_checks import can_abort_connections
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Processes
-from hacore.core.protocol.requests import Job, Stop
+from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.worker_requests import Stop
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import PartTask, Supervision
 from hacore.linux import netlink

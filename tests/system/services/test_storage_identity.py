@@ -22,7 +22,7 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import Config, StartRefusedError
 from hacore.core.operations.service import Service
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.node.reports.prerequisites import _ServiceCheck
 from hacore.node.runtime import identity_keeper
 from hacore.node.runtime.identity_keeper import IdentityKeeper

@@ -263,7 +263,7 @@ RUN_KEEPER = """
 import sys
 from pathlib import Path
 from hacore.core.operations.driver import Part
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 from hacore.node.runtime.timer_keeper import TimerKeeper
 from hacore_lab.local.sqlite import SqliteStore
 path, (node, step) = Path("/run/units/it-store"), sys.argv[1:]

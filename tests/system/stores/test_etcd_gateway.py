@@ -13,7 +13,7 @@ import pytest
 
 from hacore.admin.machine.etcd_health import read_space
 from hacore.core.protocol.durations import CallTimeout, Timing
-from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.waiting import ends_within, wait_for

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.node.history.cluster_history import MAX_BYTES, SERVICES, Entry
 from hacore.node.history.history_store import append, read_history
 from hacore.node.history.observer import DaemonObserver

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.requests import Committed, Document, Unavailable
+from hacore.core.protocol.store_requests import Committed, Document, Unavailable
 from hacore.node.stores import Store, StoreError
 from hacore_lab.local import sqlite
 from hacore_lab.local.sqlite import SqliteStore

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Committed, Document, Snapshot, Unavailable
 from hacore.node.stores import Store
 from hacore_lab.local import sqlite
 from hacore_lab.local.sqlite import SqliteStore
@@ -29,7 +29,7 @@ CHILD = """
 import os, signal, sqlite3, sys, time
 from pathlib import Path
 from hacore_lab.local import sqlite
-from hacore.core.protocol.requests import Committed
+from hacore.core.protocol.store_requests import Committed
 
 def on_statement(act):
     "Open a store in which ``act`` sees every statement just before it runs."

@@ -15,7 +15,16 @@ from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_a
 from hacore.core.daemons.replica_runs import InspectReplica, check, require_current
 from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import RefusedError
-from hacore.core.protocol.requests import ABSENT, HIDDEN, HISTORY, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import (
+    ABSENT,
+    HIDDEN,
+    HISTORY,
+    Committed,
+    Conflict,
+    Document,
+    Snapshot,
+    Unavailable,
+)
 from hacore.linux.tasks import map_in_parallel
 from hacore.node.runtime.replica_claims import claim, run_on_store
 from hacore.node.stores import Store, is_selected
@@ -217,7 +226,7 @@ from pathlib import Path
 from hacore.node.stores import etcd
 from hacore.proxmox import pmxcfs
 from hacore_lab.local import sqlite
-from hacore.core.protocol.requests import Committed
+from hacore.core.protocol.store_requests import Committed
 
 store, name = eval(sys.argv[1]), sys.argv[2]
 """

@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Accepted, Message, Refused
+from hacore.core.protocol.watchdog_requests import Accepted, Message, Refused
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import SurvivingRecord
 from hacore.linux.unix_socket import MAX_CLIENTS, MAX_LINE_BYTES, connect, listen

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.requests import Accepted
+from hacore.core.protocol.watchdog_requests import Accepted
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import connect
 from hacore.node.watchdogs.multiplexer_socket import WatchdogServer

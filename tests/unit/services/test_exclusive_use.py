@@ -9,7 +9,7 @@ from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.service_facts import collect_facts, digest_uses
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.services.disk import DiskDriver
 from hacore.services.registry import describe_service, list_exclusive_uses
 from tests.support.service_handle import fails

@@ -36,7 +36,7 @@ from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY
 from hacore.core.membership.unit_control import start_unit
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
 from hacore.linux.systemd_units import run_program

@@ -43,7 +43,8 @@ from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
 from hacore.core.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
 from hacore.core.membership.machine_requests import PingNodes
 from hacore.core.membership.recovery import SAVED_KEYS, CreateStore, restore_store, select_documents
-from hacore.core.protocol.requests import Document, Handlers, Snapshot
+from hacore.core.protocol.requests import Handlers
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.linux.user_files import MAX_GENERATED_BYTES, read_user_text

@@ -45,7 +45,7 @@ from hacore.core.membership.etcd_member import (
 )
 from hacore.core.membership.machine_requests import PEER_PORT
 from hacore.core.membership.shape_changes import join_etcd_member, remove_voter
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import CONFIG_NAME, load_config, parse_config

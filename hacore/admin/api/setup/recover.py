@@ -26,7 +26,7 @@ from hacore.core.membership.manual_takeover import ManualTakeover, take_over_fro
 from hacore.core.membership.recovery import ELSEWHERE_ADVICE, ConfirmOldCopy, change_address, recover_etcd_member
 from hacore.core.membership.shape_changes import enter_voter
 from hacore.core.membership.unit_control import control_unit
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import load_config

@@ -28,7 +28,7 @@ from hacore.core.manager.node_checks import NO_CHECKS, CheckReports, failure_of_
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget, Load, Room
 from hacore.core.manager.remedies import FAILED_STOP
 from hacore.core.manager.standbys import NO_STANDBYS, READY, Prospect, Standby, Standbys
-from hacore.core.protocol.requests import Busy
+from hacore.core.protocol.service_results import Busy
 
 
 class NodeFilter(ABC):

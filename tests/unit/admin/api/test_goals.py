@@ -11,7 +11,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import WHOLE, Health, Problem
+from hacore.core.protocol.service_results import WHOLE, Health, Problem
 from tests.unit.core.manager.cluster_state import WEB, ClusterState
 
 

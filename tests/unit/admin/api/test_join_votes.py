@@ -10,7 +10,8 @@ from hacore.core.documents.document_keys import MEMBERS
 from hacore.core.errors import RefusedError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.clock import time_of_day_s
 
 HOSTS = {"witness": "127.0.70.1", "a": "127.0.70.2", "b": "127.0.70.3"}

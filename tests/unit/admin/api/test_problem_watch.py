@@ -19,7 +19,7 @@ from hacore.admin.explain.problem_changes import LONG_DELAY_S
 from hacore.core.documents.document_keys import STATUS, lrm_key
 from hacore.core.documents.notices import NOTICES
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import Unavailable
+from hacore.core.protocol.store_requests import Unavailable
 from hacore.node.config.machine import URLS_FILE, Config, load_config
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.condition_examples import Example

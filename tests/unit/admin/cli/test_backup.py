@@ -17,7 +17,7 @@ from hacore.core.documents.document_keys import SECRET_KEY
 from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.node_reports import read_current, record_key
 from hacore.core.membership.recovery import write_documents
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.peer_socket import PeerKeys
 from hacore.node.config.machine import load_config
 from hacore.node.runtime.generation_watch import list_lost_machines

@@ -8,7 +8,8 @@ from hacore.admin.api.goals import check_goal, drain_node, release_watchdogs
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status
-from hacore.core.protocol.requests import JSON, Document, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot, Unavailable
 from hacore_lab.local.sqlite import SqliteStore
 from tests.unit.admin.cli.fake_cluster import NODES, STATUS, FakeCluster, make_record
 

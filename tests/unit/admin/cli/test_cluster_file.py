@@ -14,7 +14,8 @@ from hacore.admin.cli.service_commands import ServiceAddition
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES
 from hacore.core.documents.resources import resources_of
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Committed, Conflict, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.json_answers import decode_answer

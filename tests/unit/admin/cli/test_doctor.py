@@ -16,7 +16,7 @@ from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, SE
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.node_lifecycle import Registration
 from hacore.core.operations.driver import Starters
-from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError, etcd
 from hacore.proxmox.backend import CorosyncError, CorosyncTimeouts

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import MAX_ATTEMPTS, read, update
-from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import HISTORY, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.stores import StoreError
 from tests.support.other_user import needs_root
 from tests.unit.admin.cli.fake_cluster import RESOURCES, FakeCluster, resource, run_hacore

@@ -15,7 +15,7 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES, STATUS, UPDATE
 from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore.node.config.machine import CONFIG_NAME
 from tests.support.condition_examples import NOW_S, UNANSWERED, WEB, report_pause
 from tests.support.repository import ROOT

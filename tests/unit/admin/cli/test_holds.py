@@ -18,7 +18,8 @@ from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import AUTOSTART_REPORT
 from hacore.core.documents.resources import resources_of
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import WHOLE, Health, HoldsReport, HoldState, do_nothing
+from hacore.core.protocol.requests import do_nothing
+from hacore.core.protocol.service_results import WHOLE, Health, HoldsReport, HoldState
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.services.engines import ListedContainer
 from tests.support.condition_examples import with_health, with_members

@@ -23,7 +23,7 @@ from hacore.admin.cli.service_commands import ServiceAddition
 from hacore.admin.cli.setup_commands import Certificates, MembershipChange
 from hacore.admin.cli.timing_commands import TimingReport
 from hacore.core.documents.document_keys import STATUS, UPDATE
-from hacore.core.protocol.requests import Unavailable
+from hacore.core.protocol.store_requests import Unavailable
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.command_tree import ARGUMENTS
 from tests.support.json_answers import decode_answer, decode_error

@@ -5,7 +5,7 @@ import pytest
 from hacore.core.documents.document_keys import RULES, STATUS
 from hacore.core.documents.manager_status import CrashLoop
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Problem
+from hacore.core.protocol.service_results import Problem
 from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_stored_rule, resource
 from tests.unit.admin.cli.transcript import compare_with_golden
 

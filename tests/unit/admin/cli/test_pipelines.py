@@ -9,7 +9,7 @@ import pytest
 from hacore.admin.cli.control_commands import MoveChange
 from hacore.core.documents.document_keys import RULES, STATUS
 from hacore.core.documents.node_reports import CHECKS_REPORT, PREREQUISITES_REPORT
-from hacore.core.protocol.requests import WHOLE, Health, Problem
+from hacore.core.protocol.service_results import WHOLE, Health, Problem
 from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, run_hacore
 

@@ -14,7 +14,7 @@ from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, Statu
 from hacore.admin.api.store_access import open_as_operator
 from hacore.admin.machine.relay import RelayedStore, read_etcd_space, serve_client
 from hacore.core.documents.document_keys import SECRET_KEY
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.history.history_store import read_history
 from hacore.node.runtime.lease_messages import PeerDirectory

@@ -17,7 +17,8 @@ from hacore.core.documents.document_keys import PAIR_KEY, RULES, STATIC_STATS
 from hacore.core.documents.lrm_status import advice_entry, reason_entry
 from hacore.core.manager.dry_run import plan
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import WHOLE, Unavailable, Votes
+from hacore.core.protocol.service_results import WHOLE
+from hacore.core.protocol.store_requests import Unavailable, Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.condition_examples import (

@@ -21,7 +21,7 @@ from hacore.admin.explain.why import explain
 from hacore.core.documents.document_keys import RESOURCES, RULES, UPDATE
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.proxmox.backend import CorosyncError
 from hacore.services.proc import ProcessDriver

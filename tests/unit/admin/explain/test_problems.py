@@ -18,7 +18,7 @@ from hacore.core.documents.document_keys import PAIR_KEY, RESOURCES
 from hacore.core.documents.node_list import Listener
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore.node.runtime.lease_messages import PeerDirectory
 from tests.support.condition_examples import (
     EXAMPLES,

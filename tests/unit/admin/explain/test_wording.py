@@ -7,7 +7,7 @@ from hacore.admin.explain.vocabulary import COMMANDS
 from hacore.admin.explain.wording import ROW_REASONS, SENTENCES, describe_entry, is_internal
 from hacore.core.documents.instructions import INSTRUCTION_TYPES
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.node.history.cluster_history import CHANGES, DOCUMENT_BY_EVENT, ClusterHistory, Entry
 from hacore.node.history.event_types import EVENTS, INFO, STATE_SEVERITY
 from hacore.node.history.observer import DaemonObserver

@@ -4,7 +4,8 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from hacore.core.protocol.requests import Request, RequestGenerator, RowFired, run_requests
+from hacore.core.protocol.requests import Request, RequestGenerator, run_requests
+from hacore.core.protocol.round_requests import RowFired
 
 A = TypeVar("A")
 

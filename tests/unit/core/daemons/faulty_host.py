@@ -11,23 +11,9 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, run_state_machine_as_test
 
-from hacore.core.protocol.requests import (
-    JSON,
-    Clock,
-    Committed,
-    Conflict,
-    EmitEvent,
-    Handlers,
-    PendingSignals,
-    Read,
-    Request,
-    RequestGenerator,
-    RowFired,
-    Snapshot,
-    Transact,
-    Unavailable,
-    WallClock,
-)
+from hacore.core.protocol.requests import JSON, Handlers, Request, RequestGenerator
+from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, RowFired, WallClock
+from hacore.core.protocol.store_requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore_lab.sim.cluster_state import MemoryStore
 from tests.unit.core.daemons.drive import drive
 

@@ -7,30 +7,20 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.manager_status import Status
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.job_requests import CollectCheckResults, EndOrphans, KillServices
 from hacore.core.protocol.locks import Lock
-from hacore.core.protocol.requests import (
+from hacore.core.protocol.requests import Request, RequestGenerator
+from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, Sleep, WallClock
+from hacore.core.protocol.store_requests import Read, Snapshot, Transact, Unavailable
+from hacore.core.protocol.table import Action, Fact
+from hacore.core.protocol.watchdog_requests import (
     NO_DEADLINE,
     Accepted,
-    Clock,
     CloseWatchdog,
-    CollectCheckResults,
-    EmitEvent,
-    EndOrphans,
     KeepAlive,
-    KillServices,
     OpenWatchdog,
-    PendingSignals,
-    Read,
-    Request,
-    RequestGenerator,
     ResumeWatchdog,
-    Sleep,
-    Snapshot,
-    Transact,
-    Unavailable,
-    WallClock,
 )
-from hacore.core.protocol.table import Action, Fact
 from hacore_lab.sim.cluster_state import MemoryStore
 from tests.unit.core.daemons.drive import drive, select
 

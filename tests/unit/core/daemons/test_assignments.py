@@ -14,7 +14,8 @@ from hacore.core.documents.manager_status import UNREADABLE, CrashLoop, Disarm, 
 from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.settings_document import Settings
-from hacore.core.protocol.requests import PACKAGE_UPGRADE, Busy, Job
+from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 from hacore.core.protocol.tables.service_table import SERVICE
 

@@ -14,20 +14,9 @@ from hacore.core.daemons.worker import Worker
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import (
-    Clock,
-    Committed,
-    Conflict,
-    EmitEvent,
-    PendingSignals,
-    Request,
-    RequestGenerator,
-    RowFired,
-    Sleep,
-    Transact,
-    Unavailable,
-    WallClock,
-)
+from hacore.core.protocol.requests import Request, RequestGenerator
+from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, RowFired, Sleep, WallClock
+from hacore.core.protocol.store_requests import Committed, Conflict, Transact, Unavailable
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from tests.unit.core.daemons.drive import A, drive, fired_rows, select

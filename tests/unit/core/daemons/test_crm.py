@@ -21,34 +21,25 @@ from hacore.core.documents.service_facts import collect_facts
 from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import Event, NodeObservations
+from hacore.core.protocol.description_requests import DescribeServices, ServiceDescription
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.lease_requests import CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.core.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY, SWITCHED_OFF, Lock, heartbeat_key
-from hacore.core.protocol.requests import (
-    JSON,
-    CollectLeaseRequests,
+from hacore.core.protocol.power_requests import (
     CollectPowerOnOutcomes,
     CollectPowerOutcomes,
     CollectPowerReports,
-    CountVotes,
-    DescribeServices,
-    EmitEvent,
-    LeaseMessage,
-    PendingSignals,
     PowerOff,
     PowerOn,
     PowerOnOutcome,
     PowerOutcome,
     PowerReport,
-    Problem,
     QueryPower,
-    Read,
-    RowFired,
-    SendAgreement,
-    ServiceDescription,
-    Transact,
-    Votes,
-    WallClock,
 )
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.round_requests import EmitEvent, PendingSignals, RowFired, WallClock
+from hacore.core.protocol.service_results import Problem
+from hacore.core.protocol.store_requests import CountVotes, Read, Transact, Votes
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE
 from hacore.core.protocol.tables.crm_table import (
     AGENT_LOCK_SEEN,

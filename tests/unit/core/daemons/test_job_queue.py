@@ -18,17 +18,8 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    PACKAGE_UPGRADE,
-    Busy,
-    ExitNotice,
-    Health,
-    Job,
-    Outcome,
-    Problem,
-    Purpose,
-    ServiceNews,
-)
+from hacore.core.protocol.job_requests import ExitNotice, Job, Outcome, Purpose, ServiceNews
+from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy, Health, Problem
 
 MONITOR_S = 5.0
 MAX_WORKERS = Settings().max_workers

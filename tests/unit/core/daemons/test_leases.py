@@ -10,20 +10,17 @@ from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, LeaseExtensi
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS, STATUS
 from hacore.core.documents.manager_status import Status
 from hacore.core.documents.node_reports import DEVICES_REPORT
+from hacore.core.protocol.job_requests import EndOrphans, FindResetReasons, KillServices
+from hacore.core.protocol.lease_requests import AskPeers, LeaseMessage
 from hacore.core.protocol.locks import DEPARTED, Lock, agent_lock_key, heartbeat_key
-from hacore.core.protocol.requests import (
-    ABSENT,
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.store_requests import ABSENT
+from hacore.core.protocol.watchdog_requests import (
     NO_ANSWER,
     NO_DEADLINE,
     Accepted,
-    AskPeers,
     CloseWatchdog,
-    EmitEvent,
-    EndOrphans,
-    FindResetReasons,
     KeepAlive,
-    KillServices,
-    LeaseMessage,
     OpenWatchdog,
     Refused,
     ResumeWatchdog,

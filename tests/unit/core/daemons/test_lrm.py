@@ -35,18 +35,9 @@ from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, StartOrder
 from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.manager.remedies import STUCK_AFTER_S
-from hacore.core.protocol.locks import FENCING_OWNER, Lock
-from hacore.core.protocol.requests import (
-    NO_ANSWER,
-    PACKAGE_UPGRADE,
-    Accepted,
-    AskPeers,
-    Busy,
-    CloseWatchdog,
-    CollectAgreements,
+from hacore.core.protocol.job_requests import (
     CollectCheckResults,
     CollectOutcomes,
-    EmitEvent,
     EndOrphans,
     ExitNotice,
     FindCopies,
@@ -54,29 +45,20 @@ from hacore.core.protocol.requests import (
     FindServices,
     HangingJob,
     HangNotice,
-    Health,
-    HoldsReport,
-    HoldState,
     Job,
-    KeepAlive,
     KillServices,
-    LeaseMessage,
     ListStarted,
-    OpenWatchdog,
     Outcome,
-    PendingSignals,
     Purpose,
-    Read,
-    RequestGenerator,
-    ResumeWatchdog,
-    RowsDecided,
-    RunningAction,
-    Sleep,
     Spawn,
     StopCopy,
-    Transact,
-    WallClock,
 )
+from hacore.core.protocol.lease_requests import AskPeers, CollectAgreements, LeaseMessage
+from hacore.core.protocol.locks import FENCING_OWNER, Lock
+from hacore.core.protocol.requests import RequestGenerator
+from hacore.core.protocol.round_requests import EmitEvent, PendingSignals, RowsDecided, Sleep, WallClock
+from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy, Health, HoldsReport, HoldState, RunningAction
+from hacore.core.protocol.store_requests import Read, Transact
 from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, MAINTENANCE_REQUESTED, QUORATE, RESTART_REQUESTED
 from hacore.core.protocol.tables import lrm_table as table
@@ -136,6 +118,14 @@ from hacore.core.protocol.tables.lrm_table import (
     UPKEEP_READY,
     WATCHDOG_DEFECT,
     WORKER_RUNNING,
+)
+from hacore.core.protocol.watchdog_requests import (
+    NO_ANSWER,
+    Accepted,
+    CloseWatchdog,
+    KeepAlive,
+    OpenWatchdog,
+    ResumeWatchdog,
 )
 from tests.unit.core.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 

@@ -16,18 +16,12 @@ from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS, ST
 from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.service_facts import collect_facts
+from hacore.core.protocol.description_requests import DescribeServices
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    JSON,
-    CollectLeaseRequests,
-    CollectPowerOutcomes,
-    CountVotes,
-    DescribeServices,
-    LeaseMessage,
-    PowerOff,
-    PowerOutcome,
-    SendAgreement,
-)
+from hacore.core.protocol.lease_requests import CollectLeaseRequests, LeaseMessage, SendAgreement
+from hacore.core.protocol.power_requests import CollectPowerOutcomes, PowerOff, PowerOutcome
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import CountVotes
 from hacore.services.registry import describe_service
 from tests.unit.core.daemons.faulty_host import (
     ROUNDING_S,

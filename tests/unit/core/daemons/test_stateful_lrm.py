@@ -16,25 +16,25 @@ from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
 from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
-    JSON,
-    NO_ANSWER,
-    NO_DEADLINE,
-    Accepted,
-    AskPeers,
-    CloseWatchdog,
-    CollectAgreements,
+from hacore.core.protocol.job_requests import (
     CollectOutcomes,
     EndOrphans,
     FindResetReasons,
-    KeepAlive,
     KillServices,
-    LeaseMessage,
-    OpenWatchdog,
     Outcome,
+    Spawn,
+)
+from hacore.core.protocol.lease_requests import AskPeers, CollectAgreements, LeaseMessage
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.watchdog_requests import (
+    NO_ANSWER,
+    NO_DEADLINE,
+    Accepted,
+    CloseWatchdog,
+    KeepAlive,
+    OpenWatchdog,
     Refused,
     ResumeWatchdog,
-    Spawn,
 )
 from tests.unit.core.daemons.faulty_host import (
     ROUNDING_S,

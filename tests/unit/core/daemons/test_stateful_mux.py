@@ -12,7 +12,7 @@ from hypothesis.stateful import initialize, rule
 
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
+from hacore.core.protocol.watchdog_requests import (
     Accepted,
     CloseHardware,
     FeedHardware,

@@ -10,23 +10,22 @@ from hypothesis import strategies as st
 
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import (
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import Clock, EmitEvent
+from hacore.core.protocol.tables.watchdog_table import ALL_DEADLINES_AHEAD, WATCHDOG
+from hacore.core.protocol.watchdog_requests import (
     NO_DEADLINE,
     Accepted,
-    Clock,
     CloseHardware,
-    EmitEvent,
     FeedHardware,
     Message,
     OpenHardware,
     Receive,
     Refused,
     Reply,
-    Request,
     SaveDeadlines,
     ShortenTimeout,
 )
-from hacore.core.protocol.tables.watchdog_table import ALL_DEADLINES_AHEAD, WATCHDOG
 from tests.unit.core.daemons.drive import drive, fired_rows, select
 
 TIMING = Timing()

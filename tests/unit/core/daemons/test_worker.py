@@ -9,29 +9,23 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from hacore.core.daemons.worker import Worker
-from hacore.core.protocol.requests import (
-    PACKAGE_UPGRADE,
+from hacore.core.protocol.job_requests import CanMigrate, Job, Outcome
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.round_requests import EmitEvent, RowFired
+from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy, HoldsReport, HoldState
+from hacore.core.protocol.tables.worker_table import WORKER
+from hacore.core.protocol.worker_requests import (
     AbortOperation,
-    Busy,
-    CanMigrate,
-    EmitEvent,
     Flush,
-    HoldsReport,
-    HoldState,
-    Job,
     Migrate,
     Observation,
-    Outcome,
     Probe,
     RemoveLock,
-    Request,
     RestartMembers,
-    RowFired,
     Start,
     Stop,
     StopMembers,
 )
-from hacore.core.protocol.tables.worker_table import WORKER
 from tests.unit.core.daemons.drive import drive, fired_rows, select
 
 CONFIG = {"command": ["sleep", "9"]}

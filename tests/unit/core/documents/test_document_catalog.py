@@ -8,7 +8,7 @@ from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT, Nod
 from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.manager.node_lifecycle import refused_key, timing_key, upgraded_key
 from hacore.core.membership.departure import CLAIM_KEY
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 
 REBOOTED = Snapshot(
     {

@@ -34,7 +34,7 @@ from hacore.core.documents.operator_documents import Command, Commands, commands
 from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.documents.validation import leave_out_invalid
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from tests.unit.core.manager.cluster_state import make_snapshot
 
 EMPTY = Snapshot({}, 0)

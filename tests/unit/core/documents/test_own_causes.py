@@ -3,7 +3,8 @@
 import pytest
 
 from hacore.core.documents.own_causes import OMITTED, drop_event_output, drop_output
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot
 
 
 def reduce_document(key: str, value: JSON) -> JSON:

@@ -4,7 +4,8 @@ import pytest
 
 from hacore.core.documents.progress import is_stalled
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Document, Snapshot
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from hacore.core.documents.rules import (
     parse_rules,
     rules_of,
 )
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from tests.support.placement_rules import keep_apart, keep_on, keep_together, name_rules, sids_of
 from tests.unit.core.manager.cluster_state import make_snapshot
 

@@ -11,7 +11,7 @@ from hacore.core.documents.node_reports import LOAD_REPORT, LoadReport, sizes_of
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.manager.dry_run import with_documents
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from tests.unit.core.manager.cluster_state import ClusterState
 
 GIB = 1 << 30

@@ -15,7 +15,7 @@ from hacore.core.documents.timer_records import (
     timer_key,
     update_record,
 )
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 
 JOB = "it.service"
 ON_A = TimerRecord(JOB, "a", 100.5, 200, last_run=TimerRun(100, "a", "success"))

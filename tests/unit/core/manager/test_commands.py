@@ -36,7 +36,7 @@ from hacore.core.documents.rules import NodeAffinity
 from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round_state import MAX_REFUSALS
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from tests.unit.core.manager.cluster_state import (
     MASTER_NODE,
     VM,

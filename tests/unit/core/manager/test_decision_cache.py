@@ -17,7 +17,7 @@ from hacore.core.manager import round_state, services
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round_state import RoundState
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from tests.unit.core.manager.cluster_state import (
     NODES,
     VM,

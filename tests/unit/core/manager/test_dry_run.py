@@ -19,7 +19,7 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.manager import dry_run as module
 from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.services.registry import describe_service
 from tests.unit.core.manager.cluster_state import (
     MASTER_NODE,

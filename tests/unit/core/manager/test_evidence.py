@@ -20,9 +20,11 @@ from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round import _build_decision
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.services import ACTIONS, FACTS, ServiceStep
+from hacore.core.protocol.description_requests import ServiceDescription
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Health, ServiceDescription, Votes
+from hacore.core.protocol.service_results import Health
+from hacore.core.protocol.store_requests import Votes
 from hacore.core.protocol.table import CompiledTable, Fact
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table
 from hacore.core.protocol.tables.service_table import (

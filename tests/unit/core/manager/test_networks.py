@@ -6,7 +6,7 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_list import Listener
 from hacore.core.documents.node_reports import NetworkReach
 from hacore.core.manager.node_checks import judge_networks
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.node.runtime import network_watch
 from hacore.node.runtime.lease_messages import PeerDirectory, PeerReport
 from hacore.node.runtime.network_watch import CutOffWatch, ReachCollector

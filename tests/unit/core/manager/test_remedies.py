@@ -14,7 +14,7 @@ from hacore.core.manager.remedies import add_crash, find_restart_pause_s, find_s
 from hacore.core.manager.round_state import NodeObservations, RoundState
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore.node.stores.etcd_admin import count_etcd_votes
 from tests.unit.core.manager.cluster_state import make_snapshot
 

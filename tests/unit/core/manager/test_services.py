@@ -12,7 +12,7 @@ from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import Disarm, ServiceRecord
 from hacore.core.documents.resources import Resource
 from hacore.core.manager.queries import read_state
-from hacore.core.protocol.requests import Problem
+from hacore.core.protocol.service_results import Problem
 from hacore.core.protocol.tables.service_table import SERVICE
 from tests.unit.core.manager.cluster_state import (
     MASTER_NODE,

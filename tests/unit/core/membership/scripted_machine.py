@@ -20,17 +20,9 @@ from hacore.core.membership import etcd_member
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
-from hacore.core.protocol.requests import (
-    Clock,
-    Read,
-    Request,
-    RequestGenerator,
-    RowFired,
-    Snapshot,
-    Transact,
-    Unavailable,
-    WallClock,
-)
+from hacore.core.protocol.requests import Request, RequestGenerator
+from hacore.core.protocol.round_requests import Clock, RowFired, WallClock
+from hacore.core.protocol.store_requests import Read, Snapshot, Transact, Unavailable
 from hacore_lab.sim.cluster_state import MemoryStore
 
 T = TypeVar("T")

@@ -3,7 +3,8 @@
 import pytest
 
 from hacore.core.membership.machine_requests import poll
-from hacore.core.protocol.requests import Clock, RequestGenerator, ask
+from hacore.core.protocol.requests import RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock
 from tests.unit.core.membership.scripted_machine import ScriptedMachine
 
 

@@ -13,7 +13,8 @@ from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member, shape_changes
 from hacore.core.membership.machine_requests import CallStore, FindListening, MachineConfig, Pause, SaveShape
 from hacore.core.membership.shape_changes import VoteOffer
-from hacore.core.protocol.requests import RequestGenerator, Unavailable
+from hacore.core.protocol.requests import RequestGenerator
+from hacore.core.protocol.store_requests import Unavailable
 from tests.unit.core.membership.scripted_machine import (
     ANY_MEMBER,
     LOG_FILE,

@@ -15,7 +15,7 @@ from hacore.core.protocol.locks import (
     heartbeat_key,
     is_switched_off,
 )
-from hacore.core.protocol.requests import ABSENT, Document, Snapshot
+from hacore.core.protocol.store_requests import ABSENT, Document, Snapshot
 
 KEY = agent_lock_key("n1")
 LIFETIME_S = 9.0

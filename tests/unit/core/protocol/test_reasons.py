@@ -3,7 +3,7 @@
 import msgspec
 
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Problem
+from hacore.core.protocol.service_results import Problem
 
 
 def test_code_and_field_of_a_later_release_are_read() -> None:

@@ -26,24 +26,12 @@ from hacore.core.operations.driver import (
 )
 from hacore.core.operations.host import ServerPorts
 from hacore.core.operations.part_stop import PartStop
-from hacore.core.protocol import requests
+from hacore.core.protocol.job_requests import CanMigrate, Job, Outcome
 from hacore.core.protocol.reasons import Reason
-from hacore.core.protocol.requests import (
-    Busy,
-    CanMigrate,
-    EmitEvent,
-    Flush,
-    Handlers,
-    Job,
-    Migrate,
-    Outcome,
-    Probe,
-    RestartMembers,
-    RowFired,
-    Start,
-    Stop,
-    StopMembers,
-)
+from hacore.core.protocol.requests import Handlers, run_requests
+from hacore.core.protocol.round_requests import EmitEvent, RowFired
+from hacore.core.protocol.service_results import Busy
+from hacore.core.protocol.worker_requests import Flush, Migrate, Probe, RestartMembers, Start, Stop, StopMembers
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import PartTask, Supervision, Waiting
 
@@ -154,7 +142,7 @@ class ScriptedNode:
         }
         answering = {kind: partial(self._answer, handler) for kind, handler in handlers.items()}
         try:
-            outcome = requests.run_requests(Worker("n1", job).work(), {**answering})
+            outcome = run_requests(Worker("n1", job).work(), {**answering})
         except ServiceError as problem:
             self.report_problem(self.sid, problem)
             outcome = undetermined_outcome(job)

@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.core.evidence.observations import Observations, PendingStart, Report
-from hacore.core.protocol.requests import WHOLE, RunningAction
+from hacore.core.protocol.service_results import WHOLE, RunningAction
 from hacore.core.supervision.parts import SLOW_ACTION_S, START_WAIT_S
 from tests.unit.core.supervision.scripted_node import ABSENT, START_TIMEOUT_S, ScriptedNode
 

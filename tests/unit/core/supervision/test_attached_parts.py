@@ -11,7 +11,7 @@ from hacore.core.evidence.observations import Leftover, LinkDown
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, Uses
 from hacore.core.operations.searches import CopySearch
 from hacore.core.operations.service import kill_service
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 from tests.unit.core.supervision.scripted_node import ABSENT, BROKEN, ERROR, RUNS, WHOLE_CHECK, ScriptedNode
 
 

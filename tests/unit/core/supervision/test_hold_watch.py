@@ -8,7 +8,8 @@ from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown, Unmonitored
 from hacore.core.evidence.side_effects import Footprint
 from hacore.core.operations.driver import Config, Starters
-from hacore.core.protocol.requests import NO_HOLDS, HoldState, Outcome
+from hacore.core.protocol.job_requests import Outcome
+from hacore.core.protocol.service_results import NO_HOLDS, HoldState
 from tests.unit.core.supervision.scripted_node import BROKEN, PLAIN, RUNS, ScriptedNode
 
 SHOP = "container:shop"

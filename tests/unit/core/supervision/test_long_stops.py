@@ -7,7 +7,7 @@ import pytest
 
 from hacore.core.evidence.observations import Leftover
 from hacore.core.operations.driver import ServiceError
-from hacore.core.protocol.requests import RunningAction
+from hacore.core.protocol.service_results import RunningAction
 from tests.unit.core.supervision.scripted_node import ABSENT, BROKEN, GROUP, PLAIN, START_TIMEOUT_S, ScriptedNode
 
 HOLDS = ("container:db",)

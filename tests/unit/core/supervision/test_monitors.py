@@ -9,7 +9,8 @@ from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.settings_document import Settings
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Report, Unmonitored
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import JSON, Health
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.service_results import Health
 from tests.unit.core.supervision.scripted_node import (
     ABSENT,
     APP_CHECK,

@@ -7,7 +7,7 @@ import pytest
 from hacore.core.evidence.observations import Observations
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.searches import CopySearch, is_present
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 from tests.unit.core.supervision.scripted_node import ERROR, PLAIN, SILENT, ScriptedNode
 
 NEW = Job("1", PLAIN, "new", {}, here=False)

@@ -9,7 +9,9 @@ from hacore.core.documents.checks import LONG_START_S
 from hacore.core.evidence.observations import Leftover, Observations, PendingStart, Processes, Unknown
 from hacore.core.operations.driver import MoveFailedError, NotInstalledError, ServiceError, StartRefusedError
 from hacore.core.operations.service import Service
-from hacore.core.protocol.requests import Busy, Job, Migrate, Probe, Start
+from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.service_results import Busy
+from hacore.core.protocol.worker_requests import Migrate, Probe, Start
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import START_WAIT_S
 from tests.support.service_handle import fails

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.explain.incidents import explain_service_past
-from hacore.core.protocol.requests import HISTORY
+from hacore.core.protocol.store_requests import HISTORY
 from hacore.node.history import history_store
 from hacore.node.history.cluster_history import CHANGES, MAX_BYTES
 from tests.support.fence_agent import write_fence_agent

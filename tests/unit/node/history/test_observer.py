@@ -1,6 +1,6 @@
 """Which events of a daemon become entries of the history."""
 
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.node.history.observer import REPEAT_AFTER_S, DaemonObserver
 
 

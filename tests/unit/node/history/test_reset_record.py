@@ -9,7 +9,7 @@ from queue import SimpleQueue
 import pytest
 
 from hacore.core.errors import StoreError
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.node.history.cluster_history import RESET_EVENT
 from hacore.node.history.history_store import read_history
 from hacore.node.history.observer import DaemonObserver

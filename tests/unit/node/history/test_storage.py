@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.requests import HISTORY, JSON
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import HISTORY
 from hacore.node.history.cluster_history import DAY_S, MAX_BYTES, MOVES, PROTECTED_DAYS, Entry
 from hacore.node.history.history_store import append, read_history
 from hacore.node.stores import Store

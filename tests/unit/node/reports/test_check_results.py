@@ -4,7 +4,8 @@ import threading
 
 import pytest
 
-from hacore.core.protocol.requests import CollectCheckResults, RunCheck, Sleep
+from hacore.core.protocol.job_requests import CollectCheckResults, RunCheck
+from hacore.core.protocol.round_requests import Sleep
 from hacore.node.reports.monitoring import CheckRunner
 
 MAX_WAIT_S = 60

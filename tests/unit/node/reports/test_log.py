@@ -11,7 +11,7 @@ from tests.support.processes import run_command
 from tests.support.repository import ROOT
 
 LOG_EVENT_SOURCE = """
-from hacore.core.protocol.requests import EmitEvent
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.node.reports.log import Log
 background = BackgroundWriter()

@@ -16,7 +16,7 @@ from hacore.core.documents.node_reports import Lack, checked_entry
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import MissingDeviceError
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import now_s
 from hacore.node.reports import prerequisites
 from hacore.node.reports.prerequisites import NO_RESULT, Lacks, PrerequisiteCollector, find_lack

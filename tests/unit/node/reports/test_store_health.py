@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Committed, EmitEvent, Unavailable
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.store_requests import Committed, Unavailable
 from hacore.node.reports.log import StoreHealth
 
 GOOD, SLOW, FAILED = (Committed(1), 0.01), (Committed(1), 0.5), (Unavailable("no leader"), 0.3)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.requests import Job, Spawn
+from hacore.core.protocol.job_requests import Job, Spawn
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 

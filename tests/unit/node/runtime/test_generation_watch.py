@@ -27,7 +27,8 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
-from hacore.core.protocol.requests import JSON, Document, Handlers, RequestGenerator, Snapshot, run_requests
+from hacore.core.protocol.requests import JSON, Handlers, RequestGenerator, run_requests
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.peer_socket import PeerKeys
 from hacore.node.config.machine import SYSTEM_DIRECTORY
 from hacore.node.runtime import generation_watch

@@ -15,8 +15,9 @@ from hacore.core.evidence.observations import Observations, PendingWrites, Proce
 from hacore.core.operations.driver import Config, Containment, Killable, NotInstalledError, Part, ServiceError
 from hacore.core.operations.part_stop import PartStop
 from hacore.core.operations.service import Service, is_kill_complete
+from hacore.core.protocol.job_requests import EndOrphans, FindResetReasons, Job, KillServices
 from hacore.core.protocol.reasons import Reason
-from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
+from hacore.core.protocol.worker_requests import Migrate, Start
 from hacore.linux.clock import now_s
 from hacore.node.runtime import service_killer
 from hacore.node.runtime.service_killer import ServiceKiller

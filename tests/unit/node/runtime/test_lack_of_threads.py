@@ -9,19 +9,18 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from hacore.core.protocol.requests import (
+from hacore.core.protocol.job_requests import (
     CollectCheckResults,
-    CollectPowerOutcomes,
     FindCopies,
     FindServices,
     Job,
     KillServices,
-    PowerOff,
     RunCheck,
     Spawn,
     StopCopy,
-    Votes,
 )
+from hacore.core.protocol.power_requests import CollectPowerOutcomes, PowerOff
+from hacore.core.protocol.store_requests import Votes
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
 from hacore.node.reports.monitoring import CheckRunner

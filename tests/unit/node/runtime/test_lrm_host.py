@@ -18,7 +18,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import Part, ServiceError, StartRefusedError
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Document, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Document, Snapshot, Unavailable
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.file_access import make_private_directory
 from hacore.node.config.machine import state_path

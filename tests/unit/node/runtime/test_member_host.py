@@ -8,7 +8,7 @@ import pytest
 
 from hacore.core.errors import RefusedError
 from hacore.core.membership import machine_requests as requests
-from hacore.core.protocol.requests import Committed, Read, Transact
+from hacore.core.protocol.store_requests import Committed, Read, Transact
 from hacore.node.runtime import member_host
 from hacore.node.runtime.member_host import lock_etcd_member, run_steps
 from hacore_lab.local.sqlite import SqliteStore

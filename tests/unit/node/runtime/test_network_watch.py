@@ -19,7 +19,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.manager.node_checks import judge_networks
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.runtime import network_watch
 from hacore.node.runtime.lease_messages import PeerDirectory, PeerReport

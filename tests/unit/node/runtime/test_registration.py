@@ -18,7 +18,7 @@ from hacore.core.manager.node_lifecycle import (
     machine_of,
 )
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
+from hacore.core.protocol.store_requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store

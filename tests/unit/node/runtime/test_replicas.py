@@ -11,7 +11,8 @@ from hacore.core.daemons.replica_runs import InspectReplica, ReplicaRun
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import ReplicaReport, record_key
 from hacore.core.errors import RefusedError, StoreError
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Committed, Conflict, Unavailable
 from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables.replica_table import FOR_CLAIM, FOR_START
 from hacore.node.runtime.replica_claims import claim, run_on_store

@@ -1,5 +1,6 @@
 """Readers restore shortened trace lines exactly, or report that they cannot."""
 
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -9,8 +10,18 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from hacore.core.documents.redaction import EncodedValue, hide_request, to_json_text
-from hacore.core.protocol import requests
-from hacore.core.protocol.requests import JSON, Busy, Job, Outcome, Request
+from hacore.core.protocol.job_requests import (
+    CollectOutcomes,
+    ExitNotice,
+    Facility,
+    HangingJob,
+    HangNotice,
+    Job,
+    Outcome,
+    ProgressNotice,
+)
+from hacore.core.protocol.requests import JSON, Request
+from hacore.core.protocol.service_results import WHOLE, Busy, Health
 from hacore.node.trace.format import LineSeries, request_line
 from hacore_lab.trace_check.decoding import as_recorded, decode_answer
 from hacore_lab.trace_check.reader import decode_lines, read_traces
@@ -75,12 +86,13 @@ FIELD_VALUES = {"Job": JOB, "tuple[Job, ...]": (JOB,), "Mapping[str, JSON]": CON
 REQUESTS: list[Any] = [
     kind
     for kind in Request.__subclasses__()
-    if kind.__module__ == requests.__name__ and kind is getattr(requests, kind.__name__)
+    if kind.__module__.startswith("hacore.core.protocol.")
+    and kind is getattr(sys.modules[kind.__module__], kind.__name__)
 ]
 REQUESTS_WITH_JOBS = [kind for kind in REQUESTS if any("Job" in text for text in kind.__annotations__.values())]
 
 
-@pytest.mark.parametrize("kind", [requests.CollectOutcomes, *REQUESTS_WITH_JOBS])
+@pytest.mark.parametrize("kind", [CollectOutcomes, *REQUESTS_WITH_JOBS])
 def test_lines_lack_secrets_and_defaults(kind: Any) -> None:
     request = kind(*map(FIELD_VALUES.get, kind.__annotations__.values()))
     answer = (OUTCOME,) if "Outcome" in str(kind.__orig_bases__) else None
@@ -90,11 +102,11 @@ def test_lines_lack_secrets_and_defaults(kind: Any) -> None:
 
 def test_notices_keep_their_types_and_their_order_among_outcomes() -> None:
     answer = (
-        requests.ProgressNotice("proc:a", {requests.WHOLE: requests.Health("failed")}),
+        ProgressNotice("proc:a", {WHOLE: Health("failed")}),
         OUTCOME,
-        requests.ExitNotice("proc:a"),
-        requests.HangNotice(requests.HangingJob("proc:a")),
-        *map(requests.HangNotice, requests.Facility),
+        ExitNotice("proc:a"),
+        HangNotice(HangingJob("proc:a")),
+        *map(HangNotice, Facility),
     )
-    line = as_recorded(request_line(requests.CollectOutcomes(), answer))
+    line = as_recorded(request_line(CollectOutcomes(), answer))
     assert decode_answer(line["request"], line["answer"]) == answer
