@@ -25,7 +25,8 @@ from hacore.core.documents.lrm_status import STALE_LOCKS
 from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord, Status, status_summary_of
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.operator_documents import Command
-from hacore.core.documents.rules import compile_rules, rules_of
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import rules_of
 from hacore.core.manager import disarm_steps, nodes, power_steps, services
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget
 from hacore.core.manager.placement.filters import Placement, Strategy

@@ -3,11 +3,7 @@
 from string import ascii_lowercase
 from typing import Any
 
-from hacore.core.documents.rules import (
-    NodeAffinity,
-    ResourceAffinity,
-    Rule,
-)
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
 
 
 def sids_of(letters: str) -> list[str]:

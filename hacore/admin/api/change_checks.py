@@ -34,19 +34,15 @@ from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.admin.machine.fence_devices import identify_target
 from hacore.core.documents.checks import validate_checks
+from hacore.core.documents.compiled_rules import find_newly_ignored
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.resources import Resource
-from hacore.core.documents.rules import (
-    NodeCheck,
-    Rule,
-    compile_rules,
-    drop_services,
-    find_newly_ignored,
-    keep_nodes,
-)
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rule_edits import drop_services, keep_nodes
+from hacore.core.documents.rules import NodeCheck, Rule
 from hacore.core.documents.schema_levels import QUADLET_LEVEL
 from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.errors import InvalidInputError, RefusedError

@@ -49,10 +49,8 @@ from hacore.core.documents.operator_documents import commands_of, update_of
 from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.resources import Admitted, admitted_of, resources_of
-from hacore.core.documents.rules import (
-    drop_services,
-    rules_of,
-)
+from hacore.core.documents.rule_edits import drop_services
+from hacore.core.documents.rules import rules_of
 from hacore.core.documents.schema_levels import EVERY_NODE_LEVEL
 from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.documents.validation import find_invalid_parts, leave_out_invalid

@@ -16,19 +16,15 @@ from msgspec.structs import replace
 from hacore.admin.api.configuration import Configuration, Draft
 from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.disk_names import is_unstable, split_disk
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import read_stable_names
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.resources import STORAGE_HOLDS
-from hacore.core.documents.rules import (
-    CompiledRules,
-    StartOrder,
-    compile_rules,
-    group_pairs,
-    list_successions,
-    select_rules,
-)
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rule_index import group_pairs, list_successions, select_rules
+from hacore.core.documents.rules import StartOrder
 from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import Part, ServiceError
 

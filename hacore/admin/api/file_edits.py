@@ -42,14 +42,8 @@ from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import sizes_of
 from hacore.core.documents.redaction import find_masks, mask_secrets
 from hacore.core.documents.resources import SERVICE_SETTINGS, Resource
-from hacore.core.documents.rules import (
-    Rule,
-    StartOrder,
-    drop_services,
-    keep_nodes,
-    list_named_nodes,
-    list_named_services,
-)
+from hacore.core.documents.rule_edits import drop_services, keep_nodes, list_named_nodes, list_named_services
+from hacore.core.documents.rules import Rule, StartOrder
 from hacore.core.errors import OperationFailedError, RefusedError, WaitTimeoutError
 from hacore.core.protocol.requests import JSON
 

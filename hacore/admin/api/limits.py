@@ -11,7 +11,8 @@ from itertools import product
 from hacore.admin.api.cluster_file import read_tables
 from hacore.admin.api.configuration import Configuration, Draft
 from hacore.admin.api.file_text import FileText
-from hacore.core.documents.rules import StartOrder, group_pairs, list_successions, select_rules
+from hacore.core.documents.rule_index import group_pairs, list_successions, select_rules
+from hacore.core.documents.rules import StartOrder
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 

@@ -17,7 +17,8 @@ from hacore.admin.explain.codes import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.generation import generation_of, is_missing
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.rules import describe_rule, keep_nodes
+from hacore.core.documents.rule_edits import keep_nodes
+from hacore.core.documents.rule_text import describe_rule
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.errors import OperationFailedError, RefusedError

@@ -20,7 +20,8 @@ from hacore.core.documents.load_figures import Capacity, StaticStats
 from hacore.core.documents.memory_sizes import parse_memory
 from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.documents.resources import Resource, resources_of
-from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import Rules, StartOrder, rules_of
 from hacore.core.documents.settings_document import Settings
 from hacore.core.errors import InvalidInputError
 from hacore.core.evidence.reset import covers_crash

@@ -16,12 +16,8 @@ from hacore.admin.api.node_queries import get_levels
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import Applied, conclude, write_configuration
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.rules import (
-    Rule,
-    Rules,
-    compile_rules,
-    rules_of,
-)
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import Rule, Rules, rules_of
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.settings_document import FenceDevice, Secret, Settings, settings_of
 from hacore.core.errors import ArgumentError, NotFoundError, RefusedError

@@ -27,7 +27,9 @@ from hacore.core.documents.checks import KINDS
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.redaction import mask_document
-from hacore.core.documents.rules import NodeCheck, describe_effect, list_named_services, rules_of
+from hacore.core.documents.rule_edits import list_named_services
+from hacore.core.documents.rule_text import describe_effect
+from hacore.core.documents.rules import NodeCheck, rules_of
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
 from hacore.node.history.cluster_history import ClusterHistory
 

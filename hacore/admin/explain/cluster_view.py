@@ -25,6 +25,7 @@ from hacore.core.documents.checks import (
     has_unmonitored_part,
     is_unmonitored,
 )
+from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.document_keys import PAIR_KEY, RESOURCES, SETTINGS, lrm_key
 from hacore.core.documents.lrm_status import JobWait, LrmStatus, is_from_this_boot, lrm_of, member_key
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord, Status, status_of
@@ -49,7 +50,7 @@ from hacore.core.documents.operator_documents import Command
 from hacore.core.documents.progress import is_stalled, progress_key, read_progress
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.resources import Resource
-from hacore.core.documents.rules import CompiledRules, close_transitively
+from hacore.core.documents.rule_index import close_transitively
 from hacore.core.documents.service_facts import Describer
 from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter, InvalidPart

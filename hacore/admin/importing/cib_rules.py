@@ -28,7 +28,8 @@ from hacore.admin.importing.cib_services import unmanage_held
 from hacore.admin.importing.translation import Translation
 from hacore.core.documents.document_keys import MEMBERS, RULES
 from hacore.core.documents.resources import Resource
-from hacore.core.documents.rules import Rule, compile_rules
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import Rule
 from hacore.core.manager.dry_run import assign_first_nodes
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Document, Snapshot

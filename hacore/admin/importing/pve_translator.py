@@ -32,15 +32,9 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.names import check_node, check_sid
 from hacore.core.documents.node_list import PAIR_SIZE
 from hacore.core.documents.resources import SERVICE_SETTINGS
-from hacore.core.documents.rules import (
-    NodeAffinity,
-    NodeAvoidance,
-    ResourceAffinity,
-    Rule,
-    Rules,
-    compile_rules,
-    drop_services,
-)
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rule_edits import drop_services
+from hacore.core.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, Rules
 from hacore.core.documents.settings_document import CLUSTER_SETTINGS
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.requests import JSON

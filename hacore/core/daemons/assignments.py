@@ -11,11 +11,13 @@ from math import inf
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord, Status
 from hacore.core.documents.memory_sizes import parse_memory
 from hacore.core.documents.resources import Admitted, Resource
-from hacore.core.documents.rules import CompiledRules, StartOrder, index_requirements
+from hacore.core.documents.rule_index import index_requirements
+from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.unowned import Unowned, list_declared, select_unowned
 from hacore.core.manager.admission import apply_admitted

@@ -10,13 +10,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult
+from hacore.core.documents.compiled_rules import NO_RULES, CompiledRules
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES
 from hacore.core.documents.lrm_status import CheckReport
 from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.documents.operator_documents import update_of
 from hacore.core.documents.progress import is_stalled
-from hacore.core.documents.rules import NO_RULES, CompiledRules
 from hacore.core.manager.node_checks import NO_REPORT, read_checks
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import CollectCheckResults, Job, RunCheck

@@ -18,6 +18,7 @@ from hacore.core.daemons.local_service import LocalServices
 from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.core.daemons.shutdown import LrmShutdown
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
+from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.disk_records import IDENTITIES
 from hacore.core.documents.document_cache import DocumentCache
 from hacore.core.documents.document_codec import dump
@@ -50,7 +51,8 @@ from hacore.core.documents.node_reports import (
 )
 from hacore.core.documents.progress import mark_key
 from hacore.core.documents.resources import admitted_of, resources_of
-from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import rules_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.evidence.hold_rules import list_unseen
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of

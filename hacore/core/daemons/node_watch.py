@@ -7,10 +7,10 @@ from functools import partial
 from math import inf
 
 from hacore.core.daemons.power_watch import PowerWatch
+from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.manager_status import NodeFailure, StatusSummary, status_summary_of
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.progress import read_lrm_heartbeat_s
-from hacore.core.documents.rules import CompiledRules
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.remedies import (
     FAULT_MEMORY_S,

@@ -13,6 +13,7 @@ from typing import Any, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.document_cache import DocumentCache
 from hacore.core.documents.document_codec import T, convert, parse
 from hacore.core.documents.document_keys import DYNAMIC_STATS, RESOURCES, RULES, SETTINGS, STATIC_STATS, STATUS
@@ -37,7 +38,8 @@ from hacore.core.documents.node_reports import (
     usages_of,
 )
 from hacore.core.documents.resources import Resource
-from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import rules_of
 from hacore.core.documents.service_facts import Describer, collect_facts, get_facts_basis
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.unowned import Unowned, join_unowned

@@ -17,6 +17,7 @@ from contextlib import AbstractContextManager, nullcontext
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.compiled_rules import find_newly_ignored
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES, SETTINGS, lrm_key
 from hacore.core.documents.lrm_status import LrmStatus, agent_lock_of
@@ -25,7 +26,9 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import PRESENCE_REPORT
 from hacore.core.documents.progress import describe_stall, is_stalled
 from hacore.core.documents.resources import Resource, resources_of
-from hacore.core.documents.rules import compile_rules, find_newly_ignored, keep_nodes, list_named_nodes, rules_of
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rule_edits import keep_nodes, list_named_nodes
+from hacore.core.documents.rules import rules_of
 from hacore.core.documents.service_facts import Describer
 from hacore.core.documents.settings_document import settings_of, timing_or_default
 from hacore.core.documents.timer_records import timer_key

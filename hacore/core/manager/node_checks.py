@@ -23,6 +23,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from hacore.core.documents.compiled_rules import NO_RULES, CompiledRules
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.lrm_status import CheckReport
 from hacore.core.documents.manager_status import NodeFailure, Status, status_summary_of
@@ -35,7 +36,8 @@ from hacore.core.documents.node_reports import (
     describe_outdated_replica,
     read_current,
 )
-from hacore.core.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import rules_of
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
 

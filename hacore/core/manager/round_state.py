@@ -9,6 +9,7 @@ from typing import Any, Self
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.document_keys import ADMITTED, DYNAMIC_STATS, SETTINGS
 from hacore.core.documents.instructions import (
     ArmCluster,
@@ -32,7 +33,6 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import has_outdated_report
 from hacore.core.documents.operator_documents import Command, Commands, commands_of
 from hacore.core.documents.resources import Admitted, Resource, admitted_of
-from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.service_facts import digest_uses
 from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.documents.timer_records import list_delaying_jobs

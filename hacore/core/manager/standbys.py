@@ -16,9 +16,9 @@ from enum import IntEnum, StrEnum, auto
 
 from msgspec import Struct
 
+from hacore.core.documents.compiled_rules import NO_RULES, CompiledRules
 from hacore.core.documents.node_reports import Lack, checked_entry
 from hacore.core.documents.resources import Resource
-from hacore.core.documents.rules import NO_RULES, CompiledRules
 from hacore.core.protocol.reasons import Cause, Reason
 
 

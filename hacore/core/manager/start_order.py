@@ -20,15 +20,9 @@ from msgspec import Struct
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.names import join_names
-from hacore.core.documents.rules import (
-    StartOrder,
-    close_transitively,
-    find_cycles,
-    group_pairs,
-    list_successions,
-    rules_of,
-    select_rules,
-)
+from hacore.core.documents.rule_conflicts import find_cycles
+from hacore.core.documents.rule_index import close_transitively, group_pairs, list_successions, select_rules
+from hacore.core.documents.rules import StartOrder, rules_of
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.protocol.store_requests import Snapshot
 

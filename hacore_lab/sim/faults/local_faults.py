@@ -15,7 +15,8 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.resources import Resource
-from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, compile_rules, rules_of
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, rules_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.job_requests import CollectOutcomes, Spawn

@@ -18,6 +18,8 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import DYNAMIC_STATS, MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS
 from hacore.core.documents.load_figures import Capacity, StaticStats
 from hacore.core.documents.resources import SERVICE_SETTINGS, Resource
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rule_text import describe_rule
 from hacore.core.documents.rules import (
     CheckOfNode,
     NodeAffinity,
@@ -26,8 +28,6 @@ from hacore.core.documents.rules import (
     ResourceAffinity,
     Rule,
     StartOrder,
-    compile_rules,
-    describe_rule,
     rules_of,
 )
 from hacore.core.documents.setting_fields import SettingField

@@ -21,7 +21,7 @@ from hacore.admin.api.cluster_file import read_cluster_file
 from hacore.admin.api.configuration import Draft
 from hacore.admin.importing.translation import Remark, Translation
 from hacore.core.documents.document_keys import MEMBERS
-from hacore.core.documents.rules import close_transitively
+from hacore.core.documents.rule_index import close_transitively
 from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Document, Snapshot

@@ -31,11 +31,11 @@ from typing import TypeAlias
 from msgspec import Struct
 from msgspec.structs import astuple
 
+from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.load_figures import DynamicStats, StaticStats, Usage
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord
 from hacore.core.documents.memory_sizes import format_memory
 from hacore.core.documents.resources import Resource
-from hacore.core.documents.rules import CompiledRules
 
 FULL_LOAD = 1 << 60
 """The load of a fully used node."""

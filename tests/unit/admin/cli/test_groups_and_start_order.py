@@ -2,7 +2,8 @@
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.document_keys import RESOURCES, RULES, STATUS, lrm_key
-from hacore.core.documents.rules import compile_rules, rules_of
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import rules_of
 from tests.unit.admin.cli.fake_cluster import FakeCluster, make_record, make_stored_rule
 
 ADD = "add group:shop --node node1"

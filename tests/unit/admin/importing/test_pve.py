@@ -11,7 +11,9 @@ from hypothesis import strategies as st
 from hacore.admin.api.cluster_file import ClusterFile, read_cluster_file
 from hacore.admin.importing import translate_files
 from hacore.admin.importing.translation import MalformedSourceError, Translation
-from hacore.core.documents.rules import CompiledRules, NodeAffinity, compile_rules
+from hacore.core.documents.compiled_rules import CompiledRules
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import NodeAffinity
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 NODES = ["node1", "node2", "node3"]

@@ -7,18 +7,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.core.documents.compiled_rules import NO_RULES, CompiledRules
 from hacore.core.documents.document_codec import DocumentError
 from hacore.core.documents.document_keys import RULES
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rule_conflicts import CHECKS
 from hacore.core.documents.rules import (
-    CHECKS,
-    NO_RULES,
-    CompiledRules,
     NodeAffinity,
     NodeAvoidance,
     ResourceAffinity,
     Rule,
     StartOrder,
-    compile_rules,
     parse_rules,
     rules_of,
 )
@@ -125,7 +124,7 @@ def test_each_check_is_needed(check: Any, monkeypatch: pytest.MonkeyPatch) -> No
     }
     rules = needed[check.__name__]
     assert compile_listed(*rules).infeasible
-    monkeypatch.setattr("hacore.core.documents.rules.CHECKS", [each for each in CHECKS if each is not check])
+    monkeypatch.setattr("hacore.core.documents.rule_compiler.CHECKS", [each for each in CHECKS if each is not check])
     assert not compile_listed(*rules).infeasible
 
 

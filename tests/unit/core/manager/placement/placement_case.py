@@ -6,7 +6,8 @@ from typing import Any
 
 from hacore.core.documents.load_figures import Capacity, DynamicStats, StaticStats, Usage
 from hacore.core.documents.manager_status import NodeFailure, ServiceRecord
-from hacore.core.documents.rules import Rule, compile_rules
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import Rule
 from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.placement.filters import Placement
 

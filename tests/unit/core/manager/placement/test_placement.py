@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from hacore.core.documents.manager_status import NodeFailure, ServiceRecord
-from hacore.core.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, compile_rules
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule
 from hacore.core.manager.placement.filters import APART, Strategy
 from hacore.core.manager.placement.selection import choose_node
 from tests.pve.pve_daemons import choose_pve_node

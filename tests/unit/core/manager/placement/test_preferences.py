@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.core.documents.rules import Rule, compile_rules
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import Rule
 from hacore.core.manager.dry_run import Plan
 from tests.support.placement_rules import keep_apart, keep_on, keep_together, name_rules
 from tests.unit.core.manager.cluster_state import NODES, ClusterState, plan, with_rules
