@@ -27,9 +27,11 @@ from hacore.admin.cli.control_commands import MoveChange
 from hacore.admin.cli.json_output import ErrorAnswer, ErrorKind, ErrorReport
 from hacore.admin.cli.plan_commands import Preview
 from hacore.admin.cli.results import Change
-from hacore.admin.cli.setup_commands import MembershipChange, NodeUpdate, SetupChange, Watchdogs
+from hacore.admin.cli.setup_commands import MembershipChange, SetupChange
 from hacore.admin.cli.status_commands import Finding
 from hacore.admin.cli.timing_commands import TimingReport
+from hacore.admin.cli.update_commands import NodeUpdate
+from hacore.admin.cli.watchdog_commands import Watchdogs
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.why import Answer
 from hacore.core.manager.dry_run import Plan

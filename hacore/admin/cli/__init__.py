@@ -65,7 +65,7 @@ SECTIONS: Sections = {
 NODE_SECTIONS: Sections = {
     "Maintenance": {
         "drain": ("control_commands:drain", "Move all services away from a node."),
-        "update": ("setup_commands:update", "Run a package update while services keep running."),
+        "update": ("update_commands:update", "Run a package update while services keep running."),
         "resume": ("control_commands:resume_node", "Let services return to a drained node."),
     },
     "Membership": {
@@ -77,7 +77,7 @@ NODE_SECTIONS: Sections = {
     "Fencing": {
         "fence": ("cluster_commands:fence", "Switch a node off, or confirm that it is off."),
         "device": ("cluster_commands:device", "Add, test or remove a node's fence devices."),
-        "watchdog": ("setup_commands:watchdog", "Show or test this machine's watchdogs."),
+        "watchdog": ("watchdog_commands:watchdog", "Show or test this machine's watchdogs."),
     },
     "Data": {
         "dismiss": ("service_commands:dismiss", "End a warning about a past event or a foreign mount."),
@@ -97,7 +97,7 @@ CLUSTER_SECTIONS: Sections = {
     "Maintenance": {
         "pause": ("control_commands:pause", "Leave all services alone, for work on the network."),
         "resume": ("control_commands:resume_cluster", "Manage the services again after a pause."),
-        "certificates": ("setup_commands:certificates", "Renew the certificates of all nodes."),
+        "certificates": ("certificate_commands:certificates", "Renew the certificates of all nodes."),
         "shutdown": ("cluster_commands:shutdown", "Stop all services until the next boot, as for a UPS."),
     },
     "Disasters": {

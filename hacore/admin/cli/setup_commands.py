@@ -1,69 +1,47 @@
-"""The commands that set up, remove and update the machines of a cluster."""
+"""The commands that create a cluster, and that add and remove its machines."""
 
 from __future__ import annotations
 
 import io
 import os
-import re
-import shlex
-import signal
-import socket
 import stat
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import datetime
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Literal, TypeAlias, get_args
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
-from msgspec import Struct
 from msgspec.structs import asdict
 
 from hacore.admin.api.members import Membership, create_cluster
 from hacore.admin.api.store_access import read
-from hacore.admin.api.watchdog_checks import (
-    NEVER_TESTED,
-    RESET_TEST_COMMAND,
-    WatchdogStatus,
-    plan_test,
-    read_watchdog_status,
-    run_feed_test,
-)
 from hacore.admin.cli.api_calls import open_cluster
-from hacore.admin.cli.json_output import ErrorKind, ExitError, set_answer, without_json
+from hacore.admin.cli.json_output import without_json
 from hacore.admin.cli.options import (
     FILE,
-    PATH,
     Directory,
     TimingChanges,
     Yes,
     as_type,
     needs_extra,
-    seconds,
 )
 from hacore.admin.cli.output import (
     confirm,
-    format_columns,
     format_paragraph,
     print_answer,
     print_lines,
     print_paragraph,
     print_step,
     print_warnings,
-    wrap,
 )
 from hacore.admin.cli.parameters import argument, command, option
 from hacore.admin.cli.results import Change
 from hacore.admin.cli.timing_commands import format_timing_summary
-from hacore.admin.machine.processes import handle_signals
-from hacore.admin.machine.watchdog_tools import run_reset_test
 from hacore.core.documents.document_keys import machine_key
-from hacore.core.documents.names import check_node
 from hacore.core.documents.node_list import PAIR_SIZE
 from hacore.core.errors import RefusedError
-from hacore.node.watchdogs.watchdog_info import WatchdogInfo
 
 if TYPE_CHECKING:
     from hacore.admin.api.setup import Setup
@@ -419,308 +397,3 @@ def create(
     print_lines(format_timing_summary(directory))
     if endpoints or engine:
         print_paragraph("Now run `hacore node join` on each node, with the same --endpoint or --engine.")
-
-
-HOST_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
-Rotation: TypeAlias = Literal["certificates", "new-authority", "drop-old-authority"]
-"""As in ``credentials``, which needs the extra `tls`."""
-
-
-def _parse_node_addresses(text: str) -> tuple[str, list[str]]:
-    name, _, addresses = text.partition("=")
-    for address in addresses.split(","):
-        try:
-            ip_address(address)
-        except ValueError:
-            if not HOST_NAME.fullmatch(address):
-                raise click.BadParameter(
-                    f"'{address}' is not an IP address or DNS name; write {name}=10.0.0.1"
-                ) from None
-    return name, addresses.split(",")
-
-
-class Certificates(Change, frozen=True, kw_only=True):
-    """The answer of ``hacore cluster certificates``."""
-
-    archives: dict[str, str]
-    """By node: the file that must be installed there."""
-    authority_expiry: datetime
-    certificate_expiry: datetime
-
-
-@command
-def certificates(
-    directory: Directory,
-    *,
-    rotation: Rotation | None = option(
-        "Renew the certificates of all nodes.", "--rotate", type=click.Choice(get_args(Rotation))
-    ),
-    nodes: tuple[tuple[str, list[str]], ...] = option(
-        "Make certificates and passwords for this node, with its IP addresses and DNS names; repeat for each one.",
-        "--node",
-        metavar="NAME=ADDRESS[,ADDRESS...]",
-        type=_parse_node_addresses,
-    ),
-) -> None:
-    """Renew the certificates of all nodes, or make the first ones for an etcd that you set up yourself.
-
-    \b
-    Examples:
-      hacore cluster certificates --rotate certificates
-      hacore cluster certificates --node alpha=10.0.0.1 --node beta=10.0.0.2
-
-    Run this on one machine for all nodes. The result is one archive per node in DIR/authority, and the commands that
-    install them are printed. Certificates are valid for two years; `hacore status` warns 60 days before they expire.
-    Nothing has to be stopped for --rotate:
-
-    \b
-      certificates        New certificates of the same authority. etcd and hacore
-                          use them as soon as they are installed.
-      new-authority       The same from a new authority. The old one stays valid.
-      drop-old-authority  The old authority is no longer trusted. Run this after
-                          the new certificates are installed, and etcd has been
-                          restarted on all nodes.
-    """
-    if bool(nodes) == bool(rotation):
-        raise click.UsageError("give either --rotate, or --node NAME=ADDRESS for each node")
-    for name, _ in nodes:
-        check_node(name)
-    with needs_extra("tls"):
-        from hacore.admin.api.setup.invitation import rotate_certificates
-        from hacore.admin.machine.credentials import create_credentials
-    made = (
-        rotate_certificates(directory, rotation, print_step) if rotation else create_credentials(directory, dict(nodes))
-    )
-    lines = [
-        f"authority: {made.home}, valid until {made.authority_expiry:%Y-%m-%d}",
-        "  Keep this directory secret, and back it up.",
-        f"certificates: valid until {made.certificate_expiry:%Y-%m-%d}",
-        *format_columns(("", f"{node}.tar", ", ".join(names)) for node, names in made.names.items()),
-        "install each archive on its node, as root:",
-        *(f"  ssh root@{node} tar -xC / < {shlex.quote(str(made.home / node))}.tar" for node in made.names),
-    ]
-    if not rotation:
-        lines.append("then give etcd these certificates and its users: docs/etcd.md")
-    elif rotation != "certificates":
-        lines.append("then restart etcd, one node at a time, so that it reads the new ca.pem:")
-        script = f"systemctl restart etcd && hacore -C {shlex.quote(str(made.home.parent))} doctor"
-        lines += (f"  ssh root@{node} {shlex.quote(script)}" for node in made.names)
-    answer = Certificates(
-        changed=True,
-        archives={node: str(made.home / f"{node}.tar") for node in made.names},
-        authority_expiry=made.authority_expiry,
-        certificate_expiry=made.certificate_expiry,
-    )
-    print_answer(answer, lines)
-
-
-class NodeUpdate(Change, frozen=True, kw_only=True):
-    """The answer of ``hacore node update --rolling``."""
-
-    nodes: list[str]
-
-
-@command
-def update(
-    directory: Directory,
-    node: str | None,
-    command: tuple[str, ...] = argument(type=click.UNPROCESSED, metavar="-- COMMAND..."),
-    *,
-    rolling: bool = option("Update all nodes, one by one."),
-    via: str | None = option('Command prefix to reach a node, such as "ssh {node}".', metavar="PREFIX"),
-    installed: bool = option("Restart the daemons with the version that is installed already."),
-    clear: bool = option("End an update of NODE that was interrupted."),
-) -> None:
-    """Run COMMAND, such as a package update, on this machine (NODE) while its services keep running.
-
-    \b
-    Examples:
-      hacore node update alpha -- timeout 300 apt-get -y upgrade
-      hacore node update --rolling --via "ssh root@{node}" -- \\
-          timeout 300 apt-get -y upgrade
-      hacore node update alpha --clear      after an interrupted update
-
-    While COMMAND runs, the services of NODE are neither monitored nor recovered, and its watchdog is closed. So COMMAND
-    must not prompt, and must finish in time. Afterwards, hacore restarts with the installed version, manages the
-    services again, and checks that the node has returned to its previous state. If this command itself is killed,
-    hacore takes the services back immediately while COMMAND continues.
-
-    Services that need an entry of every_node move to other nodes first, because COMMAND may stop that daemon.
-
-    For an update that needs a reboot, move the services away instead: `hacore node drain NODE`.
-
-    The update is refused unless the cluster works, no service of NODE is moving or has failed, and no other node is
-    being updated.
-
-    --installed runs no command, and only restarts hacore in this way. The Debian package does that after its upgrade.
-    It waits up to 45 s for a refusal to end, and does nothing if hacore is not running.
-
-    --rolling updates all nodes one by one and stops at the first problem. --via is the command prefix that reaches a
-    node; {node} stands for its name. Without --via, all nodes must run on this machine.
-
-    Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update started but did not finish cleanly
-    (COMMAND failed, or the node is not back to its previous state).
-    """
-    from hacore.admin.api.update import clear_update_marker, switch_to_installed, update_all_nodes, update_node
-
-    if rolling and node:  # --rolling takes no NODE, so this is the first word of COMMAND
-        command = (node, *command)
-    if installed:
-        if node or rolling or via or clear:
-            raise click.UsageError("run `hacore node update --installed`")
-        set_answer(Change(changed=switch_to_installed(directory, print_step)))
-    elif clear:
-        if not node or command or rolling or via:
-            raise click.UsageError("run `hacore node update NODE --clear`")
-        clear_update_marker(directory, node)
-        print_answer(Change(changed=True), [f"{node} no longer counts as being updated."])
-    elif not command:
-        raise click.UsageError(
-            "run `hacore node update NODE -- COMMAND...` or `hacore node update --rolling -- COMMAND...`"
-        )
-    elif rolling:
-        nodes = update_all_nodes(directory, command, via)
-        print_answer(NodeUpdate(changed=True, nodes=nodes), [format_paragraph(f"updated: {', '.join(nodes)}")])
-    elif via:
-        raise click.UsageError("--via requires --rolling")
-    else:
-        assert node
-        update_node(directory, node, command, print_step)
-        set_answer(Change(changed=True))
-
-
-class WatchdogEntry(Struct, frozen=True):
-    """A watchdog as the kernel describes it. None: unknown."""
-
-    path: str
-    identity: str | None
-    driver: str | None
-    active: bool | None
-    nowayout: bool | None
-    timeout_s: int | None
-    min_timeout_s: int | None
-    max_timeout_s: int | None
-    last_test: str | None
-    held_by: list[str]
-
-
-class Watchdogs(Struct, frozen=True):
-    """The answer of ``hacore node watchdog``, with the fields of :class:`WatchdogStatus`."""
-
-    devices: list[WatchdogEntry]
-    modules: list[str]
-    uses: str | None
-    tested: str | None
-    why: str
-    warning: str | None
-    problem: str
-
-
-@command
-def watchdog(
-    directory: Directory,
-    device: Path | None = argument(type=PATH),
-    *,
-    test: bool = option("Open DEVICE, feed it and close it. Default: the one that hacore uses."),
-    reset: bool = option("Let it reset this machine."),
-    timeout_s: float | None = seconds("The watchdog's timeout in a test. Default: the cluster's, or 10s."),
-    yes: Yes,
-) -> None:
-    """Show or test this machine's watchdogs, which reset it if hacore fails.
-
-    \b
-    Examples:
-      hacore node watchdog           all watchdogs, and which one hacore uses
-      hacore node watchdog --test    open, feed and close that one
-      hacore node watchdog /dev/watchdog1 --reset
-
-    hacore.toml selects a watchdog in its section [watchdog]: a device, or "auto". "auto" prefers one that --reset has
-    seen to reset this machine, then hardware, then softdog. If there is none, this command names the modules that may
-    drive one.
-
-    --test does not affect the machine, unless the command is killed (SIGKILL) during the few seconds that it takes: the
-    watchdog then resets the machine.
-
-    With --reset the watchdog is not fed, so that it resets the machine, without stopping anything. So first run
-    `systemctl stop hacore`. Ctrl-C before the reset closes the watchdog. Only a reset proves that a watchdog works. The
-    result is shown after the next boot, and hacore does not use a watchdog that has failed.
-
-    Exit codes: 0 the watchdog can be used; 1 it cannot, for the reason printed; 2 usage error.
-    """
-    if not (test or reset):
-        if device or timeout_s is not None:
-            raise click.UsageError("DEVICE and --timeout require --test or --reset")
-        report = read_watchdog_status(directory)
-        print_answer(_describe_watchdogs(report), _format_report(report))
-        if report.problem:
-            raise ExitError(report.problem, ErrorKind.CHECK_FAILED, 1)
-        return
-    if timeout_s is not None and (timeout_s < 1 or timeout_s % 1):
-        raise click.UsageError("--timeout must be a whole number of seconds, at least 1s")
-    device, seconds = plan_test(directory, device, timeout_s)
-    if reset:
-        confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?", yes)
-    with handle_signals((signal.SIGTERM, signal.SIGHUP, signal.SIGINT), _abort):  # closes the watchdog
-        if reset:
-            run_reset_test(device, seconds, print_step)
-        seen = asdict(run_feed_test(device, seconds))
-    print_answer(seen, format_columns((key, _format_value(value)) for key, value in seen.items()))
-
-
-def _abort(number: int) -> None:
-    raise ExitError(f"the test was ended by {signal.Signals(number).name}", ErrorKind.ABORTED, 1)
-
-
-def _describe_watchdogs(report: WatchdogStatus) -> Watchdogs:
-    devices = [
-        WatchdogEntry(
-            path=str(device.path),
-            identity=device.identity,
-            driver=device.driver,
-            active=device.active,
-            nowayout=device.nowayout,
-            timeout_s=device.timeout_s,
-            min_timeout_s=device.min_timeout_s,
-            max_timeout_s=device.max_timeout_s,
-            last_test=str(device.reset_test) if device.reset_test else None,
-            held_by=report.held_by[device.path],
-        )
-        for device in report.devices
-    ]
-    return Watchdogs(devices, report.modules, report.uses, report.tested, report.why, report.warning, report.problem)
-
-
-def _format_report(report: WatchdogStatus) -> Iterator[str]:
-    used = report.uses or "no watchdog device"
-    yield format_paragraph(f"hacore uses {used}: {report.why}")
-    if report.uses and not report.tested and not report.problem:
-        yield f"Only a reset proves that it works: {RESET_TEST_COMMAND}"
-    if report.warning:
-        yield format_paragraph(report.warning, "WARNING: ")
-    if not report.devices or report.warning:
-        yield format_paragraph(f"Modules that may drive a watchdog here: {', '.join(report.modules)}")
-    for device in report.devices:
-        yield f"\n{device.path}"
-        for name, value in _describe_device(device, report.held_by[device.path]).items():
-            yield wrap(_format_value(value), f"  {name:11}")
-
-
-def _describe_device(device: WatchdogInfo, held_by: list[str]) -> dict[str, object]:
-    least_s = device.min_timeout_s or 1
-    most = f"{device.max_timeout_s} s" if device.max_timeout_s else "any"
-    return {
-        "identity": device.identity or None,
-        "driver": device.driver or None,
-        "last test": device.reset_test or NEVER_TESTED,
-        "timeout": None if device.timeout_s is None else f"{device.timeout_s} s",
-        "accepts": f"{least_s} s to {most}",
-        "state": {None: None, True: "armed", False: "disarmed"}[device.active],
-        "nowayout": {None: None, True: "yes", False: "no"}[device.nowayout],
-        "held by": held_by or "no process",
-    }
-
-
-def _format_value(value: object) -> str:
-    if isinstance(value, list):
-        return ", ".join(map(_format_value, value)) or "-"
-    return "?" if value is None else str(value)

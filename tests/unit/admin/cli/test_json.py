@@ -14,13 +14,14 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from hacore.admin.cli import main
+from hacore.admin.cli.certificate_commands import Certificates
 from hacore.admin.cli.configuration_commands import DocumentList, DocumentPart
 from hacore.admin.cli.json_output import ErrorAnswer, ErrorKind
 from hacore.admin.cli.plan_commands import ConfigurationChange, Preview
 from hacore.admin.cli.recovery_commands import BackupChange, BackupContent
 from hacore.admin.cli.results import Change
 from hacore.admin.cli.service_commands import ServiceAddition
-from hacore.admin.cli.setup_commands import Certificates, MembershipChange
+from hacore.admin.cli.setup_commands import MembershipChange
 from hacore.admin.cli.timing_commands import TimingReport
 from hacore.core.documents.document_keys import STATUS, UPDATE
 from hacore.core.protocol.store_requests import Unavailable

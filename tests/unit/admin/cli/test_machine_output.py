@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.cli.setup_commands import Watchdogs
+from hacore.admin.cli.watchdog_commands import Watchdogs
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.watchdogs import watchdog_info
