@@ -22,7 +22,8 @@ from hacore.core.protocol.round_requests import Sleep
 from hacore.core.protocol.store_requests import Unavailable
 from hacore.core.protocol.watchdog_requests import Message
 from hacore.core.supervision.jobs import JobOperations
-from hacore.core.supervision.parts import PartTask, Supervision
+from hacore.core.supervision.part_machine import PartTask
+from hacore.core.supervision.parts import Supervision
 
 
 class SideEffects(SideEffectHost):

@@ -17,7 +17,8 @@ from hacore.core.protocol.job_requests import (
     Purpose,
     ServiceNotice,
 )
-from hacore.core.supervision.parts import MONITOR_TRIES, RETRY_S, PartMachine, PartTask, Supervision, Supervisor
+from hacore.core.supervision.part_machine import MONITOR_TRIES, RETRY_S, PartMachine, PartTask
+from hacore.core.supervision.parts import Supervision, Supervisor
 from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S

@@ -16,7 +16,8 @@ from hacore.core.operations.part_stop import PartStop
 from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.job_requests import Job
-from hacore.core.supervision.parts import PartsRequest, PartTask, Supervision, Supervisor, Waiting
+from hacore.core.supervision.part_machine import PartsRequest, PartTask
+from hacore.core.supervision.parts import Supervision, Supervisor, Waiting
 from hacore.services.execution import OperationThread
 from hacore.services.local_host import LocalHost
 

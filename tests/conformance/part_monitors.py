@@ -14,7 +14,8 @@ from hacore.core.protocol.requests import RequestGenerator
 from hacore.core.protocol.round_requests import RowFired
 from hacore.core.protocol.table import Row
 from hacore.core.protocol.tables import part_table as protocol
-from hacore.core.supervision.parts import PartMachine, PartsRequest, PartTask, Supervisor
+from hacore.core.supervision.part_machine import PartMachine, PartsRequest, PartTask
+from hacore.core.supervision.parts import Supervisor
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulated_parts import get_supervision
 from model_check.language.model import Action

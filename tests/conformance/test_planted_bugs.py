@@ -22,7 +22,7 @@ from hacore.core.operations.service import Service
 from hacore.core.operations.write_barrier import postpone_barrier
 from hacore.core.protocol.locks import ChangeTracker
 from hacore.core.protocol.tables import FENCED, service_table, worker_table
-from hacore.core.supervision.parts import PartMachine
+from hacore.core.supervision.part_machine import PartMachine
 from tests.conformance import scenarios
 from tests.conformance.compared_run import compare_run
 from tests.conformance.comparison import Comparison, DisagreementError

@@ -50,7 +50,8 @@ from hacore.core.protocol.worker_requests import (
     Stop,
     StopMembers,
 )
-from hacore.core.supervision.parts import PartMachine, PartsRequest, Supervision, Supervisor, Waiting, select_settings
+from hacore.core.supervision.part_machine import PartMachine, PartsRequest
+from hacore.core.supervision.parts import Supervision, Supervisor, Waiting, select_settings
 
 _LEAVING_JOBS = frozenset({"request_stop", "relocate"})
 

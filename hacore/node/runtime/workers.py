@@ -43,7 +43,8 @@ from hacore.core.protocol.worker_requests import (
     StopMembers,
 )
 from hacore.core.supervision.jobs import JobOperations
-from hacore.core.supervision.parts import PartTask, Supervision, Waiting
+from hacore.core.supervision.part_machine import PartTask
+from hacore.core.supervision.parts import Supervision, Waiting
 from hacore.linux.clock import now_s
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import Task, drain

@@ -9,7 +9,7 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES, STATIC_STATS
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.worker_requests import Start, Stop
-from hacore.core.supervision import parts
+from hacore.core.supervision import part_machine
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim import simulated_parts
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, Symptom
@@ -32,7 +32,7 @@ def hang_in_start(sid: str, symptom: Symptom = "times_out") -> SimulatedCluster:
     part = SERVER if sid == GROUP else sid
     cluster.inject("n1", sid, "start", symptom, part)
     cluster.crash(sid, part)
-    cluster.run(2 * (cluster.timing.monitor_s + parts.SLOW_ACTION_S))
+    cluster.run(2 * (cluster.timing.monitor_s + part_machine.SLOW_ACTION_S))
     return cluster
 
 

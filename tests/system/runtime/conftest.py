@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.supervision import parts
+from hacore.core.supervision import part_machine, parts
 from hacore_lab.local.process_kills import remove_empty_cgroups
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.worker_node import WorkerNode
@@ -14,7 +14,8 @@ from tests.system.runtime.worker_node import WorkerNode
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerNode]:
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
-    monkeypatch.setattr(parts, "RETRY_S", 0.01)
+    for module in (part_machine, parts):
+        monkeypatch.setattr(module, "RETRY_S", 0.01)
     yield (node := WorkerNode(tmp_path))
     for thread in node.workers.cancel():  # or else it would call the agent of the next test
         thread.join()

@@ -9,7 +9,7 @@ import pytest
 from hacore.core.operations.driver import Config, split_config, with_timeouts_of
 from hacore.core.protocol.job_requests import FindServices, Job
 from hacore.core.protocol.service_results import Health
-from hacore.core.supervision import parts
+from hacore.core.supervision import part_machine
 from hacore.node.runtime.service_searches import ServiceFinder
 from tests.support.waiting import wait_until
 from tests.system.runtime.agent_group import CONFIG, NAMES, SECRET, SID, make_group, node
@@ -250,8 +250,8 @@ def test_member_with_an_unclear_monitor_hides_no_crash_of_another(node: WorkerNo
 def test_crash_is_found_while_the_worker_waits_for_the_monitor_of_another_member(
     node: WorkerNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(parts, "MONITOR_AGAIN_S", 0.05)
-    monkeypatch.setattr(parts, "EXPIRY_S", 0.5)
+    monkeypatch.setattr(part_machine, "MONITOR_AGAIN_S", 0.05)
+    monkeypatch.setattr(part_machine, "EXPIRY_S", 0.5)
     config = make_group(*NAMES, monitor_timeout_s=1000)
     node.run("started", config)
     node.write("hang-monitor-ip")

@@ -15,7 +15,8 @@ from hacore.core.evidence.observations import Processes
 from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.worker_requests import Stop
 from hacore.core.supervision.jobs import JobOperations
-from hacore.core.supervision.parts import PartTask, Supervision
+from hacore.core.supervision.part_machine import PartTask
+from hacore.core.supervision.parts import Supervision
 from hacore.linux import netlink
 from hacore.linux.netlink import find_orphaned_connections
 from hacore.services import pending_writes

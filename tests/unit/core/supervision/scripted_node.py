@@ -33,7 +33,8 @@ from hacore.core.protocol.round_requests import EmitEvent, RowFired
 from hacore.core.protocol.service_results import Busy
 from hacore.core.protocol.worker_requests import Flush, Migrate, Probe, RestartMembers, Start, Stop, StopMembers
 from hacore.core.supervision.jobs import JobOperations
-from hacore.core.supervision.parts import PartTask, Supervision, Waiting
+from hacore.core.supervision.part_machine import PartTask
+from hacore.core.supervision.parts import Supervision, Waiting
 
 RUNS, ABSENT, BROKEN = [Report("running")], [Report("stopped")], [Report("failed", "it has failed")]
 ERROR, SILENT = [Report("error", "no idea")], [Report("silent", "timed out")]

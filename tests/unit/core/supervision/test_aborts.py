@@ -4,7 +4,8 @@ import pytest
 
 from hacore.core.evidence.observations import Observations, PendingStart, Report
 from hacore.core.protocol.service_results import WHOLE, RunningAction
-from hacore.core.supervision.parts import SLOW_ACTION_S, START_WAIT_S
+from hacore.core.supervision.part_machine import SLOW_ACTION_S
+from hacore.core.supervision.parts import START_WAIT_S
 from tests.unit.core.supervision.scripted_node import ABSENT, START_TIMEOUT_S, ScriptedNode
 
 PENDING_LIMIT_S = 60.0
