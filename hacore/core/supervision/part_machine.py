@@ -82,7 +82,7 @@ class PartTask(Struct, eq=False):
         self.is_done = True
 
 
-class TaskRunner(Protocol):
+class PartHost(Protocol):
     """What a part needs of the LRM's ``Supervision``, which describes these names."""
 
     tables: Mapping[str, Any] | None
@@ -106,7 +106,7 @@ class AllParts(Protocol):
     now_s: float
 
     @property
-    def supervision(self) -> TaskRunner: ...
+    def supervision(self) -> PartHost: ...
     @property
     def is_starting(self) -> bool: ...
     @property
