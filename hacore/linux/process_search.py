@@ -13,6 +13,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
+from hacore.core.protocol.reasons import make_printable
 from hacore.linux import procfs
 from hacore.linux.procfs import Process
 from hacore.linux.tasks import share_calls
@@ -212,7 +213,7 @@ def command_line(process: Process) -> list[str]:
 
 def describe(pid: int) -> str:
     """Return the process's pid and the name of its program, such as ``812 (postgres)``."""
-    name = "".join(filter(str.isprintable, procfs.read_text(f"/proc/{pid}/comm")))
+    name = make_printable(procfs.read_text(f"/proc/{pid}/comm")).strip()
     return f"{pid} ({name})" if name else str(pid)
 
 

@@ -12,6 +12,7 @@ from msgspec import Struct
 from hacore.admin.api.file_text import render_entries
 from hacore.admin.api.file_words import NEEDS, show_every_node, show_rule, show_service
 from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.reasons import make_printable
 from hacore.core.protocol.requests import JSON
 
 NODES_ENTRY, SETTINGS_ENTRY = ("nodes",), ("settings",)
@@ -231,11 +232,6 @@ def _render_unit(name: str, lines: list[str]) -> list[str]:
 def _render_list(title: str, items: list[str]) -> list[str]:
     lines = [line for item in items for line in _render_comment(item, " - ")]
     return [f"# {title}", *lines] if lines else []
-
-
-def make_printable(text: str) -> str:
-    """Replace control characters, so that no input can end a comment."""
-    return "".join(character if character.isprintable() else " " for character in text)
 
 
 def _render_comment(text: str, first: str, indent: str = "") -> list[str]:

@@ -115,7 +115,12 @@ class Reason(Immutable, omit_defaults=True):
 
 def shorten_reason(text: str) -> str:
     """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
-    return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])
+    return make_printable(text[:MAX_REASON_LENGTH])
+
+
+def make_printable(text: str) -> str:
+    """Replace line breaks, control characters and lone surrogates by spaces."""
+    return "".join(character if character.isprintable() else " " for character in text)
 
 
 def select_last_lines(output: str) -> str:

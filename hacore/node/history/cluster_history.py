@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.reasons import Cause
+from hacore.core.protocol.reasons import Cause, make_printable
 from hacore.core.protocol.store_requests import HISTORY, Snapshot
 
 FAILOVERS, CHANGES, MOVES, NODES, SERVICES = (
@@ -119,7 +119,7 @@ def shorten(value: object) -> str:
     """Return a value as a short line of printable text."""
     text = ", ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
     text = text if len(text) <= MAX_TEXT_LENGTH else f"{text[: MAX_TEXT_LENGTH - 3]}..."
-    return "".join(char if char.isprintable() else " " for char in text)
+    return make_printable(text)
 
 
 def read_heartbeat_s(snapshot: Snapshot, node: str) -> float:
