@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import re
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import ClassVar
@@ -13,6 +12,7 @@ from msgspec import Struct
 
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Votes
+from hacore.linux.external_programs import run_program
 from hacore.node.config.store_backends import StoreBackend
 from hacore.node.stores import Store
 from hacore.proxmox.pmxcfs import PmxcfsStore
@@ -64,10 +64,7 @@ THREE_NODE_TIMEOUTS = CorosyncTimeouts(token_s=3.65, consensus_s=4.38)
 
 def read_timeouts() -> CorosyncTimeouts:
     """Read the timeouts of the corosync that runs on this machine. Raises CorosyncError."""
-    try:
-        done = subprocess.run(QUERY_COMMAND, capture_output=True, text=True, timeout=QUERY_TIMEOUT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired) as problem:
-        raise CorosyncError(f"cannot read corosync's timeouts: {problem}") from None
+    done = run_program(*QUERY_COMMAND, timeout_s=QUERY_TIMEOUT_S)
     values_ms = dict(re.findall(r"^runtime\.config\.totem\.(\w+) \(u32\) = (\d+)$", done.stdout, re.MULTILINE))
     if not {"token", "consensus"} <= values_ms.keys():
         reason = done.stderr.strip() or "corosync reports none"

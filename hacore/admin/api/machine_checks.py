@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 import socket
-import subprocess
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -22,8 +21,8 @@ from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.control_group import find_cgroup
+from hacore.linux.external_programs import run_program, try_program
 from hacore.linux.netlink import TcpConnection, abort_connection
-from hacore.linux.systemd_units import run_program
 from hacore.node.config.machine import CONFIG_NAME, URLS_FILE, Config, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.services.registry import SERVICE_TYPES
@@ -128,7 +127,7 @@ def _check_watchdog(directory: Path, node: str) -> Iterator[Condition]:
 
 def _check_pauses(directory: Path, config: Config) -> Iterator[Condition]:
     # A fence device does not help: a lock also expires if the device is slow, or fails.
-    if "paused-vm" not in config.accepted_risks and run_program("systemd-detect-virt", "--vm"):
+    if "paused-vm" not in config.accepted_risks and try_program("systemd-detect-virt", "--vm"):
         text = "this is a virtual machine: its watchdog pauses with it, so after a pause services may run twice"
         fix = (
             "exclude it from backups and snapshots that suspend it or save its memory; "
@@ -157,8 +156,7 @@ def _check_kernel(node_pid: int | None) -> Iterator[Condition]:
 
 
 def _check_own_unit() -> Iterator[Condition]:
-    ask = ["systemctl", "show", "hacore", "--property", "UnitFileState,StatusText,Delegate"]
-    asked = subprocess.run(ask, capture_output=True, text=True, check=False)
+    asked = run_program("systemctl", "show", "hacore", "--property", "UnitFileState,StatusText,Delegate")
     properties = dict(line.split("=", 1) for line in asked.stdout.splitlines())
     if (state := properties.get("UnitFileState")) != "enabled":
         unit = "hacore" if state else Path(sys.prefix) / "lib/systemd/system/hacore.service"

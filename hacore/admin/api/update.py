@@ -16,7 +16,6 @@ from __future__ import annotations
 import os
 import shlex
 import signal
-import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -44,6 +43,7 @@ from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.store_requests import Committed, Document, Snapshot, Unavailable
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
+from hacore.linux.external_programs import run_program
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import own_command
 from hacore.node.config.directory import read_node_names, read_settings, timing_of
@@ -122,12 +122,13 @@ def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = 
             full_command = [*shlex.split(via.replace("{node}", node)), remote]
         else:
             full_command = own_command(directory.resolve(), *words)
-        if code := subprocess.run(full_command, check=False).returncode:
+        ran = run_program(*full_command, shows_output=True)
+        if ran.returncode:
             begun = f"{', '.join(done)} updated" if done else "no node was updated before"
-            error = RefusedError if code == 1 and not done else UpdateIncompleteError
-            raise error(
-                f"stopped at {node} because of the problem above ({begun}; the remaining nodes were not touched)"
-            )
+            is_refused = ran.returncode == 1 or bool(ran.stderr)  # only a program that has not started has that text
+            error = RefusedError if is_refused and not done else UpdateIncompleteError
+            cause = ran.stderr or "the problem above"
+            raise error(f"stopped at {node} because of {cause} ({begun}; the remaining nodes were not touched)")
         done.append(node)
     return done
 
@@ -240,7 +241,7 @@ class _NodeUpdate:
             return 0
         self.report(f"running {' '.join(command)}")
         # The shell also names a program that is missing, or not executable.
-        code = subprocess.run(["sh", "-c", 'exec "$@"', "sh", *command], check=False).returncode
+        code = run_program("sh", "-c", 'exec "$@"', "sh", *command, shows_output=True).returncode
         exit_code = 128 - code if code < 0 else code
         self.report(f"the command exited with {exit_code}; restarting hacore")
         return exit_code
@@ -255,23 +256,15 @@ class _NodeUpdate:
         entries = (procfs.read_file(f"/proc/{init}/environ") or b"").split(b"\0")
         variables = dict(entry.split(b"=", 1) for entry in entries if b"=" in entry)
         _, *arguments = own_command(self.directory.absolute(), "daemon", "node", self.node, "--check")
-        try:
-            checked = subprocess.run(
-                [python, *arguments],
-                capture_output=True,
-                text=True,
-                check=True,
-                timeout=RESTART_TIMEOUT_S,
-                env=variables,
-                cwd=f"/proc/{init}/cwd",
-            )
-        except (OSError, subprocess.SubprocessError) as problem:
-            stderr = problem.stderr.strip() if isinstance(problem, subprocess.CalledProcessError) else ""
-            why = (stderr or str(problem)).splitlines()[-1]
+        checked = run_program(
+            os.fsdecode(python), *arguments, timeout_s=RESTART_TIMEOUT_S, env=variables, cwd=f"/proc/{init}/cwd"
+        )
+        if checked.returncode:
+            why = (checked.stderr.strip() or f"exit code {checked.returncode}").splitlines()[-1]
             raise UpdateIncompleteError(
                 f"the installed version of hacore does not run ({why}), so the services keep running, but are not "
                 f"monitored or recovered; fix the installation, then run `systemctl reload hacore`"
-            ) from None
+            )
         os.kill(init, signal.SIGUSR2)
         return checked.stdout.splitlines()
 

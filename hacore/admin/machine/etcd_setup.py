@@ -18,7 +18,7 @@ from hacore.core.errors import RefusedError, StoreError
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, ETCD_DIRECTORY, HEADING, SETTINGS_FILE
 from hacore.core.membership.machine_requests import CLIENT_PORT, ReadFile
 from hacore.core.protocol.store_requests import Snapshot
-from hacore.linux.systemd_units import run_program
+from hacore.linux.external_programs import try_program
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.store_backends import EtcdBackend, read_password
 from hacore.node.runtime.member_host import run_steps
@@ -61,8 +61,8 @@ def _has_never_written() -> bool:
     """Whether the package's etcd answers without a password, and still has its first revision."""
     with ExitStack() as stack, suppress(StoreError):
         if not is_active("etcd"):
-            stack.callback(run_program, "systemctl", "stop", "etcd")
-            run_program("systemctl", "start", "etcd")
+            stack.callback(try_program, "systemctl", "stop", "etcd")
+            try_program("systemctl", "start", "etcd")
         store = stack.enter_context(closing(EtcdStore((f"http://127.0.0.1:{CLIENT_PORT}",), OPERATOR_TIMEOUT_S)))
         answer = store.read(("",))
         return isinstance(answer, Snapshot) and answer.revision == 1

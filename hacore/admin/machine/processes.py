@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from hacore.linux import procfs
+from hacore.linux.external_programs import try_program
 from hacore.linux.file_locks import is_held
-from hacore.linux.systemd_units import run_program
 
 
 def is_waiting_spare(pid: int) -> bool:
@@ -36,11 +36,11 @@ def handle_signals(numbers: Iterable[int], handler: Callable[[int], object]) -> 
 
 
 def is_active(unit: str) -> bool:
-    return run_program("systemctl", "is-active", unit)
+    return try_program("systemctl", "is-active", unit)
 
 
 def is_enabled(unit: str) -> bool:
-    return run_program("systemctl", "is-enabled", unit)
+    return try_program("systemctl", "is-enabled", unit)
 
 
 def lock_holder_pid(path: Path) -> int | None:

@@ -9,15 +9,14 @@ import re
 import shlex
 import shutil
 import stat
-import subprocess
 import sys
 from pathlib import Path
 
 from hacore.admin.machine.processes import is_active, is_enabled
 from hacore.core.errors import RefusedError
 from hacore.core.membership.etcd_member import SETTINGS_DIRECTORY, SETTINGS_FILE
+from hacore.linux.external_programs import run_program, try_program
 from hacore.linux.file_access import read_head, replace_file
-from hacore.linux.systemd_units import run_program
 
 LOCAL_PREFIX = Path("/usr/local")
 NEEDRESTART_DIRECTORY = Path("/etc/needrestart")
@@ -71,7 +70,7 @@ def lacks_needrestart_exception() -> bool:
 
 def has_usable_etcd_unit() -> bool:
     """Whether etcd has a unit that takes its settings from the file that hacore writes, as Debian's does."""
-    shown = subprocess.run(["systemctl", "cat", "etcd"], capture_output=True, text=True, check=False)
+    shown = run_program("systemctl", "cat", "etcd")
     return bool(re.search(f"^EnvironmentFile=-?{SETTINGS_DIRECTORY}/(etcd|%p)$", shown.stdout, re.MULTILINE))
 
 
@@ -101,5 +100,5 @@ def _link_file(source: Path, link: Path) -> None:
 
 
 def _run(*command: str) -> None:
-    if not run_program(*command):
+    if not try_program(*command):
         raise RefusedError(f"`{shlex.join(command)}` has failed; run it to see why, then repeat this command")

@@ -5,10 +5,10 @@ The multiplexer checks each watchdog itself before it opens it, softdog too.
 
 from __future__ import annotations
 
-import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+from hacore.linux.external_programs import run_program
 from hacore.node.config.machine import WatchdogDevice
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.kernel_panic import enable_reboot_after_panic
@@ -33,8 +33,8 @@ def provide_watchdog(configured: WatchdogDevice, home: Path) -> None:
 def _fall_back_if_needed(home: Path) -> None:
     """Load softdog if the machine has no trusted watchdog."""
     if not (trusted := _list_trusted()):
-        with suppress(OSError, subprocess.TimeoutExpired):  # the LRM then reports that it has no watchdog
-            subprocess.run(["modprobe", "softdog"], timeout=MODPROBE_TIMEOUT_S, check=False)
+        # If that fails, the LRM reports that it has no watchdog.
+        run_program("modprobe", "softdog", timeout_s=MODPROBE_TIMEOUT_S, shows_output=True)
     is_set_up_with_softdog = len(trusted) == 1 and trusted[0].is_softdog
     with suppress(OSError):  # a full disk must not prevent the start
         if not (is_set_up_with_softdog or (home / HARDWARE_MARK).exists()):

@@ -23,10 +23,10 @@ from hacore.core.protocol.requests import Handlers, RequestGenerator
 from hacore.core.protocol.round_requests import Clock, RowFired, WallClock
 from hacore.core.protocol.store_requests import Read, Transact, Unavailable
 from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.external_programs import try_program
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
 from hacore.linux.peer_socket import find_addresses, has_carrier
 from hacore.linux.reboot import reboot_without_sync
-from hacore.linux.systemd_units import run_program
 from hacore.linux.tasks import map_in_parallel
 from hacore.linux.tcp import connect_to_any
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
@@ -71,13 +71,13 @@ class EtcdMemberHost:
             requests.WriteFile: lambda it: replace_file(Path(it.path), it.text.encode(), it.mode),
             requests.RemovePath: lambda it: _remove_path(Path(it.path)),
             requests.RenamePath: lambda it: Path(it.path).rename(it.new_path),
-            requests.CopyPath: lambda it: run_program("cp", "-aT", it.path, it.new_path, timeout_s=it.timeout_s),
+            requests.CopyPath: lambda it: try_program("cp", "-aT", it.path, it.new_path, timeout_s=it.timeout_s),
             requests.MakeDirectory: lambda it: Path(it.path).mkdir(parents=True, exist_ok=True),
             requests.SyncDirectory: lambda it: sync_directory(Path(it.path)),
             requests.LoadConfig: lambda _: requests.MachineConfig(
                 load_config(directory).node, load_backend(directory).endpoints, load_config(directory).is_pair
             ),
-            requests.Systemctl: lambda it: run_program("systemctl", *it.words, timeout_s=it.timeout_s),
+            requests.Systemctl: lambda it: try_program("systemctl", *it.words, timeout_s=it.timeout_s),
             requests.ResetMachine: lambda _: reboot_without_sync(),
             requests.Pause: lambda it: time.sleep(it.duration_s),
             requests.ReportStep: lambda it: report(it.text),

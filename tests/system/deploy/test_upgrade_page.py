@@ -8,7 +8,7 @@ import pytest
 
 from hacore import __version__
 from hacore.admin.explain.vocabulary import ServiceState
-from hacore.linux.systemd_units import run_program
+from hacore.linux.external_programs import try_program
 from hacore.services.unit.start_condition import FILE_NAME, UNIT_DIRECTORY
 from tests.support.needs import require
 from tests.support.packages import RELEASE_0_3, provide_release_package
@@ -20,7 +20,7 @@ from tests.system.deploy.machines import (
     read_steps,
 )
 
-HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
+HAS_HISTORY = try_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
 pytestmark = [*DEPLOY_MARKS, require("the git history with release 0.3.0", is_met=HAS_HISTORY), pytest.mark.search]
 
 UNITS = r"""

@@ -12,7 +12,7 @@ from typing import TypeAlias
 import msgspec
 import pytest
 
-from hacore.linux.systemd_units import run_program
+from hacore.linux.external_programs import try_program
 from tests.support.etcd.network import needs_namespaces
 from tests.support.machine import needs_machines
 from tests.support.needs import needs, require
@@ -45,7 +45,7 @@ pytestmark = [
 
 Judge: TypeAlias = Callable[[type[Site], Event], None]
 
-HAS_RELEASE = run_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
+HAS_RELEASE = try_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
 
 
 def make_keeper(paths: pytest.TempPathFactory, package: Path) -> SiteKeeper:

@@ -6,7 +6,6 @@ This module has the steps that ``cluster create`` and ``node join`` share, besid
 from __future__ import annotations
 
 import os
-import subprocess
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -38,8 +37,8 @@ from hacore.core.membership.etcd_member import ETCD_DIRECTORY
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.external_programs import run_program, try_program
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
-from hacore.linux.systemd_units import run_program
 from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, URLS_FILE, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import run_steps
@@ -61,7 +60,7 @@ def prepare_system(directory: Path) -> None:
         raise RefusedError("setting up a machine needs root; run this with sudo")
     if directory.resolve() != SYSTEM_DIRECTORY.resolve():
         raise RefusedError(f"hacore.service uses {SYSTEM_DIRECTORY}, not {directory}; add -C {SYSTEM_DIRECTORY}")
-    if not run_program("systemctl", "cat", "hacore"):
+    if not try_program("systemctl", "cat", "hacore"):
         install_own_units()
 
 
@@ -75,7 +74,7 @@ def load_watchdog_module() -> str:
     MODULE_FILE.parent.mkdir(parents=True, exist_ok=True)
     for module in driver_modules(watchdog_info.SYSTEM_ROOT):
         replace_file(MODULE_FILE, MODULE_SETTINGS.format(module=module).encode(), 0o644)  # first: we may be interrupted
-        watchdog = _find_trusted_watchdog() if run_program("modprobe", module) else None
+        watchdog = _find_trusted_watchdog() if try_program("modprobe", module) else None
         if watchdog and (module == "softdog" or not watchdog.is_softdog):
             return module
     MODULE_FILE.unlink()
@@ -171,9 +170,10 @@ def read_setup_state(directory: Path) -> list[object]:
     for path in (directory / "origin", directory / CONFIG_NAME, *certificates):
         with suppress(OSError):
             state.append(path.read_bytes())
-    with suppress(OSError):  # each start of a unit has another id
-        units = ["systemctl", "show", "--property=InvocationID", "etcd", "hacore", "hacore-takeover"]
-        state.append(subprocess.run(units, capture_output=True, check=False).stdout)
+    # Each start of a unit has another id.
+    state.append(
+        run_program("systemctl", "show", "--property=InvocationID", "etcd", "hacore", "hacore-takeover").stdout
+    )
     with suppress(HacoreError, OSError), connect_store(directory) as store:
         seen = read(store)
         keys = (MEMBERS, SETTINGS, RULES, ETCD_KEY, PAIR_KEY, machine_key(load_config(directory).node))

@@ -33,6 +33,7 @@ from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import read_own_address, read_setting
 from hacore.core.membership.shape_changes import VoteOffer
+from hacore.linux.external_programs import run_program
 from hacore.linux.peer_socket import find_addresses
 from hacore.linux.user_files import MAX_GENERATED_BYTES, check_size, decode_text
 from hacore.node.config.directory import read_documents, read_node_names
@@ -144,15 +145,12 @@ def fetch_invitation(login: str, name: str) -> Invitation | WitnessInvitation:
     """Have ``login``, such as root@alpha, invite this machine. ssh may prompt. Raises OperationFailedError."""
     remote = shlex.join(["hacore", "node", "invite", check_node(name), *find_addresses()])
     advice = f"without ssh, run `{remote} > FILE` there, and `hacore node join --invitation FILE` here"
-    try:
-        answer = subprocess.run(
-            ["ssh", "--", login, remote], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, check=True
-        )
-    except FileNotFoundError:
-        raise OperationFailedError(f"ssh is not installed; {advice}") from None
-    except subprocess.CalledProcessError:
-        raise OperationFailedError(f"{login} sent no invitation, for the reason above; {advice}") from None
-    return parse_invitation(BytesIO(answer.stdout), f"the answer of {login}")
+    answer = run_program("ssh", "--", login, remote, stdin=subprocess.DEVNULL, stderr=None)
+    if answer.stderr:  # ssh itself writes to the terminal, so it has not started
+        raise OperationFailedError(f"ssh is not installed; {advice}")
+    if answer.returncode:
+        raise OperationFailedError(f"{login} sent no invitation, for the reason above; {advice}")
+    return parse_invitation(BytesIO(answer.stdout.encode()), f"the answer of {login}")
 
 
 def parse_invitation(file: BinaryIO, source: str) -> Invitation | WitnessInvitation:

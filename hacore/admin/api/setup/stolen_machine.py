@@ -8,7 +8,6 @@ that an interrupted command can be repeated.
 from __future__ import annotations
 
 import shlex
-import subprocess
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -36,6 +35,7 @@ from hacore.core.membership.etcd_member import SETTINGS_FILE, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.linux.clock import now_s
+from hacore.linux.external_programs import run_program
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.node.config.directory import read_documents, read_node_names
 from hacore.node.config.machine import CONFIG_NAME, load_config
@@ -104,8 +104,9 @@ class StolenMachineRemoval:
 
     def _run_on(self, machine: str, script: str, data: bytes = b"") -> None:
         prefix = ["sh", "-c"] if machine == self._own else shlex.split(self._via.replace("{node}", machine))
-        if subprocess.run([*prefix, script], input=data, check=False).returncode:
-            raise OperationFailedError(f"`{script}` has failed on {machine}")
+        done = run_program(*prefix, script, shows_output=True, input=data)
+        if done.returncode:
+            raise OperationFailedError(done.stderr or f"`{script}` has failed on {machine}")
 
     def _check_identity(self, machine: str) -> None:
         """Check the machine's role and address on its own disk, because the thief can have changed both in etcd."""

@@ -20,7 +20,7 @@ def test_setup_links_the_exception_of_the_wheel(tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr(sys, "prefix", str(tmp_path / "venv"))
     monkeypatch.setattr(unit_files, "LOCAL_PREFIX", tmp_path / "local")
     monkeypatch.setattr(unit_files, "NEEDRESTART_DIRECTORY", settings)
-    monkeypatch.setattr(unit_files, "run_program", lambda *_: True)
+    monkeypatch.setattr(unit_files, "try_program", lambda *_: True)
     assert not unit_files.lacks_needrestart_exception(), "needrestart is not installed"
 
     settings.mkdir()
