@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 
 from msgspec import Struct
@@ -33,6 +33,7 @@ from hacore.node.runtime.joining import identify_machine, try_to_register
 from hacore.node.runtime.member_host import is_listening, load_backend, open_admin, run_steps
 from hacore.node.runtime.shape_keeper import settle_shape
 from hacore.proxmox.backend import CorosyncError, PmxcfsBackend, read_timeouts
+from hacore.services.execution import wait_until
 
 
 class Membership(Struct, frozen=True):
@@ -199,7 +200,6 @@ class NodeEditor(StoreConnection):
             if old and old.instance != registration.machine.instance and not registration.machine.has_hardware_of(old):
                 self._report_dropped_devices(write_configuration(self, lambda new: new.forget_machine(node)), node)
 
-        while not try_to_register(self.directory, registration, forget_other_hardware):
-            time.sleep(POLL_INTERVAL_S)
+        wait_until(lambda: try_to_register(self.directory, registration, forget_other_hardware), inf, POLL_INTERVAL_S)
         record_command(self.store, f"node add {node} --replace", node)
         return registration.machine

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shlex
-import time
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from pathlib import Path
@@ -27,6 +26,7 @@ from hacore.node.config.directory import timing_of
 from hacore.node.config.machine import Config, ConfigError, load_config, state_path
 from hacore.node.runtime.lease_messages import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory, ping_peers
 from hacore.node.stores import Store
+from hacore.services.execution import wait_until
 
 
 class PeerStatus(Struct, frozen=True):
@@ -166,12 +166,8 @@ def query_levels(levels: list[list[FenceDevice]], timeout_s: float) -> list[Devi
 
 def _has_heartbeat(store: Store, node: str, within_s: float) -> bool:
     """Return whether the node writes its heartbeat within this time, which it does while it is online."""
-    until_s, seen = now_s() + within_s, read(store)[heartbeat_key(node)].revision
-    while now_s() < until_s:
-        if read(store)[heartbeat_key(node)].revision != seen:
-            return True
-        time.sleep(HEARTBEAT_POLL_S)
-    return False
+    seen = read(store)[heartbeat_key(node)].revision
+    return wait_until(lambda: read(store)[heartbeat_key(node)].revision != seen, within_s, HEARTBEAT_POLL_S)
 
 
 def _query_device(level: int, device: FenceDevice, *, timeout_s: float) -> DeviceStatus:

@@ -17,7 +17,6 @@ import os
 import shlex
 import signal
 import sys
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -42,7 +41,6 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.store_requests import Committed, Document, Snapshot, Unavailable
 from hacore.linux import procfs
-from hacore.linux.clock import now_s
 from hacore.linux.external_programs import run_program
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import own_command
@@ -51,7 +49,7 @@ from hacore.node.config.machine import ConfigError, load_config, state_path
 from hacore.node.history.history_store import commit_change
 from hacore.node.runtime.supervisor import DAEMONS
 from hacore.node.stores import Store
-from hacore.services.execution import wait_until
+from hacore.services.execution import poll, wait_until
 
 POLL_INTERVAL_S = 0.05
 RESTART_TIMEOUT_S = 60.0
@@ -95,17 +93,16 @@ def switch_to_installed(directory: Path, report: Report) -> bool:
     if not lock_holder_pid(home / "node.lock"):
         report(f"hacore is not running on {node}; to start it, run `systemctl start hacore`")
         return False
-    give_up_s, reported = now_s() + REFUSAL_TIMEOUT_S, ""
-    while True:
+    refusals: list[Exception] = []
+    for _ in poll(REFUSAL_TIMEOUT_S, RETRY_INTERVAL_S):
         try:
             update_node(directory, node, (), report)
             return True
         except (RefusedError, StoreError) as problem:
-            if now_s() >= give_up_s:
-                raise
-            if not reported:
-                report(reported := f"waiting up to {REFUSAL_TIMEOUT_S:g} s, because {problem}")
-        time.sleep(RETRY_INTERVAL_S)
+            if not refusals:
+                report(f"waiting up to {REFUSAL_TIMEOUT_S:g} s, because {problem}")
+            refusals.append(problem)
+    raise refusals[-1]
 
 
 def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = None) -> list[str]:
@@ -201,8 +198,7 @@ class _NodeUpdate:
     def _await_moves(self) -> str:
         """Wait for the master's moves to and from this node. Returns a service whose move has not ended."""
         reported: set[str] = set()
-        give_up_s = now_s() + MOVE_TIMEOUT_S
-        while True:
+        for _ in poll(MOVE_TIMEOUT_S, MOVE_POLL_INTERVAL_S):
             seen = read(self.store)
             rules = read_checks(seen).rules
             records = status_of(seen).services
@@ -218,9 +214,9 @@ class _NodeUpdate:
                         reported.add(sid)
                 elif sid in reported and settled[sid].running and not record.running:
                     moving.append(sid)
-            if not moving or now_s() >= give_up_s:
-                return next(iter(moving), "")
-            time.sleep(MOVE_POLL_INTERVAL_S)
+            if not moving:
+                return ""
+        return moving[0]
 
     def _require_passing(self, names: Sequence[str]) -> None:
         """Wait until these entries of every_node work again, so that a rolling update cannot break them everywhere."""
@@ -275,15 +271,14 @@ class _NodeUpdate:
         """Wait until the master renews its lock, which a live one does every round; the owner alone may be a dead
         one."""
         first = read(self.store)
-        give_up_s = now_s() + self.timing.lock_ttl_s
-        while not (reason := refusal_reason(snapshot := read(self.store), self.node)):
+        for _ in poll(self.timing.lock_ttl_s, POLL_INTERVAL_S):
+            snapshot = read(self.store)
+            if reason := refusal_reason(snapshot, self.node):
+                raise RefusedError(reason)
             master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
             if snapshot[MANAGER_LOCK_KEY].revision != first[MANAGER_LOCK_KEY].revision or not master:
                 return
-            if now_s() >= give_up_s:
-                raise RefusedError(f"{master} was in charge, and has stopped responding; see `hacore status`")
-            time.sleep(POLL_INTERVAL_S)
-        raise RefusedError(reason)
+        raise RefusedError(f"{master} was in charge, and has stopped responding; see `hacore status`")
 
     @contextmanager
     def _hold_update_marker(self, update: Update) -> Iterator[Snapshot]:
@@ -323,14 +318,14 @@ class _NodeUpdate:
             raise UpdateIncompleteError("hacore did not stop cleanly, and starts again; repeat the update")
 
     def _wait_until_restored(self, before: Snapshot, daemons: dict[str, int | None], *, awaits_dpkg: bool) -> None:
-        give_up_s = now_s() + self.timeout_s
-        while difference := self._find_difference(before, daemons, awaits_dpkg=awaits_dpkg):
-            if now_s() >= give_up_s:
-                raise UpdateIncompleteError(
-                    f"it did not return to its previous state: {difference}; see `hacore why {self.node}`"
-                )
-            time.sleep(POLL_INTERVAL_S)
-        self.report(f"{self.node} is back to its previous state")
+        for _ in poll(self.timeout_s, POLL_INTERVAL_S):
+            difference = self._find_difference(before, daemons, awaits_dpkg=awaits_dpkg)
+            if not difference:
+                self.report(f"{self.node} is back to its previous state")
+                return
+        raise UpdateIncompleteError(
+            f"it did not return to its previous state: {difference}; see `hacore why {self.node}`"
+        )
 
     def _find_difference(self, before: Snapshot, daemons: dict[str, int | None], *, awaits_dpkg: bool) -> str:
         for daemon, pid in self._daemon_pids().items():

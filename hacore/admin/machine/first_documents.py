@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
@@ -14,11 +13,11 @@ from hacore.core.documents.names import check_node
 from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS, Settings
 from hacore.core.protocol.durations import SETTING_NAMES, TimingError
 from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
-from hacore.linux.clock import now_s
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, timing_of
 from hacore.node.config.machine import load_config
 from hacore.node.history.history_store import record_change
 from hacore.node.stores import StoreError
+from hacore.services.execution import wait_until
 
 POLL_INTERVAL_S = 0.2
 
@@ -46,9 +45,8 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
         check_node(node)
     backend.make(directory)
     with closing(backend.open(directory, OPERATOR_TIMEOUT_S)) as store:
-        give_up_s = now_s() + store_timeout_s
-        while now_s() < give_up_s and isinstance(store.read((MEMBERS,)), Unavailable):
-            time.sleep(POLL_INTERVAL_S)
+        if store_timeout_s:
+            wait_until(lambda: not isinstance(store.read((MEMBERS,)), Unavailable), store_timeout_s, POLL_INTERVAL_S)
         answer = store.transact({MEMBERS: 0}, first := {MEMBERS: list(nodes), SETTINGS: dump(settings)})
         if isinstance(answer, Committed):
             record_change(store, Snapshot({}, 0), first, answer.revision)

@@ -6,7 +6,6 @@ Each change reads the state and does what is missing, so it can be repeated afte
 from __future__ import annotations
 
 import json
-import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
@@ -25,6 +24,7 @@ from hacore.node.stores.etcd_connection import (
     TlsFiles,
 )
 from hacore.node.stores.etcd_gateway import Gateway
+from hacore.services.execution import poll
 
 CALL_TIMEOUT_S = 3.0
 RETRY_INTERVAL_S = 0.2
@@ -112,20 +112,18 @@ class EtcdAdmin:
 
     def retry(self, what: str, work: Callable[[Call], A], urls: Sequence[str] = (), *, logs_in: bool = True) -> A:
         """Try ``work`` on one endpoint after the other. The error prefers a refusal to a timeout."""
-        give_up_s, refusal = now_s() + GIVE_UP_S, ""
+        refusal = ""
         endpoints = cycle(urls or self._endpoints)
         login = ("root", self.root_password) if logs_in else None
-        while True:
+        for _ in poll(GIVE_UP_S, RETRY_INTERVAL_S):
             try:
                 with closing(Gateway((next(endpoints),), CALL_TIMEOUT_S, tls=self._tls, login=login)) as gateway:
                     return work(lambda path, message: gateway.call(f"/v3/{path}", message, idempotent=False))
             except (NoAnswerError, StoreError) as problem:
-                if isinstance(problem, StoreError) or "etcdserver" in str(problem):
-                    refusal = str(problem)
-                if now_s() >= give_up_s:
-                    reason = refusal or problem
-                    raise StoreError(f"cannot {what}: {reason}") from None
-            time.sleep(RETRY_INTERVAL_S)
+                reason = str(problem)
+                if isinstance(problem, StoreError) or "etcdserver" in reason:
+                    refusal = reason
+        raise StoreError(f"cannot {what}: {refusal or reason}")
 
 
 def _list_etcd_members(call: Call) -> list[EtcdMember]:

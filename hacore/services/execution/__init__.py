@@ -95,14 +95,18 @@ def await_turn(lock: AbstractContextManager[object]) -> Iterator[None]:
         yield
 
 
-def wait_until(condition: Callable[[], bool], timeout_s: float, interval_s: float) -> bool:
-    """Check the condition, with a :func:`pause` between checks; False if it still fails after ``timeout_s``."""
+def poll(timeout_s: float, interval_s: float) -> Iterator[None]:
+    """Yield at once, and again after each :func:`pause`. Ends after the first turn that outlasts ``timeout_s``."""
     give_up_s = now_s() + timeout_s
-    while not condition():
-        if now_s() >= give_up_s:
-            return False
+    yield
+    while now_s() < give_up_s:
         pause(interval_s)
-    return True
+        yield
+
+
+def wait_until(condition: Callable[[], bool], timeout_s: float, interval_s: float) -> bool:
+    """Return whether the condition holds within ``timeout_s``."""
+    return any(condition() for _ in poll(timeout_s, interval_s))
 
 
 @contextmanager

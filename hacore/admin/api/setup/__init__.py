@@ -6,7 +6,6 @@ This module has the steps that ``cluster create`` and ``node join`` share, besid
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -36,7 +35,7 @@ from hacore.core.errors import HacoreError, OperationFailedError, RefusedError, 
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol.store_requests import Snapshot
-from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.clock import time_of_day_s
 from hacore.linux.external_programs import run_program, try_program
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
 from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, URLS_FILE, has_authority, load_config
@@ -44,7 +43,7 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import run_steps
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_device import choose_default, is_trusted
-from hacore.services.execution import wait_until
+from hacore.services.execution import poll, wait_until
 
 MODULE_FILE = Path("/etc/systemd/system/hacore.service.d/watchdog.conf")
 MODULE_SETTINGS = """\
@@ -187,16 +186,12 @@ def finish_patiently(finish: Callable[[], Setup]) -> Setup:
 
     Raises OperationFailedError instead of the store's error, which may claim that nothing was changed.
     """
-    give_up_s = now_s() + START_TIMEOUT_S
-    while True:
+    for _ in poll(START_TIMEOUT_S, RETRY_INTERVAL_S):
         try:
             return finish()
         except StoreError as error:
-            if now_s() >= give_up_s:
-                raise OperationFailedError(
-                    f"the set-up is not complete: {error.problem}; repeat this command"
-                ) from None
-        time.sleep(RETRY_INTERVAL_S)
+            problem = error.problem
+    raise OperationFailedError(f"the set-up is not complete: {problem}; repeat this command")
 
 
 def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setup:

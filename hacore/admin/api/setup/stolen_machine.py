@@ -8,7 +8,6 @@ that an interrupted command can be repeated.
 from __future__ import annotations
 
 import shlex
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -34,14 +33,13 @@ from hacore.core.errors import ArgumentError, HacoreError, NotFoundError, Operat
 from hacore.core.membership.etcd_member import SETTINGS_FILE, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.locks import Lock, agent_lock_key
-from hacore.linux.clock import now_s
 from hacore.linux.external_programs import run_program
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.node.config.directory import read_documents, read_node_names
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.runtime.member_host import ROOT_PASSWORD_FILE, load_backend, open_admin, read_root_password
-from hacore.services.execution import wait_until
+from hacore.services.execution import poll, wait_until
 
 INSTALL = "tar -xC / && sync -f /etc"
 RESTART_ETCD = "systemctl kill --signal KILL etcd; systemctl restart etcd"
@@ -201,15 +199,13 @@ class StolenMachineRemoval:
 
     def _remove_machine(self) -> Membership:
         self._report(f"removing {self._name}, once its services are recovered")
-        give_up_s = now_s() + START_TIMEOUT_S
-        while True:
+        for _ in poll(START_TIMEOUT_S, RETRY_INTERVAL_S):
             try:
                 with Cluster.open(self._directory, on_progress=self._report) as cluster:
                     return cluster.remove_member(self._name)
-            except HacoreError as problem:  # it may not be fenced yet
-                if now_s() >= give_up_s:
-                    raise OperationFailedError(
-                        f"all keys are replaced, but {self._name} is still listed ({problem}); "
-                        f"fix that, then run `hacore node remove {self._name}`"
-                    ) from None
-            time.sleep(RETRY_INTERVAL_S)
+            except HacoreError as error:  # it may not be fenced yet
+                problem = str(error)
+        raise OperationFailedError(
+            f"all keys are replaced, but {self._name} is still listed ({problem}); "
+            f"fix that, then run `hacore node remove {self._name}`"
+        )

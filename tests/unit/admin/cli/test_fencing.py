@@ -107,7 +107,7 @@ def test_device_that_reports_a_running_node_off_has_a_problem(cluster: FakeClust
     write_fence_agent(agents / "fence_wrong", "echo Status: OFF; exit 2")
     cluster.run_ok("node device node2 fence_wrong")
     heartbeats = SimpleNamespace(sleep=lambda _: cluster.put(heartbeat_key("node2"), {}))
-    with patch("hacore.admin.api.node_queries.time", heartbeats):
+    with patch("hacore.services.execution.time", heartbeats):
         assert "reports off, but node2 is running" in cluster.run_expecting(1, "node device node2").stdout
 
 
