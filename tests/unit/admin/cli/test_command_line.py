@@ -39,6 +39,10 @@ def test_list_of_commands_fits_on_one_screen() -> None:
     assert CliRunner().invoke(main, ["--help"], terminal_width=COLUMNS).stdout.count("\n") <= 50
 
 
+MAX_IMPORTED_BYTES = 1_450_000
+"""How much of hacore's source a frequent command may load. A count of modules would punish small files."""
+
+
 def list_imports(*words: object, code: str = "main(standalone_mode=False)") -> set[str]:
     """Return the modules that a new process has imported after this code, which runs the command line by default."""
     script = (
@@ -69,7 +73,9 @@ def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: Fa
         "transitions",
     }
     assert ("hacore.core.manager.round" in imported) == (command != "status")
-    assert len([name for name in imported if name.startswith("hacore.")]) <= 150
+    sources = [ROOT / name.replace(".", "/") for name in imported if name.startswith("hacore.")]
+    files = [source / "__init__.py" if source.is_dir() else source.with_suffix(".py") for source in sources]
+    assert sum(file.stat().st_size for file in files) <= MAX_IMPORTED_BYTES
 
 
 def test_status_on_etcd_searches_for_no_plug_ins(tmp_path: Path) -> None:
