@@ -233,24 +233,25 @@ def metrics(
     If the store does not answer, hacore_store_up is 0 and the metrics of the cluster are missing. Each metric is
     explained in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/howto/production.md.
     """
-    import asyncio
-
     with needs_extra("metrics"):
         from prometheus_client import generate_latest
 
     from hacore.admin.api.metrics import ClusterCollector
     from hacore.admin.api.status_reader import ClusterMonitor
-    from hacore.admin.web.metrics_server import MetricsServer
 
     with closing(ClusterMonitor(directory)) as monitor:
         collector = ClusterCollector(monitor, _report)
         if listen is None:
             click.echo(generate_latest(collector), nl=False)
             return
+        with needs_extra("metrics"):
+            from hacore.admin.web.http_server import create_http_server
+            from hacore.admin.web.metrics_page import create_metrics_app
+        server = create_http_server(create_metrics_app(collector, _report))
         with open_listener(listen) as listener:
             host, port, *_ = listener.getsockname()
             click.echo(f"serving metrics on {host} port {port}", err=True)
-            asyncio.run(MetricsServer(collector, _report).run(listener))
+            server.run([listener])
 
 
 def _report(problem: str) -> None:
@@ -291,11 +292,12 @@ def web(
     from hacore.admin.web import Access, read_password
 
     with needs_extra("web"):
-        from hacore.admin.web.status_page import create_server
+        from hacore.admin.web.http_server import create_http_server
+        from hacore.admin.web.status_page import create_status_app
     if key and not cert:
         raise click.UsageError("--key needs --cert")
     access = Access(read_password(password_file) if password_file else "", bool(cert), proxies, hosts)
-    server = create_server(directory, access, cert, key)
+    server = create_http_server(create_status_app(directory, access), cert, key)
     with open_listener(listen) as listener, suppress(KeyboardInterrupt):
         host, port, *_ = listener.getsockname()
         if not ip_address(host).is_loopback and not access.can_leave_loopback:

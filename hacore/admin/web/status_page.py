@@ -13,7 +13,6 @@ from http import HTTPStatus
 from pathlib import Path
 
 import msgspec
-import uvicorn
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.middleware.base import BaseHTTPMiddleware, RequestResponseEndpoint
@@ -30,7 +29,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.why import Answer, explain
 from hacore.admin.web import Access, Cached
-from hacore.core.errors import HacoreError, NotFoundError, StoreError
+from hacore.core.errors import NotFoundError, StoreError
 from hacore.node.config.machine import ConfigError, load_config
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history
@@ -46,8 +45,6 @@ HEADERS = {
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
 }
-
-MAX_CONNECTIONS = 200
 
 
 def _read_entries(reader: StatusReader) -> list[HistoryEntry]:
@@ -104,7 +101,7 @@ def _list_routes(directory: Path) -> list[Route | Mount]:
     ]
 
 
-def _create_app(directory: Path, access: Access) -> Starlette:
+def create_status_app(directory: Path, access: Access) -> Starlette:
     """Return the ASGI application."""
 
     async def guard(request: Request, respond: RequestResponseEndpoint) -> Response:
@@ -118,22 +115,3 @@ def _create_app(directory: Path, access: Access) -> Starlette:
         return response
 
     return Starlette(routes=_list_routes(directory), middleware=[Middleware(BaseHTTPMiddleware, dispatch=guard)])
-
-
-def create_server(directory: Path, access: Access, cert: Path | None, key: Path | None) -> uvicorn.Server:
-    """Return the server, with TLS if there is a certificate. Raises HacoreError if the certificate cannot be used."""
-    settings = uvicorn.Config(
-        _create_app(directory, access),
-        ssl_certfile=cert,
-        ssl_keyfile=key,
-        proxy_headers=False,  # --proxy is compared with the address of the connection
-        limit_concurrency=MAX_CONNECTIONS,
-        timeout_graceful_shutdown=1,
-        ws="none",
-        log_level="warning",
-    )
-    try:
-        settings.load()
-    except OSError as problem:
-        raise HacoreError(f"cannot use {cert} for TLS: {problem}; check --cert and --key") from None
-    return uvicorn.Server(settings)

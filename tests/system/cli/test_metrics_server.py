@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
-from hacore.admin.web.metrics_server import MAX_CONNECTIONS
+from hacore.admin.web.http_server import MAX_CONNECTIONS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.needs import needs
@@ -47,6 +47,7 @@ def test_served_metrics_follow_the_cluster(cluster: FakeCluster) -> None:
         with cluster.renew_manager_lock():
             while 'hacore_master{node="node1"} 1.0' not in fetch(port):
                 time.sleep(0.1)
+        assert "hacore_store_up 1.0" in fetch(port, "/metrics?format=text")
         with pytest.raises(urllib.error.HTTPError, match="Not Found"):
             fetch(port, "/")
 

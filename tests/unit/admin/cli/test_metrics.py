@@ -11,8 +11,8 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.parser import text_string_to_metric_families
 
 from hacore.admin.api.status_reader import ClusterMonitor
-from hacore.admin.web import metrics_server
-from hacore.admin.web.metrics_server import MAX_CONNECTIONS, MetricsServer
+from hacore.admin.web import metrics_page
+from hacore.admin.web.http_server import MAX_CONNECTIONS, create_http_server
 from hacore.core.documents.document_keys import STATUS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
@@ -95,23 +95,25 @@ def test_unreachable_store(cluster: FakeCluster) -> None:
 )
 def test_many_requests_read_the_store_once(monkeypatch: pytest.MonkeyPatch, fails: bool, answer: bytes) -> None:
     """A flood of requests must not keep the daemons from their store."""
-    monkeypatch.setattr(metrics_server, "CACHE_S", 3600.0)  # longer than the flood, however busy the machine
+    monkeypatch.setattr(metrics_page, "CACHE_S", 3600.0)  # longer than the flood, however busy the machine
     collector = Mock()
     collector.collect.return_value = [GaugeMetricFamily("a", "A.", 1)]
     collector.collect.side_effect = StoreError if fails else None
 
     async def request(port: int) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        writer.write(b"GET /metrics HTTP/1.1\r\n\r\n")
+        writer.write(b"GET /metrics HTTP/1.0\r\n\r\n")
         answer = await reader.read()
         writer.close()
         return answer
 
     async def flood() -> list[bytes]:
         with socket.create_server(("127.0.0.1", 0)) as listener:
-            server = asyncio.create_task(MetricsServer(collector, print).run(listener))
+            server = create_http_server(metrics_page.create_metrics_app(collector, print))
+            serving = asyncio.create_task(server.serve([listener]))
             answers = await asyncio.gather(*(request(listener.getsockname()[1]) for _ in range(MAX_CONNECTIONS)))
-            server.cancel()
+            server.should_exit = True
+            await serving
         return answers
 
     assert all(response.endswith(answer) for response in asyncio.run(flood()))
