@@ -45,6 +45,10 @@ class RefusedError(HacoreError):
     """The state of the cluster does not allow the request."""
 
 
+class IncompatibleVersionError(RefusedError):
+    """This version of hacore is too old for the store, or too new for a node."""
+
+
 class OperationFailedError(HacoreError):
     """A request was accepted, but did not have the intended result."""
 

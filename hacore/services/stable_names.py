@@ -252,7 +252,7 @@ def _name_layer(device: Path) -> list[str]:
 
 
 def _ask_for_uuid(number: str, *paths: str) -> list[str]:
-    """Return the UUID of the device's file system, in a form that nodes with 0.3.0 can mount, too."""
+    """Return the UUID of the device's file system, as a name of a disk."""
     for path in paths:
         if read_number(path) == number and (uuid := read_file_system(path).get("UUID")):
             return [f"--uuid={uuid}"]

@@ -61,6 +61,8 @@ class MemoryStore(Struct, eq=False):
         return Committed(self.revision)
 
 
+GUEST_LOCKS = "guests/locks"
+"""The document with the operation that locks each service, such as a backup. Proxmox VE keeps that in its store."""
 GROUP_PARTS = ("ocf:address", "ocf:disk", "unit:server")
 """The parts of each group, in start order."""
 RESTORABLE_ADDRESS = "ip:address"
@@ -225,10 +227,8 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
         return self.find_lock(sid) is not None
 
     def find_lock(self, sid: str) -> Busy | None:
-        with suppress(TypeError, KeyError):
-            if lock := self.store[RESOURCES].value[sid]["lock"]:
-                return Busy(lock, is_in_progress=sid not in self.abandoned)
-        return None
+        lock = (self.store[GUEST_LOCKS].value or {}).get(sid)
+        return Busy(lock, is_in_progress=sid not in self.abandoned) if lock else None
 
     def _should_fail(self, node: str, sid: str, position: int) -> bool:
         only = failure_digit(sid, 5)

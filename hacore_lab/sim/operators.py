@@ -15,7 +15,7 @@ from hacore.core.manager import commands
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
-from hacore_lab.sim.cluster_state import LoadStats, MemoryStore, Services
+from hacore_lab.sim.cluster_state import GUEST_LOCKS, LoadStats, MemoryStore, Services
 
 
 class ClusterAccess(Protocol):
@@ -85,7 +85,13 @@ class Operator:
         """Add or change the configuration of a service; None removes it."""
         others = self.resources
         others.pop(sid, None)
+        if resource is None and self.sim.services.is_locked(sid):
+            self.set_lock(sid, "")
         self.sim.write(RESOURCES, dump({**others, sid: resource} if resource else others))
+
+    def set_lock(self, sid: str, operation: str) -> None:
+        """Let an operation, such as a backup, lock the service; "" unlocks it."""
+        self.sim.write(GUEST_LOCKS, {**(self.sim.store[GUEST_LOCKS].value or {}), sid: operation})
 
     def request(self, sid: str, state: str) -> None:
         """Request a state for a service, if it is configured."""
@@ -128,10 +134,10 @@ class Operator:
             case "if-isolated":
                 resource.if_isolated = argument
             case "lock":
-                resource.lock = argument
+                self.set_lock(sid, argument)
                 services.abandoned.discard(sid)
             case "unlock":
-                resource.lock = ""
+                self.set_lock(sid, "")
             case "manual-migrate":  # that stops the service first, so it must be started again
                 services.running[resource.node].discard(sid)
                 services.cached_writes[resource.node].discard(sid)

@@ -604,7 +604,7 @@ class RequestHandler(PeerNetwork, Replicas):
         except StopIteration as end:
             return end.value
         except ServiceError as error:
-            problem = Problem(str(error), self.now, detail=error.reason)
+            problem = Problem(error.reason, self.now)
             self.finish(worker, replace(undetermined_outcome(worker.machine.job), problem=problem))
         else:
             worker.resume = resume

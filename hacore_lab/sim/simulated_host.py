@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from hacore.core.daemons import replica_runs
 from hacore.core.daemons.replica_runs import RETRY_S, AwaitRetry
-from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.lrm_status import STALE_LOCKS
 from hacore.core.documents.node_reports import read_current
 from hacore.core.errors import RefusedError
@@ -63,7 +62,7 @@ from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.service_results import Busy
 from hacore.core.protocol.worker_requests import Start
-from hacore_lab.sim.cluster_state import RESTORABLE_ADDRESS, list_parts, name_part
+from hacore_lab.sim.cluster_state import GUEST_LOCKS, RESTORABLE_ADDRESS, list_parts, name_part
 from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, Operation
@@ -410,11 +409,10 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
     def unlock(self, sid: str, config: Config, is_abort: bool) -> None:
         """Abort the operation, which removes its lock, or remove a stale lock."""
         service = _find_service(sid, config)
-        resources = self._sim.store[RESOURCES].value
         if busy := self._services.find_lock(service):
             if busy.is_in_progress != is_abort or not (is_abort or busy.operation in STALE_LOCKS):
                 raise ServiceError("its lock is not known to be stale", sid)
-            self._sim.write(RESOURCES, {**resources, service: {**resources[service], "lock": ""}})
+            self._sim.write(GUEST_LOCKS, {**self._sim.store[GUEST_LOCKS].value, service: ""})
 
     def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
         has_local_data = sid in self._services.with_local_data

@@ -31,11 +31,14 @@ from hacore.core.daemons.turns import time_to_turn_s
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS
+from hacore.core.documents.document_keys import FORMAT_KEY, MEMBERS, RESOURCES, SETTINGS
+from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, checked_entry
+from hacore.core.documents.stored_format import StoredFormat
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import TimingChange, timing_key
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, Request
 from hacore.core.protocol.round_requests import Sleep
 from hacore.core.protocol.service_results import Problem
@@ -102,6 +105,7 @@ class Simulator(RequestHandler):
     def start_cluster(self, services: Mapping[str, str], **settings: JSON) -> None:
         """Create a cluster with these services (service -> node) and settings, and boot all nodes."""
         self.write(MEMBERS, list(self.nodes))
+        self.write(FORMAT_KEY, dump(StoredFormat(FORMAT)))
         self.write(SETTINGS, settings)
         self.write(RESOURCES, {sid: {"node": node} for sid, node in services.items()})
         for name in self.nodes:
@@ -405,9 +409,14 @@ class Simulator(RequestHandler):
             lrm = process.root
             is_cleanup = process.machine.state == "unknown"
             if is_cleanup or result.code == "stuck":
-                result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=is_cleanup))
+                result = replace(
+                    result,
+                    problem=Problem(
+                        Reason(Cause.OTHER, "", "it could not be stopped"), self.now, is_cleanup=is_cleanup
+                    ),
+                )
             elif result.code in {"retry", "failed"} and process.machine.job.state == "started":
-                result = replace(result, problem=Problem("timed out", self.now))
+                result = replace(result, problem=Problem(Reason(Cause.OTHER, "", "timed out"), self.now))
             if process.operations:
                 result = process.operations.finish(process.operations.add_holder(result))
             lrm.outcomes.append(result)

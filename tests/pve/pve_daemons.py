@@ -50,6 +50,7 @@ from hacore.core.protocol.tables.watchdog_table import ACCEPT
 from hacore.core.protocol.tables.worker_table import MOVE_SERVICE, SEND_DATA
 from hacore.core.protocol.watchdog_requests import Accepted, Reply
 from hacore.core.protocol.worker_requests import Migrate
+from hacore_lab.sim.cluster_state import GUEST_LOCKS
 from model_check.pve_rows import substitution
 from tests.pve.pve_variant import PVE_TABLES
 
@@ -102,6 +103,8 @@ class PveRoundState(RoundState):
 
     kept_commands: dict[str, str] = field(default_factory=dict)
     """By service: the command that waits for the next decision."""
+    guest_locks: dict[str, str] = field(default_factory=dict)
+    """By service: the operation that locks it."""
     is_next_change_hidden: bool = False
     """Whether no event reports the change of state that the current row makes."""
 
@@ -115,7 +118,11 @@ class PveRoundState(RoundState):
             instruction = parse_instruction(text)
             assert isinstance(instruction, ServiceInstruction)
             self.pending[sid] = PendingCommand(Command(0, text), instruction)
+        locks = self.snapshot[GUEST_LOCKS].value or {}
+        self.guest_locks = dict(locks)
         decision = run_round(self)
+        if self.guest_locks != locks:  # then a service has been recovered, so the decision has other writes, too
+            decision = replace(decision, writes={**decision.writes, GUEST_LOCKS: self.guest_locks})
         kept = self.kept_commands
         if self.observations.repeated:  # fencing may have ended the decision before these services took a step
             kept = {sid: text for sid, text in waiting.items() if records[sid] is self.original[0][sid]} | kept
@@ -201,9 +208,9 @@ def _recover_and_unlock(case: ServiceStep) -> None:
     """Recover the service, and remove its stale lock."""
     # In Proxmox VE HA, the master removes a stale lock, not the LRM.
     services.ACTIONS[ASSIGN_FOUND_NODE](case)
-    if case.resource.lock in STALE_LOCKS:
-        case.round_state.add_event("service_unlocked", sid=case.sid, lock=case.resource.lock)
-        case.round_state.configure(case.sid, lock="")
+    locks = _round_of(case).guest_locks
+    if locks.get(case.sid) in STALE_LOCKS:
+        case.round_state.add_event("service_unlocked", sid=case.sid, lock=locks.pop(case.sid))
 
 
 def _emit_chosen_node(case: ServiceStep) -> None:

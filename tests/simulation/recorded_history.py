@@ -9,7 +9,7 @@ from typing import Any
 
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import machine_key
-from hacore.core.manager.node_lifecycle import MachineBoot, upgraded_key
+from hacore.core.manager.node_lifecycle import MachineBoot
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.node.history.cluster_history import MAX_BYTES, Entry
@@ -31,7 +31,7 @@ class _Recorder:
         if process.kind == "crm":
             boot = process.node.boot_id
             machine = MachineBoot(f"{boot}/1", node, node, [], "")
-            self.sim.store.transact({}, {machine_key(node): dump(machine), upgraded_key(node): machine.instance})
+            self.sim.store.transact({}, {machine_key(node): dump(machine)})
         self._observers[node, process.kind] = DaemonObserver(node, boot)
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:

@@ -28,7 +28,7 @@ SECOND_NETWORK = "10.0.1.0/24"
 RUNNING = {"state": "started", "node": "node1", "request_id": "1", "running": True}
 UNANSWERED = {"running": False, "request_id": "2"}
 _DISK_REASON = Reason(Cause.OTHER, WEB, "the disk UUID=0b1c is missing", advice="connect it there")
-NO_DISK = dump(Lack(str(_DISK_REASON), detail=_DISK_REASON))
+NO_DISK = dump(Lack(_DISK_REASON))
 
 
 class Example(Struct, frozen=True):
@@ -206,7 +206,7 @@ EXAMPLES = {
     WarningCode.NO_SUITABLE_NODE: STRANDED,
     WarningCode.NODE_UNSUITABLE: STRANDED,
     WarningCode.NO_ROOM: in_state("request_start", config={"memory": "2G"}, documents=SMALL_NODES),
-    WarningCode.STOPPED_FOR_REBOOT: in_state("stopped", nodes=NODE1_LOST, status={"awaited_nodes": ["node1"]}),
+    WarningCode.STOPPED_FOR_REBOOT: in_state("stopped", nodes=NODE1_LOST, status={"booting_nodes": ["node1"]}),
     WarningCode.SERVICE_FROZEN: in_state("freeze"),
     WarningCode.WAITS_FOR_NODE: in_state("new", nodes=NODE1_LOST),
     WarningCode.MAY_RUN_ELSEWHERE: in_state("new", {"presence/node2": {"2": "running"}}),

@@ -29,7 +29,7 @@ from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameter
 from hacore.admin.api.pool_checks import refuse_unprotected_pools
 from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import StoreConnection, describe_service
-from hacore.admin.api.update_checks import list_outdated_nodes, refuse_unsupported
+from hacore.admin.api.update_checks import refuse_unsupported
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.admin.machine.fence_devices import identify_target
@@ -43,7 +43,6 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.rule_compiler import compile_rules
 from hacore.core.documents.rule_edits import drop_services, keep_nodes
 from hacore.core.documents.rules import NodeCheck, Rule
-from hacore.core.documents.schema_levels import QUADLET_LEVEL
 from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.manager.dry_run import (
@@ -253,7 +252,7 @@ class ChangeChecks:
         with self._mistakes.at("services", sid):
             check_definitions(sid, new, old)
         with self._mistakes.at("services", sid):
-            check_holds(sid, new, list_outdated_nodes(draft, QUADLET_LEVEL))
+            check_holds(sid, new)
         with self._mistakes.at("services", sid):
             for address in list_new_addresses(sid, old, new):
                 if self._reserved_addresses is None:

@@ -46,12 +46,10 @@ from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.needed_mounts import follow_services
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.operator_documents import commands_of, update_of
-from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.resources import Admitted, admitted_of, resources_of
 from hacore.core.documents.rule_edits import drop_services
 from hacore.core.documents.rules import rules_of
-from hacore.core.documents.schema_levels import EVERY_NODE_LEVEL
 from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.core.errors import RefusedError
@@ -188,14 +186,6 @@ class Draft(Configuration):
         """The new services whose node the operator has left open."""
         self._cleanup: dict[str, JSON] = {}
         """The writes to other documents that belong to the change."""
-
-    def remove_service(self, sid: str) -> None:
-        """Also remove the entries of every_node that no service needs any more, while a node cannot read these."""
-        super().remove_service(sid)
-        if any(read_schema_level(self.snapshot, node) < EVERY_NODE_LEVEL for node in self.nodes):
-            for name, before in select_every_node(self.old.rules).items():
-                if before.resources and name in self.rules and not self.rules[name].resources:
-                    del self.rules[name]
 
     def forget_machine(self, node: str, *, keeps_devices: bool = False) -> None:
         """Drop the node's fence devices, drain, update and reports, so that no machine with its name inherits them.

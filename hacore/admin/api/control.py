@@ -46,7 +46,7 @@ from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.manager import commands
-from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, explain_old_nodes
+from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.queries import choose_move_target, find_move_rejection, read_state
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
@@ -275,8 +275,6 @@ class Controller(StoreConnection):
     def resume(self) -> Operation:
         """Manage the services again after ``pause``. Unless the cluster is paused, nothing changes."""
         seen = read(self.store)
-        if problem := explain_old_nodes(seen):
-            raise RefusedError(problem)
         if status_of(seen).disarm is None and not _is_queued(seen, DisarmCluster):
             return Operation(self, partial(goals.reach_all, ()), _outcome="The cluster is not paused.")
         return self._queue(ArmCluster(), goals.arm_cluster, outcome="The cluster manages its services again.")

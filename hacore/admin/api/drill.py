@@ -300,10 +300,10 @@ def _check_visit(before: ClusterView, view: ClusterView, sid: str, node: str) ->
     """Return the parts that do not work on the node yet. Fails for a failure there since ``before``."""
     lrm, pending = view.lrms[node], []
     if (problem := lrm.problems.get(sid)) and problem != before.lrms[node].problems.get(sid):
-        raise OperationFailedError(problem.reason)
+        raise OperationFailedError(str(problem.reason))
     for part, health in lrm.health.get(view.manager.services[sid].request_id, {}).items():
         subject = part or sid
-        text = join_texts(": ", f"{subject} on {node}", health.state, health.reason)
+        text = join_texts(": ", f"{subject} on {node}", health.state, health.explain().describe_with_advice(subject))
         if health.state in {STARTING, "waiting"}:
             pending.append(text)
         elif health.state not in {HEALTHY, UNMONITORED}:

@@ -44,6 +44,7 @@ from hacore.core.documents.redaction import find_masks, mask_secrets
 from hacore.core.documents.resources import SERVICE_SETTINGS, Resource
 from hacore.core.documents.rule_edits import drop_services, keep_nodes, list_named_nodes, list_named_services
 from hacore.core.documents.rules import Rule, StartOrder
+from hacore.core.documents.stored_format import convert_snapshot
 from hacore.core.errors import OperationFailedError, RefusedError, WaitTimeoutError
 from hacore.core.protocol.requests import JSON
 
@@ -81,8 +82,7 @@ class FileEditor(StoreConnection):
         Raises RefusedError while a part of the configuration is invalid, because the file would lack it.
         """
         seen = read_valid(self)
-        stored = Configuration(seen)
-        stored.rules = keep_nodes(stored.rules, stored.nodes)  # 0.3.0 has left removed nodes in the rules
+        stored = Configuration(convert_snapshot(seen))  # a file of an older format might not be accepted again
         tables = _export_tables(self.directory, stored)
         if not secrets:
             tables = _mask_tables(tables)

@@ -24,9 +24,7 @@ from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
-from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.resources import Resource
-from hacore.core.documents.schema_levels import CHECK_VERSION_LEVEL, EVERY_NODE_LEVEL
 from hacore.core.errors import OperationFailedError
 from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
@@ -218,20 +216,20 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
     was_serving = sid in before.services and is_serving(before, sid)
     was_unhealthy = sid in before.services and before.services[sid].health == UNHEALTHY
     failures = [
-        describe_failure(sid, f"{sid} has failed on {node}", problem.explain())
+        describe_failure(sid, f"{sid} has failed on {node}", problem.reason)
         for node, lrm in view.lrms.items()
         if (problem := lrm.problems.get(sid)) and problem != before.lrms.get(node, _NO_REPORT).problems.get(sid)
     ]
     if service.running:  # the problem may be that of an earlier move
         failures = []
     if service.restart != "requested":  # until then, the reports are about the former run
-        if service.health == UNHEALTHY and not (was_unhealthy or _has_old_results(before, sid, view)):
+        if service.health == UNHEALTHY and not (was_unhealthy or _has_old_results(sid, view)):
             reason = Reason(Cause.UNHEALTHY, sid, service.health_reason or "")
             failures.append(describe_failure(sid, f"{sid} fails its health check on {service.node}", reason))
         exits = view.lrms[service.node].exits.get(sid, 0), before.lrms.get(service.node, _NO_REPORT).exits.get(sid, 0)
         if exits[0] > exits[1]:
             when = "" if was_serving else " just after its start"
-            cause = loop.explain() if loop else None
+            cause = loop.first_cause if loop else None
             failures.append(describe_failure(sid, f"{sid} has failed on {service.node}{when}", cause))
     if failures:
         failure = failures[0]
@@ -242,7 +240,7 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
         raise _make_failure(view, sid)
 
 
-def pass_checks(before: ClusterView, sids: Iterable[str], view: ClusterView) -> Obstacles:
+def pass_checks(sids: Iterable[str], view: ClusterView) -> Obstacles:
     """Wait until the results of the services' health checks are those of the present checks, and these could be run.
 
     :func:`reach_states` judges the results. Without this goal, it once took the old check's for a wrong new one's.
@@ -252,21 +250,15 @@ def pass_checks(before: ClusterView, sids: Iterable[str], view: ClusterView) -> 
         if resource.state != "started" or not (resource.health or resource.member_health):
             continue
         service = view.services[sid]
-        if _has_old_results(before, sid, view):
+        if _has_old_results(sid, view):
             yield f"waiting for {service.node} to run the new health check of {sid}"
         if service.health == UNKNOWN:
             yield Blockage(_explain_obstacles(view, sid))
 
 
-def _has_old_results(before: ClusterView, sid: str, view: ClusterView) -> bool:
-    """Whether the node's report may be about earlier health checks of the service."""
-    resource, node = view.resources[sid], view.services[sid].node
-    if read_schema_level(view.snapshot, node) >= CHECK_VERSION_LEVEL:
-        return view.lrms[node].check_versions.get(sid, 0) != resource.check_version
-    # Release 0.3.0 reports no version. It begins a changed check with its next probe, and is stalled if that is late.
-    earlier = before.resources.get(sid, resource)
-    is_changed = (earlier.health, earlier.member_health) != (resource.health, resource.member_health)
-    return is_changed and view.time_of_day_s < before.time_of_day_s + view.timing.monitor_s + view.timing.overdue_s
+def _has_old_results(sid: str, view: ClusterView) -> bool:
+    """Whether the node's report is about earlier health checks of the service."""
+    return view.lrms[view.services[sid].node].check_versions.get(sid, 0) != view.resources[sid].check_version
 
 
 def pass_node_checks(names: Iterable[str], view: ClusterView) -> Obstacles:
@@ -274,11 +266,10 @@ def pass_node_checks(names: Iterable[str], view: ClusterView) -> Obstacles:
     if view.manager.disarm:
         return
     online = view.manager.online_nodes()
-    updated = [node for node in online if read_schema_level(view.snapshot, node) >= EVERY_NODE_LEVEL]
     revision = view.snapshot[RULES].revision
     for name in sorted(view.rules.checks.keys() & {*names}):
         by_node = view.state.placement.checks.by_check[name]
-        expected = [node for node in updated if view.rules.checks[name].is_expected_on(node)]
+        expected = [node for node in online if view.rules.checks[name].is_expected_on(node)]
         reports = [by_node.get(node, NO_REPORT) for node in expected]
         states = {report.state if report.rules_revision >= revision else "pending" for report in reports}
         if not expected or "passing" in states:

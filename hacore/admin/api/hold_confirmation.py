@@ -11,9 +11,7 @@ from hacore.admin.api.goals import Goal, Obstacles, explain_conditions
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.service_conditions import check_side_effects
-from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.resources import NOTHING
-from hacore.core.documents.schema_levels import HOLD_REPORT_LEVEL
 from hacore.core.errors import OperationFailedError
 from hacore.core.protocol.service_results import NO_HOLDS, HoldsReport
 
@@ -25,15 +23,14 @@ Proposals: TypeAlias = Mapping[str, Sequence[str]]
 
 
 def list_proposals(draft: Draft) -> Proposals:
-    """Return the new holds of the services that keep running as they are, on nodes that can examine them."""
+    """Return the new holds of the services that keep running as they are."""
     proposals = {}
     for sid, new in draft.services.items():
         old = draft.old.services.get(sid)
         if old is None or old.config != new.config:  # a new definition gets its holds with the next start
             continue
         added = [name for name in new.holds if name not in {NOTHING, *old.holds}]
-        is_examined = added and read_schema_level(draft.snapshot, old.node) >= HOLD_REPORT_LEVEL
-        if is_examined and new.state == "started" and draft.before.is_running(sid):
+        if added and new.state == "started" and draft.before.is_running(sid):
             proposals[sid] = added
     return proposals
 

@@ -11,7 +11,6 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from hacore.admin.api.refusals import ReplaceableError, Replacement, UndeclaredError, raise_refusals
-from hacore.admin.api.update_checks import describe_unsupported
 from hacore.core.documents.resources import NOTHING, Resource
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.operations.driver import Part, ServiceError
@@ -45,11 +44,10 @@ _QUADLET_LINE = re.compile(r"\S*podman (run .*--cgroups[= ]split|rm ).*")
 """Quadlet's commands. Their container stays in the control group of its unit."""
 
 
-def check_holds(sid: str, resource: Resource, outdated_nodes: Sequence[str] = ()) -> None:
+def check_holds(sid: str, resource: Resource) -> None:
     """Raise RefusedError if the service calls an engine or ``mount``, or pulls in a mount, without declaring that.
 
     Only the words of the line itself count. What a script creates is found when it starts, and is a warning.
-    ``outdated_nodes`` are those that do not find the containers of a Quadlet by themselves.
     """
     from hacore.services.registry import list_parts
 
@@ -62,7 +60,7 @@ def check_holds(sid: str, resource: Resource, outdated_nodes: Sequence[str] = ()
                 refusals += _check_proc(sid, part, resource.holds)
             elif part.sid.startswith("unit:"):
                 with suppress(ServiceError):  # without systemd, the other members must still be checked
-                    refusals += _check_units(sid, part, resource, outdated_nodes)
+                    refusals += _check_units(sid, part, resource)
     raise_refusals(refusals)
 
 
@@ -85,7 +83,7 @@ def _check_proc(sid: str, part: Part, holds: Collection[str]) -> Iterator[Refuse
     return _check_line(sid, line, _list_kinds(holds), part.config.get("user") or "root")
 
 
-def _check_units(sid: str, part: Part, resource: Resource, outdated_nodes: Sequence[str]) -> Iterator[RefusedError]:
+def _check_units(sid: str, part: Part, resource: Resource) -> Iterator[RefusedError]:
     """Yield the refusals of a unit and its parts, as this machine has them. Raises ServiceError."""
     from hacore.admin.api import compose_units
     from hacore.services.registry import list_parts
@@ -100,8 +98,6 @@ def _check_units(sid: str, part: Part, resource: Resource, outdated_nodes: Seque
         commands = (*unit.exec_condition, *unit.start_commands, *unit.exec_stop, *unit.exec_stop_post)
         lines = [command.line for command in commands]
         is_quadlet = bool(name_hold(unit)) and unit.user in {"", "root"}
-        if is_quadlet and lacks_containers and outdated_nodes:
-            yield describe_unsupported(f"a Quadlet like {unit.id} without --holds", outdated_nodes)
         project = compose_units.find_project(unit)
         if project and project.policies:
             is_only_compose = len(units) == 1 and not mounts and all(map(_COMPOSE_CALL.search, lines))

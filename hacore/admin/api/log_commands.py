@@ -26,10 +26,7 @@ from hacore.node.stores import StoreError
 from hacore.services.registry import find_driver, list_parts
 
 ASKED_NODE_VARIABLE = "HACORE_LOGS_OF"
-"""Names the node that another one has meant to reach, so that a request is never passed on.
-
-Release 0.3.0 would refuse an option for that, but it ignores a variable.
-"""
+"""Names the node that another one has meant to reach, so that a request is never passed on."""
 
 
 class ServiceLogs:

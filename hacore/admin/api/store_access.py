@@ -8,8 +8,10 @@ from pathlib import Path
 from typing import TypeAlias, TypeVar
 
 from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import FORMAT_KEY
+from hacore.core.documents.stored_format import explain_newer_store
 from hacore.core.documents.validation import keep_unread_parts, leave_out_invalid
-from hacore.core.errors import OUTAGE_ADVICE, StoreError, StoreUnavailableError
+from hacore.core.errors import OUTAGE_ADVICE, IncompatibleVersionError, StoreError, StoreUnavailableError
 from hacore.core.protocol.description_requests import ServiceDescription
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
@@ -88,12 +90,14 @@ def read(store: Store) -> Snapshot:
 
 
 def read_unchecked(store: Store, prefix: str = "") -> Snapshot:
-    """Read the documents as they are, by default all. Raises StoreError if the store does not answer."""
-    answer = store.read((prefix,))
+    """Read the documents as they are, by default all. Raises StoreError and IncompatibleVersionError."""
+    answer = store.read((prefix, FORMAT_KEY) if prefix else ("",))
     if isinstance(answer, Unavailable):
         raise StoreUnavailableError(
             f"the store did not answer: {answer.reason}", f"nothing was changed; {OUTAGE_ADVICE}"
         )
+    if problem := explain_newer_store(answer):
+        raise IncompatibleVersionError(f"{problem}; nothing was changed")
     return answer
 
 
@@ -124,7 +128,7 @@ def update_all(
         values = {key: keep_unread_parts(key, seen[key].value, valid[key].value, dump(new[key])) for key in new}
         if all(value == seen[key].value for key, value in values.items()):
             return new
-        answer = commit_change(store, seen, values, depends_on)
+        answer = commit_change(store, seen, values, (*depends_on, FORMAT_KEY))
         if isinstance(answer, Committed):
             return new
         names = " and ".join(f"'{key}'" for key in new)

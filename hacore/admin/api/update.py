@@ -29,11 +29,16 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import STATUS, UPDATE
 from hacore.core.documents.lrm_status import CheckReport
 from hacore.core.documents.manager_status import status_of
-from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.operator_documents import Update, update_of
-from hacore.core.documents.progress import read_schema_level
-from hacore.core.documents.schema_levels import EVERY_NODE_LEVEL
-from hacore.core.errors import OUTAGE_ADVICE, NotFoundError, RefusedError, StoreError, UpdateIncompleteError
+from hacore.core.documents.stored_format import explain_unsupported_nodes
+from hacore.core.errors import (
+    OUTAGE_ADVICE,
+    IncompatibleVersionError,
+    NotFoundError,
+    RefusedError,
+    StoreError,
+    UpdateIncompleteError,
+)
 from hacore.core.manager.dry_run import settle, with_documents
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
@@ -98,6 +103,8 @@ def switch_to_installed(directory: Path, report: Report) -> bool:
         try:
             update_node(directory, node, (), report)
             return True
+        except IncompatibleVersionError:  # no wait changes that
+            raise
         except (RefusedError, StoreError) as problem:
             if not refusals:
                 report(f"waiting up to {REFUSAL_TIMEOUT_S:g} s, because {problem}")
@@ -153,8 +160,9 @@ class _NodeUpdate:
             raise RefusedError(f"{self.node} is not running on this machine; see `systemctl status hacore`")
         self._require_live_master()
         seen = read(self.store)
-        is_supported = all(read_schema_level(seen, node) >= EVERY_NODE_LEVEL for node in node_names_of(seen))
-        checks = self._select_checks(seen) if command and is_supported else {}
+        if not command and (problem := explain_unsupported_nodes(seen)):  # a command may install the right version
+            raise IncompatibleVersionError(problem)
+        checks = self._select_checks(seen) if command else {}
         with self._hold_update_marker(Update(self.node, has_command=bool(checks))) as marked:
             before = self._move_dependents() if checks else marked
             daemons = self._daemon_pids()

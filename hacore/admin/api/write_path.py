@@ -177,7 +177,7 @@ def conclude(
     failing = (sid for sid in states if sid in before.problems or sid in before.manager.crash_loops)
     is_corrected = any(services[sid] != draft.old.services.get(sid) for sid in failing)
     goal = goals.recover_states(before, states) if is_corrected else partial(goals.reach_states, before, states)
-    all_goals = [*awaited, goal, partial(goals.pass_checks, before, [*checked])]
+    all_goals = [*awaited, goal, partial(goals.pass_checks, [*checked])]
     if added := [sid for sid, state in states.items() if state == "started" and sid not in draft.old.services]:
         all_goals.append(hold_confirmation.match_declarations(added))
     applied = Applied(

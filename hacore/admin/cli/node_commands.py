@@ -50,7 +50,7 @@ def daemon(
                 verified to be off, and rejoins after its takeover
       notify    sends notifications; the CRM runs it while DIR/notify.urls exists
       cleanup   disables the managed units on this machine, and removes their
-                start conditions, before hacore is removed or downgraded
+                start conditions, before hacore is removed
 
     SIGTERM shuts a node down according to the shutdown policy, SIGUSR1 does so for a reboot. SIGHUP restarts the LRM,
     SIGUSR2 restarts all daemons with the installed version; services keep running.

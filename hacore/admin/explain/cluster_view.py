@@ -580,7 +580,7 @@ class ClusterView(Struct, frozen=True, dict=True):
                 failed_nodes=record.failed_nodes,
                 failed_cycles=record.failed_cycles,
                 problem=self.problems[sid].text if sid in self.problems else None,
-                last_failure=(sid in lrm.problems and lrm.problems[sid].reason) or None,
+                last_failure=str(lrm.problems[sid].reason) if sid in lrm.problems else None,
                 exits=exits[sid],
                 members=self._list_members(sid, record, exits, *report),
                 maintenance_node=record.maintenance_node or None,
@@ -808,12 +808,12 @@ class ClusterView(Struct, frozen=True, dict=True):
             return None
         text = f"{sid} cannot be stopped for the shutdown of {record.node}"
         outlook = f"the stop is retried, and {record.node} is reset if it keeps failing"
-        return replace(self.describe_stuck(sid, text, problem.explain()), outlook=outlook)
+        return replace(self.describe_stuck(sid, text, problem.reason), outlook=outlook)
 
     def find_last_failure(self, sid: str) -> Reason | None:
         """Return why the last operation on the service has failed on its node; None if it has not."""
         problem = self.lrms[self.services[sid].node].problems.get(sid)
-        return problem.explain() if problem else None
+        return problem.reason if problem else None
 
     def describe_stuck(self, sid: str, text: str, cause: Reason | None) -> Condition:
         """Return the condition of a service whose stop has failed, and is repeated."""
@@ -902,7 +902,7 @@ def _build_part(
     if health and health.state in _DOWN_STATES:
         has_ended = health.state == WAITING and not (is_started or health.action)
         state = "stopped" if has_ended else _DOWN_STATES[health.state]
-        return PartStatus(part, exits, state, problem=health.reason or None)
+        return PartStatus(part, exits, state, problem=health.explain().describe_with_advice(part) or None)
     if health and is_started:
         state = UNMONITORED if health.state == UNMONITORED else "running"
         return PartStatus(part, exits, state, health.state, health.reason or None)

@@ -160,7 +160,7 @@ class WarningCode(StrEnum):
     NODE_SHUTTING_DOWN = "node_shutting_down", "node", "obstacle"
     """The node stops its services for a shutdown. They start elsewhere when that is done."""
     NODE_MAINTENANCE = "node_maintenance", "node"
-    """The node is draining, is drained, is being updated, or still needs its upgrade from 0.2.0."""
+    """The node is draining, is drained, is being updated, or has last run a version that is too old."""
     NODE_OVERCOMMITTED = "node_overcommitted", "node"
     """Its services have declared more [memory](howto/rules.md#what-if-not-everything-fits) than it has."""
     NODE_CHECK_FAILING = "node_check_failing", "node"

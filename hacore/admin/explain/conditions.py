@@ -48,8 +48,10 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
 from hacore.core.documents.operator_documents import dismissed_of
 from hacore.core.documents.shape import etcd_urls_of
+from hacore.core.documents.stored_format import list_unsupported_nodes
 from hacore.core.manager.commands import is_shutdown_requested
-from hacore.core.manager.node_lifecycle import TimingChange, list_old_nodes
+from hacore.core.manager.node_lifecycle import TimingChange
+from hacore.core.protocol import previous_release
 
 
 def find_conditions(view: ClusterView) -> Conditions:
@@ -159,12 +161,12 @@ def _check_cluster(view: ClusterView) -> Conditions:
             advise_command("when done, run", "cluster resume"),
             outlook="no service is monitored, started, stopped or recovered",
         )
-    for node in list_old_nodes(view.snapshot):
+    for node in list_unsupported_nodes(view.snapshot):
         yield WarningCode.NODE_MAINTENANCE(
             node,
-            f"{node} has last run hacore 0.2.0",
-            "upgrade all nodes to 0.3.0 first",
-            outlook="no node starts its daemons until that one is upgraded",
+            f"{node} has last run a version of hacore before {previous_release.VERSION}",
+            f"update all nodes to {previous_release.VERSION} first",
+            outlook="no node starts the daemons of this version until then",
         )
     if is_shutdown_requested(view.snapshot):
         yield WarningCode.SHUT_DOWN(

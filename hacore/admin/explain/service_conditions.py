@@ -79,7 +79,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
         outlook = f"it counts as stable after a run of {find_stable_run_s(loop, view.timing):g} s"
         if loop.is_down:
             outlook = view.describe_pause(sid)
-        failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.explain(), outlook)
+        failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.first_cause, outlook)
         yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)
     yield from _check_unknown_holds(view, sid, service)
@@ -224,7 +224,7 @@ def _find_early_crash(view: ClusterView, sid: str) -> Reason | None:
     if record.state != "started" or record.running or lrm.results.get(id_) != "success":
         return None
     loop = lrm.crash_loops.get(id_)
-    return None if not loop or loop.is_looping or is_ready(lrm.health.get(id_, {})) else loop.explain()
+    return None if not loop or loop.is_looping or is_ready(lrm.health.get(id_, {})) else loop.first_cause
 
 
 def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: str) -> Condition:

@@ -11,6 +11,7 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, SETTINGS
 from hacore.core.documents.names import check_node
 from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS, Settings
+from hacore.core.documents.stored_format import make_format_documents
 from hacore.core.protocol.durations import SETTING_NAMES, TimingError
 from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, timing_of
@@ -47,7 +48,8 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
     with closing(backend.open(directory, OPERATOR_TIMEOUT_S)) as store:
         if store_timeout_s:
             wait_until(lambda: not isinstance(store.read((MEMBERS,)), Unavailable), store_timeout_s, POLL_INTERVAL_S)
-        answer = store.transact({MEMBERS: 0}, first := {MEMBERS: list(nodes), SETTINGS: dump(settings)})
+        first = {MEMBERS: list(nodes), SETTINGS: dump(settings)}
+        answer = store.transact({MEMBERS: 0}, first | make_format_documents())
         if isinstance(answer, Committed):
             record_change(store, Snapshot({}, 0), first, answer.revision)
     if isinstance(answer, Unavailable):

@@ -7,8 +7,8 @@ from math import inf
 from typing import Any, ClassVar
 
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
+from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.progress import LastRound, make_progress_writes, progress_key
-from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.locks import heartbeat_key
@@ -139,7 +139,7 @@ class Daemon(StateMachine):
         writes: dict[str, JSON] = {heartbeat_key(self.node): {"by": self.name, "at_s": round(at_s, 1)}}
         if self.completed_s is not None:
             completed_at_s = round(at_s - self.now_s + self.completed_s, 1)
-            progress = LastRound(completed_at_s, self.list_unconfirmed(), schema_level=SCHEMA_LEVEL)
+            progress = LastRound(completed_at_s, self.list_unconfirmed(), format=FORMAT)
             writes |= make_progress_writes(self.snapshot, progress_key(self.node, self.name), progress)
         return writes
 

@@ -15,15 +15,16 @@ from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.shutdown import Departure
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import SETTINGS, STATUS
+from hacore.core.documents.document_keys import FORMAT_KEY, SETTINGS, STATUS
 from hacore.core.documents.manager_status import PowerRecord, Status, status_summary_of
+from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
 from hacore.core.documents.power_cuts import PowerCut, find_cut_level, power_cut_key, power_cut_of
 from hacore.core.documents.progress import LastRound, progress_key, read_lrm_heartbeat_s
-from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.documents.service_facts import get_facts_basis
 from hacore.core.documents.settings_document import FenceDevice, settings_of
+from hacore.core.documents.stored_format import StoredFormat, can_migrate, plan_migration_step
 from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.evidence.reset import find_power_off_limit_s
 from hacore.core.manager.decision_cache import DecisionCache
@@ -33,6 +34,7 @@ from hacore.core.manager.remedies import (
 )
 from hacore.core.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.core.manager.round_state import Event, NodeObservations
+from hacore.core.protocol import previous_release
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.description_requests import DescribeServices, ServiceFacts
 from hacore.core.protocol.durations import Timing
@@ -174,6 +176,28 @@ class PowerOns:
                 yield EmitEvent("powered_on", {"node": outcome.target})
 
 
+class MigrationWatch:
+    """Decides when the master takes the next step of a migration: see :mod:`hacore.core.documents.stored_format`."""
+
+    def __init__(self, timing: Timing) -> None:
+        self._possible = Stopwatch(timing)
+        self._step_round_s = -inf
+        """The last round that has taken a step. Each takes only one, so that the master keeps renewing its lock."""
+
+    def observe(self, valid: Snapshot, now_s: float, *, is_master: bool) -> None:
+        self._possible.observe(now_s, holds=is_master and can_migrate(valid))
+
+    def is_step_due(self, round_start_s: float) -> bool:
+        return self._possible.elapsed_s >= previous_release.MIGRATION_DELAY_S and self._step_round_s != round_start_s
+
+    def choose_step(self, unchecked: Snapshot, round_start_s: float) -> Decision:
+        self._step_round_s = round_start_s
+        step = plan_migration_step(unchecked)
+        is_last = step.writes.get(FORMAT_KEY) == dump(StoredFormat(FORMAT))
+        events = (Event("store_migrated", {"format": FORMAT}),) if is_last else ()
+        return replace(NO_DECISION, writes=step.writes, basis=step.checks, events=events, is_migration=True)
+
+
 class Crm(Daemon):
     """The cluster resource manager of one node; it decides for the whole cluster while it is master."""
 
@@ -216,6 +240,7 @@ class Crm(Daemon):
         """The inputs of that decision, which is made again only when they change."""
         self.chosen = NO_DECISION
         """The decision that a row has chosen to write."""
+        self.migration = MigrationWatch(timing)
         self._service_facts: Mapping[str, ServiceFacts] = {}
         self._facts_basis: object = None
         self.node_to_fence = ""
@@ -293,6 +318,7 @@ class Crm(Daemon):
 
     def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.power_offs.forget_outdated(snapshot, self.now_s)
+        self.migration.observe(snapshot, self.now_s, is_master=self._is_master)
         observations = self._observe_nodes(snapshot)
         devices = self._get_devices() if self.granted else {}  # while the store takes no writes, each node is late
         yield from self.watch.power.query_late_nodes(snapshot, devices, observations.online, self.now_s)
@@ -357,7 +383,7 @@ class Crm(Daemon):
         if self.is_shutting_down:
             heartbeats[heartbeat_key(self.node)][DEPARTED] = True
             at_s = heartbeats[heartbeat_key(self.node)]["at_s"]
-            progress = LastRound(at_s, is_leaving=True, schema_level=SCHEMA_LEVEL)
+            progress = LastRound(at_s, is_leaving=True, format=FORMAT)
             heartbeats[progress_key(self.node, self.name)] = dump(progress)
         return heartbeats
 
@@ -408,7 +434,7 @@ class Crm(Daemon):
         **Daemon.evaluators,
         protocol.ELIGIBLE: lambda crm: crm._can_be_master,
         protocol.LOCK_EXPIRED: lambda crm: crm._lock_expired(),
-        protocol.CHANGES_NEEDED: lambda crm: crm.decision.writes,
+        protocol.CHANGES_NEEDED: lambda crm: crm.decision.writes or crm._is_migration_due(),
         protocol.FENCE_LOCK_DUE: lambda crm: crm.decision.node_to_fence in crm.watch.observations.expired,
         protocol.POWERED_OFF: lambda crm: crm.decision.node_to_fence in crm.watch.observations.powered_off,
         protocol.POWER_OFF_DUE: lambda crm: crm.decision.node_to_power_off,
@@ -431,6 +457,12 @@ class Crm(Daemon):
             or self.watch.tracker.is_expired(MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s)
             or (lock.owner in self.watch.observations.lost and lock.owner in self._get_devices())
         )
+
+    def _is_migration_due(self) -> bool:
+        """Whether the migration may take a step. One that keeps failing must not keep the master from fencing."""
+        if not self.migration.is_step_due(self.round_start_s):
+            return False
+        return not (self.decision.node_to_fence or self.decision.node_to_power_off or self._find_node_to_power_on())
 
     def _find_node_to_power_on(self) -> str:
         if not self.power_ons.decided or self.documents.is_blocked:
@@ -511,15 +543,19 @@ class Crm(Daemon):
 
     @performs(protocol.CHOOSE_CHANGES)
     def _choose_changes(self) -> None:
-        self.chosen = self.decision
+        if self.decision.writes:
+            self.chosen = self.decision
+        else:
+            self.chosen = self.migration.choose_step(self.complete_snapshot, self.round_start_s)
 
     @performs(protocol.WRITE_CHANGES)
     def _write(self) -> RequestGenerator[None]:
         self.power_offs.forget(self.chosen.holders)  # first: the write may succeed without an answer
         self.power_ons.decided |= self.chosen.power_ons
-        writes = {}
-        for key, value in self.chosen.writes.items():
-            writes[key] = keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)
+        writes = dict(self.chosen.writes)
+        if not self.chosen.is_migration:
+            for key, value in self.chosen.writes.items():
+                writes[key] = keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)
         yield from self.transact(writes)
         if self.granted:
             for node in self.chosen.confirmed_off:  # as after a power-off, its lock need not expire

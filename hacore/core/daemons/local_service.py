@@ -274,7 +274,7 @@ class LocalService(Struct):
             self.run_began_s = now_s
         if has_crashed:
             part = outcome.failed_member or self.sid
-            cause = outcome.problem.explain() if outcome.problem else Reason(Cause.FAILED, part, "it has exited")
+            cause = outcome.problem.reason if outcome.problem else Reason(Cause.FAILED, part, "it has exited")
             loop = remedies.add_crash(loop, cause, run_s, self.get_crash_limit(duties))
             loop = replace(loop, is_down=not (runs or outcome.started))
             self.crashed_s = now_s

@@ -24,6 +24,7 @@ from hacore.core.documents.document_cache import DocumentCache
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import (
     ADMITTED,
+    FORMAT_KEY,
     MEMBERS,
     PEERS,
     RESOURCES,
@@ -222,7 +223,7 @@ class Lrm(Daemon):
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, NEEDED_MOUNTS, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
         keys += [DEFECTS_REPORT.key(self.node), HANGS_REPORT.key(self.node), machine_key(self.node)]
-        keys += [DEVICES_REPORT.prefix, LATE_MOUNTS_REPORT.prefix, SEEN_DISKS_REPORT.prefix, IDENTITIES]
+        keys += [DEVICES_REPORT.prefix, LATE_MOUNTS_REPORT.prefix, SEEN_DISKS_REPORT.prefix, IDENTITIES, FORMAT_KEY]
         if self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys += [CHECKS_REPORT.prefix, UPDATE]
         return tuple(keys)

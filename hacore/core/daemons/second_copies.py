@@ -64,7 +64,7 @@ class PresenceChecks(Struct):
             self.answers[outcome.request_id] = outcome.code
             self._answered_s[outcome.request_id] = now_s
             if outcome.problem:  # the first one is kept, because a text with a time in it would cause a write per check
-                reason = outcome.problem.explain()
+                reason = outcome.problem.reason
                 if reason.subject == outcome.sid:  # the request id names it
                     reason = replace(reason, subject="")
                 self._reasons.setdefault(outcome.request_id, reason)
@@ -246,8 +246,8 @@ class SecondCopies(Struct):
         last = self.reports.get(outcome.sid, CopyReport("gone", 0.0, 0))
         is_new = state == "found"
         if state != last.state and is_new != last.may_run:
-            reason = outcome.problem.explain().describe(outcome.sid) if outcome.problem else ""
-            advice = outcome.problem.explain().advice if outcome.problem else ""
+            reason = outcome.problem.reason.describe(outcome.sid) if outcome.problem else ""
+            advice = outcome.problem.reason.advice if outcome.problem else ""
             at_s = yield from ask(WallClock())
             count = last.count + 1 if is_new else last.count
             members = [*found] if is_new else last.members

@@ -21,6 +21,7 @@ from hacore.core.documents.document_keys import (
     COMMANDS,
     DISMISSED,
     DYNAMIC_STATS,
+    FORMAT_KEY,
     LISTENERS,
     MEMBERS,
     PAIR_KEY,
@@ -48,6 +49,7 @@ from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY
+from hacore.core.documents.stored_format import StoredFormat, explain_newer_format
 from hacore.core.documents.timer_records import TimerRecord, timer_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key, heartbeat_key
 from hacore.core.protocol.store_requests import HISTORY
@@ -173,6 +175,14 @@ def _describe_report(report: NodeReport[Any], content: str, writer: str = "the n
 
 DOCUMENT_TYPES = (
     DocumentType(
+        FORMAT_KEY,
+        StoredFormat,
+        "`cluster create`, `cluster restore`; the master after an update",
+        "The number of the store's format.",
+        find_unknown_state=lambda stored: explain_newer_format(stored.number),
+        required=True,
+    ),
+    DocumentType(
         RESOURCES,
         dict[str, Resource],
         "operators; the master when it moves or stops a service",
@@ -255,7 +265,7 @@ DOCUMENT_TYPES = (
         Repair.NONE,
     ),
     DocumentType(machine_key("NODE"), dict, _MAIN_PROCESS, "The machine that is this node.", Repair.NONE),
-    DocumentType("upgraded/NODE", str, _MAIN_PROCESS, "Shows that this machine does not run 0.2.0.", Repair.NONE),
+    DocumentType("upgraded/NODE", str, _MAIN_PROCESS, "Lets nodes with 0.4.0 start, until format 3.", Repair.NONE),
     DocumentType("refused/NODE", list, "refused machines", "The machines that tried to be this node.", Repair.DELETE),
     DocumentType("timing/NODE", dict, _MAIN_PROCESS, "The timing that the node's daemons use.", Repair.DELETE),
     DocumentType(SECRET_KEY, dict, "the CRMs", "The key for messages between nodes.", Repair.DELETE),

@@ -2,6 +2,7 @@
 
 # No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
 
+FORMAT_KEY = "format"
 RESOURCES = "resources"
 SETTINGS = "settings"
 MEMBERS = "members"

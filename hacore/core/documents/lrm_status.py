@@ -58,10 +58,7 @@ class LrmStatus(Struct):
     check_versions: dict[str, int] = {}
     """By service of this node: the version of the checks that have those results, unless it is 0."""
     is_leaving: bool = msgspec.field(default=False, name="is_stop_overdue")
-    """Whether the node shuts down, and has its services moved. It then gets none, whatever its mode is.
-
-    Release 0.3.0 has reported that only for an overdue stop, which explains the stored name.
-    """
+    """Whether the node shuts down, and has its services moved. It then gets none, whatever its mode is."""
     start_ids: dict[str, str] = {}
     """By service that others require: a text that changes with each of its starts here."""
     side_effects: dict[str, list[str]] = {}
@@ -69,9 +66,9 @@ class LrmStatus(Struct):
     crash_loops: dict[str, CrashLoop] = {}
     """By request id: a change of the service's entry in ``Status.crash_loops``."""
     waits: dict[str, JobWait] = {}
-    """By request id, for operators. An LRM of release 0.3.0 reports none."""
+    """By request id, for operators."""
     holds: dict[str, HoldsReport] = {}
-    """By service: the states of its holds. An LRM below HOLD_REPORT_LEVEL reports none."""
+    """By service: the states of its holds."""
     kills: dict[str, list[StopKill]] = {}
     """By service, wherever it runs now: those of the last job on this node that has had any. For commands."""
 

@@ -4,7 +4,7 @@
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.core.documents.document_codec import T, convert, make_reader
@@ -114,19 +114,13 @@ class CrashLoop(Struct, frozen=True, omit_defaults=True):
     """The crashes of a service since its last stable run, on any node: see hacore.core.manager.remedies."""
 
     crashes: int = 0
-    first_cause: str = ""
+    first_cause: Reason = field(default=Reason(Cause.OTHER, "", ""), name="detail")
     longest_run_s: int = 0
     """The longest run between two of these crashes."""
     is_looping: bool = False
     """False after a single crash, unless that has reached ``crash_limit``."""
     is_down: bool = False
     """Whether no start has followed the last crash yet."""
-    detail: Reason | None = None
-    """The parts of ``first_cause``. Release 0.3.0 reads and writes only that text."""
-
-    def explain(self) -> Reason:
-        """Return the reason for the first crash, also for a report that has only its text."""
-        return self.detail or Reason(Cause.OTHER, "", self.first_cause)
 
 
 class ObsoleteEntries(Struct, frozen=True):
@@ -169,7 +163,10 @@ class StuckNode(Struct, frozen=True, omit_defaults=True):
 
 
 class Status(Struct, omit_defaults=True):
-    """The manager status: everything that a new master needs to continue."""
+    """The manager status: everything that a new master needs to continue.
+
+    Two fields have other stored names, because their own lock 0.4.0 out: see hacore.core.protocol.previous_release.
+    """
 
     master: str = ""
     nodes: dict[str, str] = {}
@@ -180,7 +177,7 @@ class Status(Struct, omit_defaults=True):
     last_request_id: int = 0
     imbalanced_rounds: int = 0
     """For how many consecutive rounds the load has been imbalanced without a move."""
-    outdated_usage: int = 0
+    outdated_usage: int = field(default=0, name="usage_at_last_move")
     """The revision of the measured usage when a service was last moving. Rebalancing waits for newer figures."""
     refusals: list[Refusal] = []
     """The last few commands that were refused."""
@@ -192,7 +189,7 @@ class Status(Struct, omit_defaults=True):
     """By service: why the master has not admitted the service, or its change."""
     shutdown: bool = False
     """Whether all services are stopped for a shutdown: see hacore.core.manager.commands."""
-    awaited_nodes: list[str] = []
+    awaited_nodes: list[str] = field(default_factory=list, name="booting_nodes")
     """The nodes that have not returned since the last shutdown ended, and may still be booting."""
     replicas: dict[str, list[str]] = {}
     """By service: the names of its replicated data, for readers without drivers. See

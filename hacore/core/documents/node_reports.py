@@ -19,7 +19,7 @@ from enum import Enum
 from typing import Annotated, Generic, Literal, TypeAlias, TypeVar, cast, get_origin
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 
 from hacore.core.documents.checks import HEALTHY, STARTING, UNHEALTHY, UNKNOWN
 from hacore.core.documents.document_codec import convert, dump, read_if_valid
@@ -179,27 +179,21 @@ class ReplicaReport(Struct, frozen=True):
 class Lack(Struct, frozen=True):
     """Something that a node was found to lack for the start of a service."""
 
-    reason: str
+    reason: Reason = field(name="detail")
     is_per_node: bool = False
     """Whether operators put it on each node, like an image. A file, in contrast, may be on a disk that moves."""
     has_earlier_parts: bool = False
     """Whether a part of its group starts first that could provide it."""
-    detail: Reason | None = None
-    """The parts of ``reason``. Release 0.3.0 reads and writes only that text."""
     is_network: bool = False
     """Whether it is the network of the service's address, so that even a running service serves no client there."""
 
     def __str__(self) -> str:
-        return self.reason
+        return str(self.reason)
 
     @property
     def is_provided(self) -> bool:
         """Whether it is no real lack, because it is expected to appear with an earlier part."""
         return self.has_earlier_parts and not self.is_per_node
-
-    def explain(self) -> Reason:
-        """Return the reason, also for a report that has only its text."""
-        return self.detail or Reason(Cause.OTHER, "", self.reason)
 
 
 def checked_entry(sid: str) -> str:
@@ -323,7 +317,7 @@ POOLS_REPORT = NodeReport[PoolReport | None]("pools/", PoolReport)
 PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str])
 """By service: what the node lacks for a start, or why the check has had no result.
 
-Only the entry that :func:`checked_entry` names shows that there was a check. Release 0.3.0 ignores that entry.
+Only the entry that :func:`checked_entry` names shows that there was a check.
 """
 LOAD_REPORT = NodeReport[LoadReport | None]("stats/nodes/", LoadReport)
 """The sizes and the usage of the node and its services. Figures that an operator wrote take precedence."""
@@ -358,7 +352,7 @@ def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: s
 def find_failed_check(snapshot: Snapshot, status: Status, sid: str, record: ServiceRecord) -> tuple[str, Reason] | None:
     """Return a node that cannot check whether the new service runs there, and why; None if none reports a reason."""
     if record.node in status.nodes and (problem := lrm_of(snapshot, record.node).problems.get(sid)):
-        return record.node, problem.explain()
+        return record.node, problem.reason
     for node, text in collect_reports(snapshot, status, reason_entry(record.request_id), record.node).items():
         if text:
             advice = PRESENCE_REPORT.read(snapshot, node).get(advice_entry(record.request_id), "")
@@ -482,12 +476,12 @@ def find_problem(lrms: Mapping[str, LrmStatus], record: ServiceRecord, sid: str)
     problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
     own = problems.get(record.node)
     if own and lrms[record.node].results.get(record.request_id) == "unknown":
-        return ServiceProblem(record.node, own.explain(), None, own.is_cleanup)
+        return ServiceProblem(record.node, own.reason, None, own.is_cleanup)
     if record.running or not (own or (problems and record.has_failed_starts)):
         return None
     node, last = max(problems.items(), key=lambda item: item[1].at_s)
     tries = last.tries if node == record.node else 0
-    return ServiceProblem(node, last.explain(), last.at_s, has_start_failed=tries > 0 or record.has_failed_starts)
+    return ServiceProblem(node, last.reason, last.at_s, has_start_failed=tries > 0 or record.has_failed_starts)
 
 
 def describe_defects(snapshot: Snapshot, node: str) -> str:
@@ -536,7 +530,7 @@ def describe_hang(subject: HangSubject) -> str:
 def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
     """Return why the last operation on the service failed on this node; "" if none did. Raises DocumentError."""
     problem = lrm_of(snapshot, node).problems.get(sid)
-    return problem.explain().describe_with_advice(sid) if problem else ""
+    return problem.reason.describe_with_advice(sid) if problem else ""
 
 
 def summarize_health(parts: Mapping[str, Health]) -> Health | None:

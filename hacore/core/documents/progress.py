@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from math import inf
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.core.documents.document_codec import dump, read_if_valid
@@ -37,8 +37,8 @@ class LastRound(Struct, frozen=True, omit_defaults=True):
     """Of an LRM: the request ids of the services that it has reported as running, but has not seen running lately."""
     is_leaving: bool = False
     """Of a CRM: whether it was asked to shut down, so that the end of its rounds is no defect."""
-    schema_level: int = 0
-    """The daemon's ``SCHEMA_LEVEL``. Each version rewrites this document, so a rollback lowers the level again."""
+    format: int = field(default=0, name="schema_level")
+    """The stored format of the daemon's version. Each version rewrites this document, so a rollback lowers it again."""
 
 
 def progress_key(node: str, daemon: str) -> str:
@@ -61,12 +61,6 @@ def read_lrm_heartbeat_s(snapshot: Snapshot, node: str) -> float:
     if heartbeat is None or snapshot[heartbeat_key(node)].value.get("by") != "lrm":
         return -inf
     return heartbeat.at_s
-
-
-def read_schema_level(snapshot: Snapshot, node: str) -> int:
-    """Return the lower schema level of the node's CRM and LRM when they last ran; 0 if one has reported none."""
-    rounds = [read_progress(snapshot, progress_key(node, daemon)) for daemon in ("crm", "lrm")]
-    return min(last.schema_level if last else 0 for last in rounds)
 
 
 def make_progress_writes(snapshot: Snapshot, key: str, progress: LastRound) -> dict[str, JSON]:

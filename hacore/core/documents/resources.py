@@ -58,13 +58,10 @@ class ServiceConfig(Struct):
             "nor vetoes --if-isolated kill."
         ),
     ] = True
-    local_data: Annotated[
-        bool, Setting("Accept that its data on a node's own disks stays behind when it moves.", level=3)
-    ] = False
+    local_data: Annotated[bool, Setting("Accept that its data on a node's own disks stays behind when it moves.")] = (
+        False
+    )
     comment: Annotated[str, Setting("A note, shown by `hacore export`.", "TEXT")] = ""
-    lock: str = ""
-    """The operation that currently locks the service, such as a backup. A locked service cannot be started, stopped or
-    moved."""
     memory: Annotated[str, Setting("Memory that a node must have free for it, such as 48G; 0 for none.", "SIZE")] = ""
     cpus: Annotated[
         float, Setting("Processors that it uses at most, to rank nodes.", minimum=0, maximum=MAX_FACTOR)
@@ -72,9 +69,9 @@ class ServiceConfig(Struct):
     priority: Annotated[int, Setting("If not all services fit, higher ones come first; 0 if unset.")] = 0
     rebalance: Annotated[bool, Setting("Allow moves that even out the load.")] = True
     crash_limit: Annotated[int, Setting("Try another node at each Nth crash in a row; 3 if unset or 0.", minimum=0)] = 0
-    restart_delay_s: Annotated[
-        float, Setting("Wait at least this long before the start after a crash.", minimum=0, level=1)
-    ] = 0.0
+    restart_delay_s: Annotated[float, Setting("Wait at least this long before the start after a crash.", minimum=0)] = (
+        0.0
+    )
     config: dict[str, Any] = {}
     """The settings of the service's type."""
     health: dict[str, Any] = {}
@@ -105,8 +102,6 @@ class Resource(ServiceConfig, omit_defaults=True):
     """A field of 0.2.0. It makes the entry invalid, because ignoring it would start these members."""
     optional_members: None = None
     """Likewise, because the failure of such a member would then restart its group."""
-    reset_if_fenced: bool = False
-    """Version 0.2.0 has stored this beside ``if_isolated = "reset"``, into which it is converted."""
     version: int = 0
     """Increases with each change that takes effect when the service starts, and with each requested restart."""
     restart_version: int = 0
@@ -125,9 +120,6 @@ class Resource(ServiceConfig, omit_defaults=True):
             for limited in _SERVICE_LIMITS:
                 if (value := getattr(self, limited.name)) != limited.default:
                     limited.setting.check(limited.name, value)
-        if self.reset_if_fenced:
-            self.if_isolated = "reset"
-            self.reset_if_fenced = False
         if self.memory:
             parse_memory(self.memory)
         for name in self.holds:

@@ -26,8 +26,6 @@ class Setting(Struct, frozen=True, eq=False):
     minimum: float | None = None
     maximum: float = inf
     """Only together with ``minimum``. Infinity is never allowed."""
-    level: int = 0
-    """The :data:`SCHEMA_LEVEL` that has introduced it. A new setting gets the highest level so far, plus one."""
     new_default: bool | str | None = None
     """For a setting of the cluster: its default in clusters that were created since 0.4.0, if that is another one.
 

@@ -106,7 +106,6 @@ class Settings(Struct, omit_defaults=True):
         bool,
         Setting(
             "Switch a machine on again that hacore has switched off by itself, at most once per day.",
-            level=2,
             new_default=True,
         ),
     ] = False
@@ -114,7 +113,6 @@ class Settings(Struct, omit_defaults=True):
         bool,
         Setting(
             "If a failed service cannot be stopped, move the healthy services off its node, and then fence the node.",
-            level=2,
             new_default=True,
         ),
     ] = False

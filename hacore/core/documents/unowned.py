@@ -143,9 +143,9 @@ def has_other_starter(snapshot: Snapshot, resources: Mapping[str, Resource], nod
     """
     lrm = lrm_of(snapshot, node)
     suspects = {*BOOT_STARTERS_REPORT.read(snapshot, node)}
-    reasons = [(sid, problem.explain()) for sid, problem in lrm.problems.items()]
+    reasons = [(sid, problem.reason) for sid, problem in lrm.problems.items()]
     lacks = PREREQUISITES_REPORT.read(snapshot, node)
-    reasons += [(sid, lack.explain()) for sid, lack in lacks.items() if isinstance(lack, Lack)]
+    reasons += [(sid, lack.reason) for sid, lack in lacks.items() if isinstance(lack, Lack)]
     suspects.update(sid for sid, reason in reasons if reason.code is Cause.OTHER_STARTER)
     for sid, copy in COPIES_REPORT.read(snapshot, node).items():
         if copy.may_run or at_s - copy.at_s < COPY_WARNING_S:

@@ -6,8 +6,8 @@ as little as possible, so one entry or field is left out, not the whole document
 1. An invalid entry or field counts as absent, if its absence is harmless (the catalogue lists these parts).
 2. A service whose configuration or record is invalid is left alone. Its record gets the state ``unreadable``: the
    master does nothing with it, the LRM of its node continues to guard it, and no worker is started for it.
-3. Without ``resources`` or ``manager/status`` nothing can be decided: masters decide nothing, and LRMs only renew their
-   locks, until the document is repaired.
+3. Without ``resources`` or ``manager/status``, or with an unknown ``format``, nothing can be decided: masters decide
+   nothing, and LRMs only renew their locks, until the document is repaired.
 
 Unknown fields are ignored, because a newer version may have written them. :func:`keep_unread_parts` puts them and all
 invalid parts back into a document that is written.
@@ -27,6 +27,7 @@ from hacore.core.documents.document_catalog import DocumentType, type_of
 from hacore.core.documents.document_codec import DocumentError, dump
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
 from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
+from hacore.core.protocol import previous_release
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import ABSENT, Document, Snapshot
 
@@ -47,13 +48,21 @@ class InvalidPart(Struct, frozen=True):
         return f"{' '.join(map(str, (self.key, *self.path)))}: {self.reason}"
 
 
+class _CheckedDocument(Struct, frozen=True):
+    """One revision of a document, after the filter."""
+
+    valid: Document
+    invalid_parts: tuple[InvalidPart, ...]
+    is_changed: bool
+
+
 class DocumentFilter:
     """Leaves out the invalid parts of each snapshot that a process reads; checks each revision of a document once."""
 
     def __init__(self) -> None:
         self.invalid_parts: tuple[InvalidPart, ...] = ()
         """The invalid parts of the last snapshot."""
-        self._checked: dict[str, tuple[Document, tuple[InvalidPart, ...]]] = {}
+        self._checked: dict[str, _CheckedDocument] = {}
 
     @property
     def is_blocked(self) -> bool:
@@ -62,19 +71,20 @@ class DocumentFilter:
 
     def apply(self, snapshot: Snapshot) -> Snapshot:
         """Return the snapshot without its invalid parts."""
-        documents = dict(snapshot.documents)
+        changed = {}
         found = list[InvalidPart]()
         for key, document in snapshot.documents.items():
             if document_type := type_of(key):
-                if key not in self._checked or self._checked[key][0].revision != document.revision:
+                if key not in self._checked or self._checked[key].valid.revision != document.revision:
                     self._checked[key] = _leave_out_invalid(key, document, document_type)
-                valid, invalid = self._checked[key]
-                if invalid:
-                    documents[key] = valid
-                    found += invalid
+                checked = self._checked[key]
+                if checked.is_changed:
+                    changed[key] = checked.valid
+                    found += checked.invalid_parts
         self.invalid_parts = tuple(found)
-        if not found:
+        if not changed:
             return snapshot
+        documents = {**snapshot.documents, **changed}
         return Snapshot(documents | _mark_unreadable(snapshot, documents, found), snapshot.revision)
 
 
@@ -103,16 +113,14 @@ def find_invalid_parts(snapshot: Snapshot) -> tuple[InvalidPart, ...]:
     return found.invalid_parts
 
 
-def _leave_out_invalid(
-    key: str, document: Document, document_type: DocumentType
-) -> tuple[Document, tuple[InvalidPart, ...]]:
+def _leave_out_invalid(key: str, document: Document, document_type: DocumentType) -> _CheckedDocument:
     def find_error(value: JSON) -> str:
         try:
             return document_type.find_unknown_state(msgspec.convert(value, document_type.type))
         except msgspec.ValidationError as problem:
             return str(problem)
 
-    value = document.value
+    value = previous_release.convert_for_reading(key, document.value)
     found = list[InvalidPart]()
     error = "" if value is None else find_error(value)
     for pattern in document_type.parts:
@@ -124,7 +132,7 @@ def _leave_out_invalid(
     if error:
         found.append(replace(_locate(key, (), error), blocks=document_type.required))
         value = None
-    return Document(value, document.revision), tuple(found)
+    return _CheckedDocument(Document(value, document.revision), tuple(found), is_changed=value is not document.value)
 
 
 def list_parts(value: JSON) -> Iterable[tuple[str | int, JSON]]:

@@ -70,7 +70,7 @@ def _judge_inactive(name: str, seen: tuple[str, ...] | None, found: Activity) ->
 
 
 def list_unseen(declared: Collection[str], report: HoldsReport) -> tuple[str, ...]:
-    """Return the holds that a running service was never seen to have. A node of release 0.3.0 reports on none.
+    """Return the holds that a running service was never seen to have.
 
     What another node has under such a name is no second copy, because the name may be wrong.
     """

@@ -11,7 +11,6 @@ has the shorter rounds and the longer timeouts. Nodes restart one at a time, and
 Locks, heartbeats and freezes name a node, so only one machine may use that name.
 
     machine/NODE    the registered machine. Each transaction of the node's daemons is conditional on this document
-    upgraded/NODE   the instance of that machine. Without it, this version and 0.3.0 take the node for one of 0.2.0
     refused/NODE    the last machines that were refused, written by themselves
 
 A registration neither expires nor is released, because frozen services run without any sign of life. It passes to
@@ -32,12 +31,13 @@ from hacore.core.documents.document_codec import dump, read_if_valid
 from hacore.core.documents.document_keys import machine_key
 from hacore.core.documents.lrm_status import agent_lock_of, lrm_of
 from hacore.core.documents.manager_status import status_of
-from hacore.core.documents.names import join_names
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.operator_documents import update_of
 from hacore.core.documents.resources import resources_of
 from hacore.core.documents.settings_document import settings_of
+from hacore.core.documents.stored_format import has_present_format
 from hacore.core.errors import RefusedError
+from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import (
     REQUIREMENTS,
     Timing,
@@ -312,28 +312,6 @@ def refused_key(node: str) -> str:
     return f"refused/{node}"
 
 
-def upgraded_key(node: str) -> str:
-    return f"upgraded/{node}"
-
-
-def list_old_nodes(snapshot: Snapshot) -> list[str]:
-    """Return the nodes that have last run hacore 0.2.0. One that is off would start that version when it returns."""
-    machines = {node: machine_of(snapshot, node) for node in node_names_of(snapshot)}
-    return [
-        node for node, machine in machines.items() if machine and snapshot[upgraded_key(node)].value != machine.instance
-    ]
-
-
-def explain_old_nodes(snapshot: Snapshot) -> str:
-    """Return why no daemons may start yet; "" if they may."""
-    if not (old := list_old_nodes(snapshot)):
-        return ""
-    return (
-        f"this version cannot work together with hacore 0.2.0, which has last run on {join_names(old)}; "
-        "upgrade all nodes to 0.3.0 first"
-    )
-
-
 def machine_of(snapshot: Snapshot, node: str) -> MachineBoot | None:
     """Return the registered machine; None if the document is absent or invalid."""
     return read_if_valid(snapshot, machine_key(node), MachineBoot)
@@ -379,10 +357,8 @@ class Registration:
         key = machine_key(self.node)
         heartbeat = heartbeat_key(self.node)
         lock = agent_lock_key(self.node)
-        upgraded = upgraded_key(self.node)
-        instance = self.machine.instance
         if self._is_registered(snapshot):
-            return Transact() if snapshot[upgraded].value == instance else Transact({}, {upgraded: instance})
+            return Transact()
         self._tracker.observe(snapshot, (key, heartbeat), now_s)
         self._heartbeats.add(snapshot[heartbeat].revision)
         if reason := self.explain_refusal(snapshot):
@@ -391,10 +367,10 @@ class Registration:
         if not (is_first or self._is_silent(snapshot, now_s)):
             return None
         refusals = dump(self._other_refusals(snapshot)) or None
-        return Transact(
-            {name: snapshot[name].revision for name in (key, heartbeat, lock)},
-            {key: dump(self.machine), upgraded: instance, refused_key(self.node): refusals},
-        )
+        writes = {key: dump(self.machine), refused_key(self.node): refusals}
+        if not has_present_format(snapshot):
+            writes |= previous_release.mark_registration(self.node, self.machine.instance)
+        return Transact({name: snapshot[name].revision for name in (key, heartbeat, lock)}, writes)
 
     def record_outage(self) -> None:
         """Restart the wait: while the store was unavailable, a running node could not write either."""

@@ -223,11 +223,11 @@ STABLE_FACTOR = 4
 def add_crash(loop: CrashLoop, cause: Reason, run_s: float, limit: int) -> CrashLoop:
     """Return the crashes in a row after one more, which has ended a run of ``run_s``. ``limit`` is ``crash_limit``."""
     if not loop.crashes:
-        return CrashLoop(1, str(cause), is_looping=limit == 1, detail=cause)
-    if loop.detail == replace(cause, output=""):  # the restart after a first crash does not wait for the output
-        loop = replace(loop, first_cause=str(cause), detail=cause)
+        return CrashLoop(1, cause, is_looping=limit == 1)
+    if loop.first_cause == replace(cause, output=""):  # the restart after a first crash does not wait for the output
+        loop = replace(loop, first_cause=cause)
     longest_run_s = max(loop.longest_run_s, round(run_s))
-    return CrashLoop(loop.crashes + 1, loop.first_cause, longest_run_s, is_looping=True, detail=loop.detail)
+    return CrashLoop(loop.crashes + 1, loop.first_cause, longest_run_s, is_looping=True)
 
 
 def find_restart_pause_s(crashes: int, timing: Timing) -> float:

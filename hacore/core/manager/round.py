@@ -72,6 +72,8 @@ class Decision(Struct, frozen=True):
     """Nodes whose earlier power-offs no longer count: see :meth:`RoundState.forget_power_off`."""
     power_ons: Mapping[str, PowerRecord] = {}
     """The machines to switch on, once the store has these records of them."""
+    is_migration: bool = False
+    """Whether it is a step of a migration, whose documents include the parts that this version does not read."""
 
 
 NO_DECISION = Decision({}, {}, (), "", "")

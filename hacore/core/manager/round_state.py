@@ -399,7 +399,7 @@ class RoundState(Struct, dict=True):
                 has_failed = has_given_up or (problem.tries > 0 and not record.running)
                 # A reported lack explains the failure, and unlike this record it ends with the repair.
                 if has_failed and self.placement.standbys.judge(sid, node).prospect < Prospect.LIKELY_LACK:
-                    self._add_failed_start(sid, node, problem.explain())
+                    self._add_failed_start(sid, node, problem.reason)
         self._forget_explained_starts()
 
     def _forget_explained_starts(self) -> None:

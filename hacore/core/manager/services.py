@@ -364,7 +364,7 @@ def _record_failed_move(case: ServiceStep) -> None:
         case.new.cancellation = case.old.cancellation
         case.new.move_problem = f"it was cancelled, because {case.old.cancellation}"
     elif case.problem:
-        reason = case.problem.explain()
+        reason = case.problem.reason
         case.new.move_problem = reason.describe(case.sid)
         case.new.move_advice = reason.advice
     is_interrupted = _has_move_interrupted(case)

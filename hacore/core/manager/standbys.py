@@ -36,7 +36,7 @@ class Prospect(IntEnum):
     CHECKED = auto()
     """The node has found all that the service needs."""
     UNREPORTED = auto()
-    """The node has not reported a check of the present configuration since its boot. Release 0.3.0 never does."""
+    """The node has not reported a check of the present configuration since its boot."""
     UNDECIDED = auto()
     """The check has no result, or it misses something that a companion may bring along."""
     START_FAILED = auto()
@@ -135,7 +135,7 @@ class Standbys(Struct, frozen=True):
             prospect = self._weigh(sid, lack)
             if is_old:
                 prospect = min(prospect, Prospect.OLD_LACK)
-            return Standby(prospect, lack.explain())
+            return Standby(prospect, lack.reason)
         if isinstance(lack, str):
             return Standby(Prospect.UNDECIDED, Reason(Cause.OTHER, "", lack))
         return _UNREPORTED if is_old or checked_entry(sid) not in report else READY

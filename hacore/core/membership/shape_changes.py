@@ -129,8 +129,8 @@ def _refuse_endless_pair(name: str) -> RequestGenerator[None]:
         raise StoreUnavailableError("the store does not answer", "see `hacore status`, then repeat this command")
     if snapshot[PAIR_KEY].value and not etcd_urls_of(snapshot) and name not in node_names_of(snapshot):
         raise RefusedError(
-            f"this pair can get no third machine, because its document {ETCD_KEY} is missing or damaged, as after an "
-            "upgrade from 0.2.0; rebuild the cluster as docs/howto/backup.md shows"
+            f"this pair can get no third machine, because its document {ETCD_KEY} is missing or damaged; "
+            "rebuild the cluster as docs/howto/backup.md shows"
         )
 
 

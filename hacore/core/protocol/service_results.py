@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 
+from msgspec import field
+
 from hacore.core.protocol.immutable import Immutable
 from hacore.core.protocol.reasons import Cause, Reason
 
@@ -12,7 +14,7 @@ from hacore.core.protocol.reasons import Cause, Reason
 class Problem(Immutable):
     """Why an operation on a service failed. Decisions depend only on the flags."""
 
-    reason: str
+    reason: Reason = field(name="detail")
     at_s: float
     """When it failed, by the node's time of day."""
     tries: int = 0
@@ -20,17 +22,11 @@ class Problem(Immutable):
     is_cleanup: bool = False
     """Whether the operation was the stop of a service that a probe had found broken."""
     is_lasting: bool = False
-    """Whether such stops have been failing for ``STUCK_AFTER_S``. Release 0.3.0 does not report that."""
+    """Whether such stops have been failing for ``STUCK_AFTER_S``."""
     is_for_shutdown: bool = False
     """Whether the operation was a stop for the shutdown of the node."""
     has_interrupted: bool = False
     """Whether the operation was a live move during which the service may have stood still."""
-    detail: Reason | None = None
-    """The parts of ``reason``. Release 0.3.0 reads and writes only that text."""
-
-    def explain(self) -> Reason:
-        """Return the reason, also for a report that has only its text."""
-        return self.detail or Reason(Cause.OTHER, "", self.reason)
 
 
 WHOLE = ""
@@ -66,13 +62,14 @@ class Health(Immutable, omit_defaults=True):
     state: str
     """One of the states in :mod:`hacore.core.documents.checks`."""
     reason: str = ""
+    """The result of its check."""
     detail: Reason | None = None
-    """The parts of ``reason``, unless that is the result of a check, or a report of release 0.3.0."""
+    """In any other state than those of a check: why it is not known to run."""
     action: RunningAction | None = None
     """Set only for a slow action."""
 
     def explain(self) -> Reason:
-        """Return the reason, also for a report that has only its text."""
+        """Return the reason for the state."""
         return self.detail or Reason(Cause.OTHER, "", self.reason)
 
 

@@ -425,8 +425,7 @@ class PartMachine(StateMachine):
         else:
             published = _PUBLISHED_STATES.get(self.state)
             return Health(published) if published else None
-        reason = self.supervisor.service.host.make_public(reason)
-        return Health(state, reason.describe_with_advice(sid), reason)
+        return Health(state, detail=self.supervisor.service.host.make_public(reason))
 
 
 _PUBLISHED_STATES = dict.fromkeys(("stopped", "launching", "starting"), checks.WAITING) | {"stopping": checks.STOPPING}

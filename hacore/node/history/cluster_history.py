@@ -78,9 +78,9 @@ class Entry(Struct, frozen=True, omit_defaults=True):
     user: str = ""
     """The login name of the operator."""
     values: dict[str, list[str]] = {}
-    """The old and the new side of each changed value in ``about``. Entries of 0.3.0 lack them."""
+    """The old and the new side of each changed value that ``about`` names."""
     code: Cause = Cause.OTHER
-    """The kind of its cause, for readers that word some kinds differently. Entries of 0.3.0 lack it."""
+    """The kind of its cause, for readers that word some kinds differently."""
 
     @property
     def states(self) -> list[str]:

@@ -30,6 +30,7 @@ class EventType(Enum):
         "clients",
         WARNING,
     )
+    store_migrated = "The master has converted the store, because all nodes are updated.", "format", NOTICE
     # locks
     lock_acquired = "The daemon took the lock.", "lock"
     lock_kept = "The daemon took the lock, which its node owned already.", "lock"

@@ -250,14 +250,14 @@ def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> It
 
 
 def _describe_differences(base: Entry, subject: str, differences: Mapping[str, list[str]]) -> Entry:
-    """Return the entry with the sides of each difference, and with the one line for each that 0.3.0 reads."""
+    """Return the entry with the differences in ``about``. One with two sides is only named there: see ``values``."""
     about = {"": subject}
     values = {}
     for path, sides in differences.items():
         if len(sides) == 1:
             about[path] = sides[0]
         else:
-            about[path] = shorten(" -> ".join(sides))
+            about[path] = ""
             values[path] = sides
     return replace(base, about=about, values=values)
 

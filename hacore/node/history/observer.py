@@ -191,7 +191,7 @@ def _explain_failure(sid: str, node: str, snapshot: Snapshot, *, has_failed: boo
     """Return why the service does not work on the node; None if it does. ``has_given_up``: its LRM tries no more."""
     lack = PREREQUISITES_REPORT.read(snapshot, node).get(sid)
     if isinstance(lack, Lack) and not has_given_up and (has_failed or lack.is_network):
-        return Reason(Cause.NODE_NOT_READY, node, f"it could not work on {node}: {lack.explain().describe(sid)}")
+        return Reason(Cause.NODE_NOT_READY, node, f"it could not work on {node}: {lack.reason.describe(sid)}")
     if not (has_failed or has_given_up):
         return None
     reason = find_last_reason(snapshot, sid, node)

@@ -176,7 +176,7 @@ def make_problem(error: BaseException) -> Problem:
     """Return an error that has just occurred, as it is published."""
     reason = error.reason if isinstance(error, ServiceError) else Reason(Cause.OTHER, "", repr(error))
     reason = known_secrets.make_public(reason)
-    return Problem(str(reason), time_of_day_s(), has_interrupted=isinstance(error, DisruptiveMoveError), detail=reason)
+    return Problem(reason, time_of_day_s(), has_interrupted=isinstance(error, DisruptiveMoveError))
 
 
 MIN_FREE_MIB = 200

@@ -113,8 +113,7 @@ class _PartCheck:
             has_provider = any(kinds.isdisjoint(futile) for kinds in self._earlier_kinds)
             if isinstance(problem, ForeignDiskError):  # the name is taken, whatever starts first
                 has_provider = False
-            public = make_problem(problem)
-            lack = Lack(public.reason, is_per_node, has_provider, public.detail)
+            lack = Lack(make_problem(problem).reason, is_per_node, has_provider)
             return None if lack.is_provided else lack
         return None
 
@@ -176,7 +175,7 @@ class _ServiceCheck:
                 service = Service(self._host, self._sid, self.config)
                 self._parts = [_PartCheck(service, driver, part) for driver, part in service.select(Inspectable)]
         except Exception as problem:  # one driver must not prevent the checks of others
-            return make_problem(problem).reason
+            return str(make_problem(problem).reason)
         lacks = []
         doubt = None
         for part in self._parts:
@@ -184,7 +183,7 @@ class _ServiceCheck:
                 if lack := part.find_lack(service_count):
                     lacks.append(lack)
             except Exception as problem:
-                doubt = make_problem(problem).reason
+                doubt = str(make_problem(problem).reason)
         return min(lacks, key=lambda lack: (lack.has_earlier_parts, not lack.is_per_node)) if lacks else doubt
 
     def add_to(self, report: Lacks, version: int) -> None:
@@ -209,7 +208,7 @@ def _find_upgrades(host: LocalHost, resources: Mapping[str, Resource]) -> dict[s
     if not (activity and activity.unfinished):
         return {}
     return {
-        sid: Lack(f"{sid}: its package is being upgraded there", is_per_node=True)
+        sid: Lack(Reason(Cause.OTHER, sid, "its package is being upgraded there"), is_per_node=True)
         for sid, resource in resources.items()
         if is_upgrading(host, Job("", sid, "started", resource.config))
     }
@@ -224,7 +223,7 @@ def _find_lost_networks(duties: NodeDuties, networks: Sequence[str]) -> dict[str
             if any(_is_address_in(name, network) for name in holds):
                 text = f"this node has lost the network {network}, in which other nodes reach each other"
                 reason = Reason(Cause.OTHER, sid, text, advice="check its interface, and the port of its switch")
-                lacks[sid] = Lack(str(reason), is_per_node=True, detail=reason, is_network=True)
+                lacks[sid] = Lack(reason, is_per_node=True, is_network=True)
     return lacks
 
 

@@ -18,17 +18,19 @@ from contextlib import closing
 from functools import cached_property
 from pathlib import Path
 
-from hacore.core.documents.document_keys import machine_key
+from hacore.core.documents.document_keys import FORMAT_KEY, machine_key
+from hacore.core.documents.stored_format import explain_newer_store, explain_unsupported_nodes, has_present_format
+from hacore.core.errors import IncompatibleVersionError
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import (
     MachineBoot,
     MachineRefusedError,
     Registration,
     TimingChange,
-    explain_old_nodes,
     machine_of,
     timing_key,
 )
+from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import TimingError
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Transact, Unavailable
@@ -53,10 +55,10 @@ def try_to_register(directory: Path, registration: Registration, prepare: Callab
     """Return whether the machine is registered now; otherwise this must be called again.
 
     ``prepare`` is called once the earlier machine counts as off, before the registration is written.
-    Raises MachineRefusedError, StoreError, ConfigError or TimingError.
+    Raises MachineRefusedError, IncompatibleVersionError, StoreError, ConfigError or TimingError.
     """
     try:
-        snapshot = require_readable_timing(read_documents(directory, ""))
+        snapshot = _read_if_compatible(directory)
         request = registration.decide(snapshot, now_s())
         if request is not None and prepare:
             prepare()
@@ -67,6 +69,17 @@ def try_to_register(directory: Path, registration: Registration, prepare: Callab
     except StoreError:
         registration.record_outage()
         raise
+
+
+def _read_if_compatible(directory: Path) -> Snapshot:
+    """Return the valid documents. Raises IncompatibleVersionError, StoreError, ConfigError or TimingError."""
+    unchecked = read_documents(directory, "")
+    if problem := explain_newer_store(unchecked):
+        raise IncompatibleVersionError(problem)
+    snapshot = require_readable_timing(unchecked)
+    if problem := explain_unsupported_nodes(snapshot):
+        raise IncompatibleVersionError(problem)
+    return snapshot
 
 
 def _commit(directory: Path, request: Transact) -> bool:
@@ -88,21 +101,27 @@ class NodeStore:
         """The last revision of the registration that named no other machine; negative before the first read."""
         self.is_replaced = False
         """Whether the last read has shown another machine."""
+        self._has_old_readers = True
+        """Whether nodes with the previous release may read what is written."""
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
         key = machine_key(self._node)
-        answer = self._store.read(prefixes if key.startswith(prefixes) else (*prefixes, key))
+        missing = [needed for needed in (key, FORMAT_KEY) if not needed.startswith(prefixes)]
+        answer = self._store.read((*prefixes, *missing))
         if isinstance(answer, Snapshot):
             registered = machine_of(answer, self._node)
             self.is_replaced = registered is not None and registered.instance != self.instance
             if self.is_replaced:
                 return Unavailable(f"{self._node} belongs to another machine: {registered}")
             self._revision = answer[key].revision
+            self._has_old_readers = not has_present_format(answer)
         return answer
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
         if self._revision < 0 and isinstance(answer := self.read(()), Unavailable):
             return answer
+        if self._has_old_readers:
+            writes = {key: previous_release.convert_for_writing(key, value) for key, value in writes.items()}
         return self._store.transact({**checks, machine_key(self._node): self._revision}, writes)
 
     def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
@@ -148,9 +167,9 @@ class JoiningSupervisor(NodeSupervisor):
             elif not try_to_register(self.directory, registration):
                 problem = f"checking that no other machine is running as {self.node}"
             else:
-                snapshot = require_readable_timing(read_documents(self.directory, ""))
-                if not (problem := explain_old_nodes(snapshot)):
-                    self._finish_joining(snapshot, lock)
+                self._finish_joining(_read_if_compatible(self.directory), lock)
+        except IncompatibleVersionError as error:
+            problem = f"the daemons do not start: {error}"
         except (StoreError, ConfigError, TimingError) as error:
             problem = f"the daemons wait for their timing: {error}; see `hacore doctor`"
         if problem != self._reported_problem:

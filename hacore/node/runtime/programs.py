@@ -6,13 +6,11 @@
 
 These processes run as long as the machine, so each loads only its own program, and none loads :mod:`hacore.admin.cli`.
 During an update or a rollback, the main process of one version starts the daemons of another: do not change the lines.
-The main process of 0.2.0 uses other lines, by which it is recognised and refused.
 """
 
 from __future__ import annotations
 
 import sys
-import time
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
@@ -21,8 +19,6 @@ from hacore.core.errors import HacoreError
 
 PROGRAMS = ("supervisor", "crm_host", "lrm_host", "multiplexer_host")
 """The modules of this package that the processes run."""
-OLD_PARENT_MESSAGE = "hacore 0.2.0 cannot run the daemons of the installed version; upgrade all nodes to 0.3.0 first"
-OLD_PARENT_PAUSE_S = 5.0
 
 
 def load_program(name: str) -> ModuleType:
@@ -40,15 +36,10 @@ def run_program(words: list[str]) -> bool:
                 load_program("crm_host").run_crm(Path(directory), node, int(init_pid))
             case ["-C", directory, "daemon", "lrm", node, "--parent", init_pid]:
                 load_program("lrm_host").run_lrm(Path(directory), node, int(init_pid))
-            case ["-C", _, "daemon", _, _, "--init", *_]:
-                print(OLD_PARENT_MESSAGE, file=sys.stderr)
-                time.sleep(OLD_PARENT_PAUSE_S)  # then it exits with 0, because 0.2.0 refuses a reload after a crash
             case ["-C", directory, "daemon", "watchdog", node, *options]:
                 init, record = _read_numbers(options, "--parent", 1), _read_numbers(options, "--record", 2)
                 run = load_program("multiplexer_host").run_watchdog_mux
                 run(Path(directory), node, *init, descriptors=record, is_spare="--spare" in options)
-            case ["-C", _, "node", _, "--lock" | "--joined", *_]:
-                sys.exit(OLD_PARENT_MESSAGE)
             case _:
                 return False
     except (HacoreError, OSError) as problem:  # any other is a bug, and keeps its traceback

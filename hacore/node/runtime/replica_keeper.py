@@ -75,7 +75,7 @@ class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
         except NotInstalledError:
             return None
         except Exception as problem:  # one driver must not prevent the checks of others
-            return make_problem(problem).reason
+            return str(make_problem(problem).reason)
         report = run.device
         if report and run.current:
             about: dict[str, object] = {

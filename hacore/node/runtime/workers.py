@@ -86,7 +86,7 @@ class _LastOutput:
         self._task.start()
 
     def _read(self, host: LocalHost, job: Job) -> None:
-        reason = self.problem.explain()
+        reason = self.problem.reason
         with suppress(ServiceError):  # the problem is reported without the output
             config = with_timeouts_of(job.config, host.started.read(job.sid))
             known_secrets.remember_files(config)  # an earlier LRM may have started the service
@@ -96,12 +96,11 @@ class _LastOutput:
                     self._set_reason(replace(reason, output=output))
 
     def _note_error(self, error: BaseException) -> None:
-        reason = self.problem.explain()
+        reason = self.problem.reason
         self._set_reason(replace(reason, text=f"{reason.text} (its output cannot be read: {error!r})"))
 
     def _set_reason(self, reason: Reason) -> None:
-        public = known_secrets.make_public(reason)
-        self._completed = replace(self.problem, reason=str(public), detail=public)
+        self._completed = replace(self.problem, reason=known_secrets.make_public(reason))
 
     def complete(self, *, may_wait: bool) -> Problem:
         """Return the problem with the output, or without it if that is not read in time."""
@@ -349,7 +348,7 @@ class Workers(LocalHost):
 
     def report_problem(self, sid: str, problem: BaseException) -> None:
         published = self._problems[sid] = make_problem(problem)
-        reason = published.explain()
+        reason = published.reason
         worker = threading.current_thread()
         if isinstance(worker, WorkerThread) and reason.code is Cause.FAILED and not reason.output:
             worker.last_output = _LastOutput(self, worker.job, published)

@@ -9,9 +9,6 @@ Each client has one connection, and sends JSON lines. ``n`` numbers them, and is
 
 ``reset_at_s`` is the deadline, on the node's clock. A client that disconnects, sends anything else, or does not read
 its answers is gone; the multiplexer gets one message ``gone`` for it, after all messages that the client had sent.
-
-After an update that has failed halfway, the other end may be of an earlier version. That knows only ``deadline_s``, on
-CLOCK_BOOTTIME, which can be minutes away from the node's clock. So each deadline is sent in both forms.
 """
 
 from __future__ import annotations
@@ -26,6 +23,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.watchdog_requests import NO_ANSWER, Accepted, Message, Refused
 from hacore.linux import unix_socket
@@ -40,14 +38,14 @@ message; one with more is disconnected."""
 
 
 def _encode_deadline(deadline_s: float) -> dict[str, float]:
-    return {"reset_at_s": deadline_s, "deadline_s": deadline_s + read_slew_s()}
+    return {"reset_at_s": deadline_s, previous_release.DEADLINE_FIELD: deadline_s + read_slew_s()}
 
 
 def _decode_deadline(message: unix_socket.Message) -> float:
     """Return the message's deadline on the node's clock. Raises ValueError if it has none."""
     if "reset_at_s" in message:
         return get_number(message, "reset_at_s")
-    return get_number(message, "deadline_s") - read_slew_s()
+    return get_number(message, previous_release.DEADLINE_FIELD) - read_slew_s()
 
 
 class WatchdogServer:

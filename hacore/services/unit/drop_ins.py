@@ -148,7 +148,7 @@ def require_no_starter(owner: str, units: Sequence[str]) -> None:
 
 
 def remove_all() -> list[ServiceError]:
-    """Disable all units that have a drop-in, and delete these, before hacore is removed or downgraded.
+    """Disable all units that have a drop-in, and delete these, before hacore is removed.
 
     Returns why any drop-ins were kept. The unit is disabled on its own node, too, because the service may leave that.
     """

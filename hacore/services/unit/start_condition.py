@@ -23,7 +23,7 @@ FILE_NAME = "zz-hacore.conf"
 """It sorts last, because an empty ``Condition...=`` in a later drop-in would cancel the condition."""
 PERMISSIONS = Path("/run/hacore-permissions")
 SUSPENSION = Path("/run/hacore-writes-no-drop-ins")
-"""While this file exists, the running LRM writes no drop-in, because an older version is about to replace it."""
+"""While this file exists, the running LRM writes no drop-in, because hacore is about to be removed."""
 
 permission_lock = threading.RLock()
 """Held for each change of a permission, and for the decision that leads to it. Its holder waits for no disk."""

@@ -15,6 +15,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
 from hacore.core.protocol.job_requests import Facility
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import NO_HOLDS
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.real_state import RealState
@@ -341,7 +342,9 @@ class FaultActions(RealState):
 
         def report() -> None:
             if (name, sid) in missing:
-                lack = Lack("no image", is_per_node=True, has_earlier_parts=sid.startswith("group:"))
+                lack = Lack(
+                    Reason(Cause.OTHER, "", "no image"), is_per_node=True, has_earlier_parts=sid.startswith("group:")
+                )
                 self.services.lacks[name, sid] = lack
 
         missing.add((name, sid))

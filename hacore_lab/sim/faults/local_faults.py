@@ -21,6 +21,7 @@ from hacore.core.documents.settings_document import settings_of
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.job_requests import CollectOutcomes, Spawn
 from hacore.core.protocol.properties import AVAILABILITY, CALM, TRUTH
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.store_requests import Read
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK, Action
@@ -210,7 +211,7 @@ class LocalFaults(FaultInjector):
         """Let the nodes lose what the service needs, and report that. The service ends where it runs."""
         for name in names:
             self.services.missing_images.add((name, self.sid))
-            self.services.lacks[name, self.sid] = Lack("its disk is missing")
+            self.services.lacks[name, self.sid] = Lack(Reason(Cause.OTHER, "", "its disk is missing"))
             if self.sid in self.nodes[name].running:
                 self.crash(self.sid, list_parts(self.sid)[0])
 

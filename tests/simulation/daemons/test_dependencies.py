@@ -180,7 +180,7 @@ def test_companions_leave_for_a_maintenance_and_return() -> None:
 
 def test_stop_waits_only_until_the_timeout() -> None:
     chain = Chain(timeout_s=20)
-    chain.change(APP, lock="backup")
+    chain.set_lock(APP, "backup")
     chain.give(f"stop {DB} 10")
     assert chain.find_nodes(DB)
     assert chain.list_warnings(DB) == [WarningCode.WAITS_FOR_DEPENDENTS]
@@ -189,11 +189,11 @@ def test_stop_waits_only_until_the_timeout() -> None:
 
 def test_dependents_run_on_while_a_backup_delays_the_move() -> None:
     chain = Chain()
-    chain.change(DB, lock="backup")
+    chain.set_lock(DB, "backup")
     chain.run(10)
     relocate(chain)
     assert chain.actions == []
-    chain.change(DB, lock="")
+    chain.set_lock(DB, "")
     chain.await_restart()
 
 

@@ -13,6 +13,7 @@ from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.part_faults import ANY, Operation
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin, together
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.reasons import make_reason
 
 pytestmark = [traced_in_long_tests, pytest.mark.thorough]
 DB = "ct:db"
@@ -202,7 +203,7 @@ def test_hanging_mount_interrupts_no_healthy_service() -> None:
 def test_it_needs_a_ready_standby() -> None:
     cluster = StuckCluster()
     for node in ("n2", "n3"):
-        cluster.services.lacks[node, DB] = Lack("its disk is missing")
+        cluster.services.lacks[node, DB] = Lack(make_reason("its disk is missing"))
     cluster.get_stuck()
     cluster.check_left_alone(f"{DB} has no ready standby")
     del cluster.services.lacks["n3", DB]

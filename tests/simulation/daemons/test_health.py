@@ -90,12 +90,12 @@ def test_failures_while_disarmed_do_not_count(cluster: Cluster) -> None:
 
 
 def test_failures_during_a_backup_do_not_count(cluster: Cluster) -> None:
-    cluster.change(SID, lock="backup")
+    cluster.set_lock(SID, "backup")
     cluster.services.hung.add(("n1", SID))
     cluster.run(15)
     assert cluster.show(SID).health is None
     cluster.services.hung.clear()
-    cluster.change(SID, lock="")
+    cluster.set_lock(SID, "")
     cluster.wait_for_health(SID, "healthy")
     assert cluster.list_events("service_starting") == ["service_starting"]
 

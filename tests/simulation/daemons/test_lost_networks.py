@@ -7,11 +7,12 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import Rule, StartOrder
 from hacore.core.protocol.worker_requests import Start
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
+from tests.support.reasons import make_reason
 
 SID = "ip:public"
 SERVER = "ct:server"
 CLIENTS = "198.51.100.0/24"
-LOST = Lack("this node has lost the network", is_per_node=True, is_network=True)
+LOST = Lack(make_reason("this node has lost the network"), is_per_node=True, is_network=True)
 
 
 def report_reach(cluster: SimulatedCluster, node: str, reached: list[str], cut_off: list[str]) -> None:
@@ -51,7 +52,7 @@ def test_address_stays_until_another_node_is_ready() -> None:
     cluster = SimulatedCluster(SID)
     cluster.add(SERVER)
     for node in ("n2", "n3"):
-        cluster.services.lacks[node, SID] = Lack("the program ip is missing")
+        cluster.services.lacks[node, SID] = Lack(make_reason("the program ip is missing"))
     cluster.run(5)
     cut_off(cluster, "n1")
     cluster.assert_uninterrupted(60)
@@ -74,7 +75,7 @@ def fail_on_only_standby(**rules: Rule) -> SimulatedCluster:
     cluster = SimulatedCluster(SID)
     cluster.add(SERVER)
     cluster.set_rules(**rules)
-    cluster.services.lacks["n3", SID] = Lack("the program ip is missing", is_per_node=True)
+    cluster.services.lacks["n3", SID] = Lack(make_reason("the program ip is missing"), is_per_node=True)
     cluster.services.missing_images.update({("n2", SID), ("n3", SID)})
     cluster.give_command(f"relocate {SID} n2")
     cluster.wait_until(30, lambda: SID in cluster.status.get("failed_starts", ()))
@@ -108,7 +109,7 @@ def test_other_lacks_move_no_running_service() -> None:
     cluster = SimulatedCluster(SID)
     cluster.configure(SERVER, Resource("n1"))
     cluster.wait_for_running(SERVER)
-    cluster.services.lacks["n1", SERVER] = Lack("its image is missing", is_per_node=True)
+    cluster.services.lacks["n1", SERVER] = Lack(make_reason("its image is missing"), is_per_node=True)
     cut_off(cluster, "n1")
     cluster.assert_running(60, SERVER)
 

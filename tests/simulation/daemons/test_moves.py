@@ -23,12 +23,13 @@ from hacore_lab.sim.request_handlers import STALL_S
 from hacore_lab.sim.simulated_host import describe_service
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.reasons import make_reason
 
 pytestmark = traced_in_long_tests
 VM, APP, DB, GROUP = "vm:101", "ct:102", "ct:103", "group:1"
 DRAIN = "enable-node-maintenance n1"
 SOON_S = STALL_S / 2
-NO_IMAGE = Lack("no image", is_per_node=True)
+NO_IMAGE = Lack(make_reason("no image"), is_per_node=True)
 
 
 class MovingCluster(SimulatedCluster):
@@ -246,9 +247,9 @@ def test_companions_do_not_return_from_maintenance_if_one_lacks_its_image() -> N
     ("lack", "is_drained", "is_obeyed"),
     [
         (NO_IMAGE, False, False),
-        (Lack("no file"), False, False),
-        (Lack("no image", is_per_node=True, has_earlier_parts=True), False, True),
-        (Lack("no file", has_earlier_parts=True), True, True),
+        (Lack(make_reason("no file")), False, False),
+        (Lack(make_reason("no image"), is_per_node=True, has_earlier_parts=True), False, True),
+        (Lack(make_reason("no file"), has_earlier_parts=True), True, True),
         ("timed out", True, True),
     ],
 )

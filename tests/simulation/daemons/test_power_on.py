@@ -225,7 +225,7 @@ def test_machine_stays_off_if_it_is_no_standby_because_of_another_starter() -> N
     cluster = FencedCluster()
     other = next(sid for sid in cluster.sids if sid != cluster.sid)
     refusal = Starters(("its container has the restart policy always",)).explain(other)
-    cluster.services.lacks[cluster.victim, other] = Lack(str(refusal), is_per_node=True, detail=refusal)
+    cluster.services.lacks[cluster.victim, other] = Lack(refusal, is_per_node=True)
     cluster.run(25)
     cluster.lose_victim()
     cluster.assert_stays_off("another starter")

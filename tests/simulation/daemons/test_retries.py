@@ -12,6 +12,7 @@ from hacore.core.protocol.worker_requests import Migrate, Start, Stop
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, ANY
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin, prefer, together
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.reasons import make_reason
 
 pytestmark = traced_in_long_tests
 APP, DB = "ct:1", "ct:2"
@@ -218,7 +219,7 @@ def test_needed_companion_comes_along_to_each_node_in_turn_after_growing_waits(f
 def test_needed_companion_is_not_interrupted_again_for_nodes_that_report_a_lack() -> None:
     cluster = make_pair(order=StartOrder([APP], [DB]))
     for node in ("n2", "n3"):
-        cluster.services.lacks[node, APP] = Lack("its image is missing", is_per_node=True)
+        cluster.services.lacks[node, APP] = Lack(make_reason("its image is missing"), is_per_node=True)
     fail_everywhere(cluster, "start")
     cluster.crash(APP)
     cluster.run(120)
@@ -229,7 +230,7 @@ def test_needed_companion_is_not_interrupted_again_for_nodes_that_report_a_lack(
 
 def lose_disk(cluster: ObservedCluster, node: str) -> None:
     cluster.services.missing_images.add((node, APP))
-    cluster.services.lacks[node, APP] = Lack("its disk is missing")
+    cluster.services.lacks[node, APP] = Lack(make_reason("its disk is missing"))
     cluster.stop_by_hand(APP, node)
 
 

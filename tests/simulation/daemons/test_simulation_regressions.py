@@ -23,6 +23,7 @@ from hacore_lab.sim.simulator import Simulator
 from tests.simulation.daemons.rare_interleavings import CheckedCluster, add_a_service_on_a_node_that_was_off
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.reasons import make_reason
 
 pytestmark = traced_in_long_tests
 
@@ -246,7 +247,9 @@ def test_crash_loop_does_not_pause_the_move_of_a_service_that_a_check_keeps_down
     cluster.wait_until(30, lambda: cluster.read_record("ct:1").get("failed_target") == "n2")
     cluster.services.stuck.clear()
     cluster.services.check_outcomes["n1", "uplink"] = "failed"
-    cluster.sim.write(STATUS, cluster.status | {"crash_loops": {"ct:1": dump(CrashLoop(3, "exit", is_looping=True))}})
+    cluster.sim.write(
+        STATUS, cluster.status | {"crash_loops": {"ct:1": dump(CrashLoop(3, make_reason("exit"), is_looping=True))}}
+    )
     cluster.crash("ct:1")
     cluster.wait_for_move("ct:1", "n1", 120)
 

@@ -17,9 +17,10 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Votes
 from hacore_lab.sim.simulated_host import describe_service
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, together
+from tests.support.reasons import make_reason
 
 DB, JOB = "ct:1", "ct:2"
-NO_DISK = Lack("no disk")
+NO_DISK = Lack(make_reason("no disk"))
 
 
 class StandbyCluster(SimulatedCluster):
@@ -109,7 +110,7 @@ def test_node_with_a_failed_start_is_the_last_choice(failed: list[str], node: st
 
 def test_failed_start_that_a_lack_explains_ends_with_that_lack() -> None:
     cluster = StandbyCluster(DB)
-    cluster.report(Lack("no image", is_per_node=True, has_earlier_parts=True), "n2")
+    cluster.report(Lack(make_reason("no image"), is_per_node=True, has_earlier_parts=True), "n2")
     cluster.try_start("n2")
     cluster.services.lacks.clear()
     cluster.run(3)
@@ -122,7 +123,7 @@ def test_failed_start_ends_with_a_later_lack_only_of_the_same_cause(is_same_caus
     cluster.try_start("n2")
     failure = cluster.read_view().manager.failed_starts[DB]["n2"]
     assert failure
-    cluster.report(Lack(str(failure), detail=failure) if is_same_cause else NO_DISK, "n2")
+    cluster.report(Lack(failure) if is_same_cause else NO_DISK, "n2")
     cluster.services.lacks.clear()
     cluster.run(3)
     assert cluster.read_metric()["n2"] == state
@@ -150,7 +151,11 @@ def test_check_without_a_result_is_no_evidence_and_no_warning() -> None:
 
 @pytest.mark.parametrize(
     ("report", "state"),
-    [({}, "unknown"), ({DB: NO_DISK}, "not ready"), ({DB: Lack("no file", has_earlier_parts=True)}, "unknown")],
+    [
+        ({}, "unknown"),
+        ({DB: NO_DISK}, "not ready"),
+        ({DB: Lack(make_reason("no file"), has_earlier_parts=True)}, "unknown"),
+    ],
 )
 def test_node_of_the_last_release_is_never_ready(report: dict[str, Lack], state: str) -> None:
     cluster = StandbyCluster(DB)

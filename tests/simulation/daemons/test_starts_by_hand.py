@@ -153,6 +153,6 @@ def test_stopped_guest_of_a_node_without_its_lock_is_stopped_where_it_is_started
 
 def test_backup_of_a_stopped_guest_is_left_alone() -> None:
     cluster = make_idle_cluster(GUEST)
-    cluster.change(GUEST, lock="backup")
+    cluster.set_lock(GUEST, "backup")
     start_guest(cluster, NODE)
     cluster.assert_never(40, lambda: list_reports(cluster))

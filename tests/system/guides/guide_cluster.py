@@ -15,9 +15,8 @@ from pathlib import Path
 
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import status_of
-from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.resources import resources_of
-from hacore.core.documents.schema_levels import SCHEMA_LEVEL
+from hacore.core.documents.stored_format import has_reported_format
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux import procfs
 from tests.support.cluster_operator import Operator
@@ -66,7 +65,7 @@ class GuideCluster(NamespaceCluster):
 
     def _have_all_reported(self) -> bool:
         seen = self.read()
-        return all(read_schema_level(seen, node) == SCHEMA_LEVEL for node in self.nodes)
+        return all(has_reported_format(seen, node) for node in self.nodes)
 
     def _format_preparation(self, node: str) -> str:
         return super()._format_preparation(node) + PREPARE.format(disk=self.disks[node], address=self.address)

@@ -31,7 +31,7 @@ def read_output(node: WorkerNode) -> str:
     """Return the output in the last outcome, after checking that nothing shows the secret."""
     assert "CANARY" not in repr((node.outcome, node.events))
     assert node.outcome.problem
-    return node.outcome.problem.explain().output
+    return node.outcome.problem.reason.output
 
 
 @pytest.mark.parametrize("is_in_file", [True, False])
@@ -50,7 +50,7 @@ def test_crash_after_a_restart_of_the_lrm_shows_output_without_secret(node: Work
     known_secrets._spellings.clear()
     node.write("crash")
     problem = wait_until(lambda: node.run("watch", is_start_withheld=True).problem)
-    assert problem.explain().code is Cause.FAILED
+    assert problem.reason.code is Cause.FAILED
     assert read_output(node) == "lost ***"
 
 

@@ -189,7 +189,7 @@ def test_exit_is_reported_before_the_stop_has_ended(node: WorkerNode) -> None:
     node.spawn("watch")
     node.await_workers()
     reason = Reason(Cause.FAILED, node.sid, "test:it reports that it is not running")
-    failed = Health("failed", reason.text, reason)
+    failed = Health("failed", detail=reason)
     *_, notice, outcome = node.collect()
     assert notice == ProgressNotice(node.sid, {WHOLE: failed})
     assert isinstance(outcome, Outcome)

@@ -27,10 +27,9 @@ from hacore.admin.machine.unit_files import install_own_units
 from hacore.admin.machine.watchdog_tools import driver_modules
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RULES, SETTINGS, machine_key
 from hacore.core.documents.node_list import PAIR_SIZE
-from hacore.core.documents.progress import read_schema_level
 from hacore.core.documents.resources import resources_of
-from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.documents.shape import ETCD_KEY
+from hacore.core.documents.stored_format import list_outdated_nodes
 from hacore.core.errors import HacoreError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY
 from hacore.core.membership.unit_control import start_unit
@@ -219,8 +218,8 @@ def start_daemons(directory: Path, report: Report) -> None:
     run_steps(directory, start_unit("hacore"))
     if not await_documents(directory, lambda seen: ClusterView(seen, time_of_day_s()).is_online(config.node)):
         raise OperationFailedError(f"{config.node} is not online after {START_TIMEOUT_S:g} s; see journalctl -u hacore")
-    # Until both daemons have reported their level, the next command of a script could not use newer settings.
-    await_documents(directory, lambda seen: read_schema_level(seen, config.node) == SCHEMA_LEVEL, ANSWER_TIMEOUT_S)
+    # In a mixed cluster, a node that has not reported its format would keep the next command from using new settings.
+    await_documents(directory, lambda seen: config.node not in list_outdated_nodes(seen), ANSWER_TIMEOUT_S)
     # The first CRM publishes its address before the key for pings, and answers only once it has read that key back.
     # If it never answers, the doctor reports that.
     await_documents(directory, partial(has_answered, directory, config.node), ANSWER_TIMEOUT_S)

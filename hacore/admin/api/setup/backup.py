@@ -3,12 +3,14 @@
 A backup has no locks, records of services or certificates. So a restored cluster relies on no old state, searches for
 each service before it starts it, and has a new authority, which shuts the old machines out.
 
-The file is a line with ``MAGIC``, the number of the format and the SHA-256 of the rest, followed by JSON.
+The file is a line with ``MAGIC``, the number of the format and the SHA-256 of the rest, followed by JSON. A backup
+always has the format of the version that has made it, except that 0.4.0 has written a 1.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from codecs import BOM_UTF8
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -18,6 +20,7 @@ from typing import Any
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.admin.api.arguments import check_node_names
 from hacore.admin.api.machine_checks import list_secret_files
@@ -34,11 +37,13 @@ from hacore.admin.machine.relay import read_health
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, RULES
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of
+from hacore.core.documents.migrations import FORMAT, migrate
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.resources import resources_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.shape import etcd_urls_of, find_host
+from hacore.core.documents.stored_format import convert_snapshot, explain_newer_format, make_format_documents
 from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
 from hacore.core.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
 from hacore.core.membership.machine_requests import PingNodes
@@ -55,7 +60,8 @@ from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.runtime.member_host import find_answering, run_steps
 from hacore.node.runtime.shape_keeper import settle_shape
 
-MAGIC, FORMAT = b"hacore-backup", b"1"
+MAGIC = b"hacore-backup"
+_NUMBER = re.compile(rb"[1-9]\d{0,8}")
 
 
 class Backup(Struct, frozen=True):
@@ -74,7 +80,8 @@ class Backup(Struct, frozen=True):
     lost: list[PeerDirectory] = []
     """The machines that an earlier recovery or restore has left behind."""
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
+        """Raise ValueError or HacoreError unless a cluster can be restored from it."""
         check_node_names(self.nodes)
         # Other documents can name programs, too, which `hacore cluster restore --check` would not show.
         if any(key not in SAVED_KEYS and not key.startswith(record_key("")) for key in self.documents):
@@ -123,12 +130,12 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
     addresses = {name: find_host(url) for name, url in etcd_urls_of(snapshot).items()}
     if health:
         addresses |= {member.name: find_host(member.url) for member in health.members if member.url}
-    documents = select_documents(snapshot)
+    documents = select_documents(convert_snapshot(snapshot))
     made_at = datetime.fromtimestamp(time_of_day_s(), UTC)
     number, lost = generation_of(snapshot).number, [it.for_successor() for it in list_lost_machines(snapshot)]
     backup = Backup(made_at, node_names_of(valid), addresses, peers.for_successor(), common, documents, number, lost)
     content = msgspec.json.encode(backup)
-    replace_private(path, _format_heading(content) + b"\n" + content)
+    replace_private(path, _format_heading(content, FORMAT) + b"\n" + content)
     sync_directory(path.parent)
     record_in_history(directory, f"cluster backup {path.absolute()}")
     saved = {directory.absolute() / name for name in common.secrets}
@@ -141,8 +148,8 @@ def _find_invalid(snapshot: Snapshot) -> str:
     return next((str(part) for part in find_invalid_parts(snapshot) if part.key in {MEMBERS, *SAVED_KEYS}), "")
 
 
-def _format_heading(content: bytes) -> bytes:
-    return b" ".join([MAGIC, FORMAT, sha256(content).hexdigest().encode()])
+def _format_heading(content: bytes, number: int) -> bytes:
+    return b" ".join([MAGIC, b"%d" % number, sha256(content).hexdigest().encode()])
 
 
 def _is_backup(path: Path) -> bool:
@@ -163,21 +170,35 @@ def read_backup(path: Path) -> Backup:
     content = rest.replace(b"\n", b"").strip()  # it was written as one line, so any line end is an editor's
     if words[:1] != [MAGIC]:
         raise InvalidInputError(f"{path} is no file of `hacore cluster backup`; nothing was changed")
-    if words[1:2] != [FORMAT]:
+    number = _NUMBER.fullmatch(b"".join(words[1:2]))
+    if not number:
         raise InvalidInputError(f"{path} has an unknown format; install the version of hacore that has made it")
-    if words != _format_heading(content).split():
+    if newer := explain_newer_format(int(number[0]), str(path)):
+        raise InvalidInputError(f"{newer}; nothing was changed")
+    if words != _format_heading(content, int(number[0])).split():
         raise InvalidInputError(f"{path} is damaged: its checksum is wrong; use another backup")
     try:
-        return msgspec.json.decode(content, type=Backup)
+        return _decode(content, int(number[0]))
     except (msgspec.DecodeError, ValueError, RecursionError, HacoreError) as problem:
         raise InvalidInputError(f"{path} is damaged: {problem}; use another backup") from None
+
+
+def _decode(content: bytes, number: int) -> Backup:
+    """Return a backup of the format ``number`` in the present format. Raises the errors of a damaged one."""
+    stored = msgspec.json.decode(content, type=Backup)
+    documents = migrate({**stored.documents, MEMBERS: stored.nodes}, number)
+    if MEMBERS not in stored.documents:  # otherwise the check refuses it
+        del documents[MEMBERS]
+    backup = replace(stored, documents=documents)
+    backup.check()
+    return backup
 
 
 def make_documents(backup: Backup) -> dict[str, Any]:
     """Return the documents of the store that is restored from a backup."""
     peers = msgspec.json.decode(msgspec.json.encode([backup.peers, *backup.lost]))  # a store takes no tuples
     generation = Generation(choose_generation(backup.generation, time_of_day_s()), old_clusters=peers)
-    return {**backup.documents, GENERATION_KEY: dump(generation), MEMBERS: backup.nodes}
+    return {**make_format_documents(), **backup.documents, GENERATION_KEY: dump(generation), MEMBERS: backup.nodes}
 
 
 def restore_backup(

@@ -12,6 +12,7 @@ from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import WHOLE, Health, Problem
+from tests.support.reasons import make_reason
 from tests.unit.core.manager.cluster_state import WEB, ClusterState
 
 
@@ -28,7 +29,7 @@ def make_view(cluster: ClusterState) -> ClusterView:
 @pytest.mark.parametrize("node", ["n1", "n2"])
 def test_failed_move_has_the_reason_of_source_or_target(node: str) -> None:
     cluster = make_cluster(ServiceRecord("started", "n1", "1"))
-    cluster.lrms[node].problems[WEB] = Problem("no route", 1.0)
+    cluster.lrms[node].problems[WEB] = Problem(make_reason("no route"), 1.0)
     text = f"the move of proc:web to n2 failed on {node}: no route. proc:web is assigned to n1."
     assert check_goal(partial(arrive, WEB, "n2"), make_view(cluster)) == Progress(text, done=False)
 
@@ -49,14 +50,14 @@ def test_command_is_not_blamed_for_a_service_that_has_left_after_a_failure(failu
     goal = partial(run_after_moves, make_view(cluster))
     cluster.add_service(WEB, ServiceRecord("started", "n2", "2"))
     cluster.status.failures = {"n1": {WEB: failures}}
-    cluster.lrms["n2"].problems[WEB] = Problem("exit code 1", 1.0)
+    cluster.lrms["n2"].problems[WEB] = Problem(make_reason("exit code 1"), 1.0)
     assert check_goal(goal, make_view(cluster)).done is done
 
 
 def test_failed_stop_has_a_reason() -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("error", "n1", "1"), Resource("n1", "stopped"))
-    cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0)
+    cluster.lrms["n1"].problems[WEB] = Problem(make_reason("no route"), 1.0)
     view = make_view(cluster)
     progress = check_goal(partial(reach_states, view, {WEB: "stopped"}), view)
     assert (progress.done, "no route" in progress.text) == (False, True)
@@ -93,7 +94,7 @@ def test_shutdown_fails_only_if_a_service_cannot_be_stopped(record: ServiceRecor
 def test_advice_for_a_failed_move_outlasts_the_report_of_the_node() -> None:
     cluster = make_cluster(ServiceRecord("migrate", "n1", "1", target="n2"))
     reason = Reason(Cause.OTHER, WEB, "no route", advice="open the port")
-    cluster.lrms["n1"].problems[WEB] = Problem(str(reason), 1.0, detail=reason)
+    cluster.lrms["n1"].problems[WEB] = Problem(reason, 1.0)
     cluster.answer("error", "1")
     cluster.status = cluster.decide_status()
     cluster.lrms["n1"].problems.clear()

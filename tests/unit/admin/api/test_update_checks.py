@@ -1,11 +1,11 @@
 """New keys, types and kinds of hold are refused until all nodes are updated. Old ones stand in for them here."""
 
 import pytest
+from hacore.core.documents.schema_levels import HOLD_LEVELS, SCHEMA_LEVEL, TYPE_KEY_LEVELS, TYPE_LEVELS
 from msgspec.structs import replace
 
 from hacore.core.documents.progress import progress_key
 from hacore.core.documents.resources import SERVICE_SETTINGS
-from hacore.core.documents.schema_levels import HOLD_LEVELS, SCHEMA_LEVEL, TYPE_KEY_LEVELS, TYPE_LEVELS
 from hacore.core.documents.settings_document import CLUSTER_SETTINGS
 from hacore.core.protocol.requests import JSON
 from hacore.services.registry import BUILT_IN_TYPES

@@ -26,9 +26,9 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS, STATUS, lrm_key
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, checked_entry
 from hacore.core.documents.progress import LastRound, progress_key
-from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON
@@ -130,11 +130,11 @@ class FakeCluster:
         """Replace all services: the first is on node1, the second on node2, the third on node3."""
         self.put(RESOURCES, dict(zip(sids, map(resource, NODES), strict=False)))
 
-    def mark_updated(self, level: int = SCHEMA_LEVEL) -> None:
-        """Let the daemons of all nodes report this schema level, so that commands accept new settings."""
+    def mark_updated(self, number: int = FORMAT) -> None:
+        """Let the daemons of all nodes report this stored format, so that commands accept new settings."""
         for node in self.nodes:
             for daemon in ("crm", "lrm"):
-                self.put(progress_key(node, daemon), dump(LastRound(0.0, schema_level=level)))
+                self.put(progress_key(node, daemon), dump(LastRound(0.0, format=number)))
 
     def put_record(self, sid: str, record: JSON, **status: JSON) -> None:
         """Replace the master's status by one with this record, and these further fields."""

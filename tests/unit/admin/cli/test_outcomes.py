@@ -6,6 +6,7 @@ from hacore.core.documents.document_keys import RULES, STATUS
 from hacore.core.documents.manager_status import CrashLoop
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import Problem
+from tests.support.reasons import make_reason
 from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_stored_rule, resource
 from tests.unit.admin.cli.transcript import compare_with_golden
 
@@ -23,7 +24,7 @@ def services(cluster: FakeCluster) -> None:
 
 
 def make_problem(sid: str, reason: str) -> dict[str, Problem]:
-    return {sid: Problem(f"{sid}: {reason}", 1.0, detail=Reason(Cause.OTHER, sid, reason))}
+    return {sid: Problem(make_reason(f"{sid}: {reason}"), 1.0, detail=Reason(Cause.OTHER, sid, reason))}
 
 
 def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -117,7 +118,9 @@ def test_start(cluster: FakeCluster) -> None:
                 cluster.run_round()
                 return
             for _ in range(2):
-                cluster.run_round(exits={DB: 1}, crash_loops={record["request_id"]: CrashLoop(1, "exit code 3")})
+                cluster.run_round(
+                    exits={DB: 1}, crash_loops={record["request_id"]: CrashLoop(1, make_reason("exit code 3"))}
+                )
 
         with cluster.replace_sleep(crash_when_running):
             shell.run(f"start {DB}")

@@ -11,6 +11,7 @@ from hacore.core.documents.document_keys import RULES, STATUS
 from hacore.core.documents.node_reports import CHECKS_REPORT, PREREQUISITES_REPORT
 from hacore.core.protocol.service_results import WHOLE, Health, Problem
 from tests.support.json_answers import decode_answer
+from tests.support.reasons import make_reason
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, run_hacore
 
 WEB = '[services."proc:web"]\ncommand = "web"\nnode = "node1"\n'
@@ -150,7 +151,7 @@ def test_nothing_is_stopped_for_a_mistake_or_a_preview(cluster: FakeCluster) -> 
 def test_service_that_cannot_be_stopped_stays_until_a_later_run(cluster: FakeCluster) -> None:
     deploy(cluster, DB + WEB)
     line = f"apply --prune --stop --timeout 60 {cluster.write_file(WEB + GROUP)}"
-    with cluster.run_master({"request_stop": "stuck"}, problems={"proc:db": Problem("/srv is busy", 1.0)}):
+    with cluster.run_master({"request_stop": "stuck"}, problems={"proc:db": Problem(make_reason("/srv is busy"), 1.0)}):
         error = cluster.run_expecting(1, line).stderr
     assert "/srv is busy" in error
     assert "The file was not applied" in error

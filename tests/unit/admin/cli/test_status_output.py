@@ -66,7 +66,7 @@ def report_problem(reason: Reason) -> dict[str, Any]:
 
 
 def report_crashes(reason: Reason, **more: bool) -> dict[str, Any]:
-    loop = {"crashes": 3, "first_cause": str(reason), "detail": dump(reason), "is_looping": True, **more}
+    loop = {"crashes": 3, "detail": dump(reason), "is_looping": True, **more}
     return {"crash_loops": {WEB: loop}}
 
 

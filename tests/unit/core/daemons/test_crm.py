@@ -75,6 +75,7 @@ from hacore.core.protocol.tables.crm_table import (
     TOKEN_CURRENT,
     WRITE_CHANGES,
 )
+from tests.support.reasons import make_reason
 from tests.unit.core.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 
 LOCK, WEB = "lock/agent/n2", "proc:web"
@@ -601,7 +602,7 @@ def test_master_reports_the_stalled_crm_of_another_online_node(crm: CrmBench, ex
 
 
 def test_departing_crm_announces_the_end_of_its_rounds(crm: CrmBench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.core.daemons.crm.SCHEMA_LEVEL", 9)
+    monkeypatch.setattr("hacore.core.daemons.crm.FORMAT", 9)
     crm.signal("shutdown")
     writes = crm.serve(crm.daemon.make_heartbeat())
     assert writes["heartbeat/n1/crm"] == {
@@ -853,7 +854,7 @@ def test_one_stuck_service_is_enough_to_count_votes(crm: CrmBench) -> None:
 
 @pytest.mark.parametrize("recover_stuck", [False, True])
 def test_votes_are_counted_for_a_failed_service_that_cannot_be_stopped(crm: CrmBench, recover_stuck: bool) -> None:
-    problem = Problem("target is busy", 1, is_cleanup=True, is_lasting=True)
+    problem = Problem(make_reason("target is busy"), 1, is_cleanup=True, is_lasting=True)
     crm.put(SETTINGS, Settings(recover_stuck=recover_stuck))
     crm.put("lrm/n2", LrmStatus(results={"7": "unknown"}, problems={WEB: problem}))
     crm.answers[CountVotes] = Votes(3, {"n1": 1})

@@ -20,6 +20,7 @@ from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import ExitNotice, Job, Outcome, Purpose, ServiceNews
 from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy, Health, Problem
+from tests.support.reasons import make_reason
 
 MONITOR_S = 5.0
 MAX_WORKERS = Settings().max_workers
@@ -214,7 +215,7 @@ def test_checks_of_many_services_need_one_round() -> None:
     assert node.queue.find_routine_checks(node.duties) == node.records.keys()
     node.records["proc:s0"] = make_record("request_stop", "stop")
     node.published["1"] = "unknown"
-    node.problems["proc:s2"] = Problem("timed out", 0.0)
+    node.problems["proc:s2"] = Problem(make_reason("timed out"), 0.0)
     assert node.records.keys() - node.queue.find_routine_checks(node.duties) == {"proc:s0", "proc:s1", "proc:s2"}
     node.restart_version = 1
     assert not node.queue.find_routine_checks(node.duties)
@@ -469,10 +470,10 @@ def test_service_with_an_unknown_state_is_monitored_until_its_state_is_known(nod
 
 
 def test_problem_is_published_until_it_is_over(node: QueueHarness) -> None:
-    node.execute("retry", problem=Problem("no space left", 5.0))
+    node.execute("retry", problem=Problem(make_reason("no space left"), 5.0))
     assert node.services.has_news
     node.publish()
-    assert node.problems == {"proc:a": Problem("no space left", 5.0, tries=1)}
+    assert node.problems == {"proc:a": Problem(make_reason("no space left"), 5.0, tries=1)}
     node.wait_for_job()
     node.run(started=True)
     assert node.problems == {}
@@ -664,7 +665,7 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
     [("started", "failed", "relocate"), ("request_stop", "stuck", "error"), ("relocate", "stuck", "started")],
 )
 def test_problem_outlasts_the_request_that_follows_from_it(state: str, code: str, next_state: str) -> None:
-    node, problem = make_node(state), Problem("disk is locked", 1.0)
+    node, problem = make_node(state), Problem(make_reason("disk is locked"), 1.0)
     node.run(code, problem=problem)
     node.request(next_state)
     node.run()
@@ -673,7 +674,7 @@ def test_problem_outlasts_the_request_that_follows_from_it(state: str, code: str
 
 def test_problem_does_not_return_with_a_service_that_has_run_elsewhere() -> None:
     node = QueueHarness(a=ServiceRecord("started", "n2", "2", running=True))
-    node.problems["proc:a"] = Problem("disk is locked", 1.0)
+    node.problems["proc:a"] = Problem(make_reason("disk is locked"), 1.0)
     node.receive()
     assert not node.services.has_news
     node.request("started")

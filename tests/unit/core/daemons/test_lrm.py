@@ -1359,7 +1359,7 @@ def test_renewal_has_the_time_of_the_last_complete_round(lrm: LrmBench, monkeypa
         lrm.perform(RENEW_LOCK)
         return lrm.get("heartbeat/n1/lrm")
 
-    monkeypatch.setattr("hacore.core.daemons.base.SCHEMA_LEVEL", 9)
+    monkeypatch.setattr("hacore.core.daemons.base.FORMAT", 9)
     lrm.answers[WallClock] = lambda _: lrm.now_s + 1000.01
     lrm.put(OWN_STATUS, STARTED)
     assert renew(101) is None

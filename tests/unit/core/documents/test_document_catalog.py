@@ -6,8 +6,9 @@ from hacore.core.documents import node_reports
 from hacore.core.documents.document_catalog import DOCUMENT_TYPES, find_entry, list_report_keys
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT, NodeReport
 from hacore.core.documents.power_cuts import power_cut_key
-from hacore.core.manager.node_lifecycle import refused_key, timing_key, upgraded_key
+from hacore.core.manager.node_lifecycle import refused_key, timing_key
 from hacore.core.membership.departure import CLAIM_KEY
+from hacore.core.protocol.previous_release import mark_registration
 from hacore.core.protocol.store_requests import Document, Snapshot
 
 REBOOTED = Snapshot(
@@ -30,7 +31,7 @@ def test_no_entry_hides_another() -> None:
     assert tuple(find_entry(kind.key.lower()) for kind in DOCUMENT_TYPES) == DOCUMENT_TYPES
 
 
-@pytest.mark.parametrize("key", [refused_key("n1"), timing_key("n1"), upgraded_key("n1"), CLAIM_KEY])
+@pytest.mark.parametrize("key", [refused_key("n1"), timing_key("n1"), *mark_registration("n1", "boot"), CLAIM_KEY])
 def test_key_of_a_higher_layer_is_listed(key: str) -> None:
     assert find_entry(key)
 

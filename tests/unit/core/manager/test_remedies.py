@@ -102,7 +102,7 @@ def test_pauses_of_a_crash_loop_grow_and_its_first_cause_stays() -> None:
     for number in range(9):
         loop = add_crash(loop, Reason(Cause.FAILED, "", f"cause {number}"), run_s=2, limit=3)
         pauses_s.append(find_restart_pause_s(loop.crashes, Timing()))
-        assert (loop.first_cause, loop.is_looping) == ("cause 0", number > 0)
+        assert (loop.first_cause.text, loop.is_looping) == ("cause 0", number > 0)
     assert pauses_s == [0, 1, 2, 4, 8, 16, 32, 60, 60]
 
 
@@ -122,4 +122,4 @@ def test_repeated_crash_supplies_the_output_that_the_first_lacks(
 ) -> None:
     loop = add_crash(CrashLoop(), Reason(Cause.FAILED, "db", "exited", output=first_output), run_s=2, limit=3)
     loop = add_crash(loop, Reason(Cause.FAILED, second_part, "exited", output="late"), run_s=2, limit=3)
-    assert loop.explain().output == shown
+    assert loop.first_cause.output == shown

@@ -14,6 +14,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.manager.queries import read_state
 from hacore.core.protocol.service_results import Problem
 from hacore.core.protocol.tables.service_table import SERVICE
+from tests.support.reasons import make_reason
 from tests.unit.core.manager.cluster_state import (
     MASTER_NODE,
     REQUEST_ID,
@@ -441,7 +442,7 @@ def test_case_fails_without_its_row() -> None:
 def test_failed_cleanup_may_fence_but_a_failed_monitor_never_does(is_cleanup: bool, fence_if_stuck: bool) -> None:
     cluster = cluster_with("started", "n1", "1", resource=Resource("n1", fence_if_stuck=fence_if_stuck))
     cluster.answer("unknown", "1")
-    cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0, is_cleanup=is_cleanup)
+    cluster.lrms["n1"].problems[WEB] = Problem(make_reason("no route"), 1.0, is_cleanup=is_cleanup)
     is_fenced = "fence_started" in event_kinds(cluster.decide())
     assert is_fenced == (is_cleanup and fence_if_stuck)
 

@@ -5,9 +5,10 @@ import pytest
 from hacore.core.documents.node_reports import Lack, checked_entry
 from hacore.core.documents.resources import Resource
 from hacore.core.manager.standbys import Standbys
+from tests.support.reasons import make_reason
 
 SID = "ip:public"
-LOST = Lack("this node has lost the network", is_per_node=True, is_network=True)
+LOST = Lack(make_reason("this node has lost the network"), is_per_node=True, is_network=True)
 
 
 @pytest.mark.parametrize(

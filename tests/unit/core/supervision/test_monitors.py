@@ -102,7 +102,7 @@ def test_part_without_a_clear_answer_is_unknown_and_left_running(shop: ScriptedN
     outcome = shop.run("watch")
     assert (outcome.code, outcome.health) == (
         "unknown",
-        {"ocf:db": Health("unobserved", "no idea", Reason(Cause.OTHER, "ocf:db", "no idea"))},
+        {"ocf:db": Health("unobserved", detail=Reason(Cause.OTHER, "ocf:db", "no idea"))},
     )
     assert (shop.changes, shop.calls.count("monitor db"), shop.problems) == ("", 3, ["ocf:db: no idea"] * 2)
     assert [task.is_routine for task in shop.tasks if task.part == "ocf:db"] == [True, False, False]
@@ -158,9 +158,7 @@ def test_failure_is_repaired_while_another_monitor_hangs(shop: ScriptedNode) -> 
     outcome = shop.run("watch")
     assert (outcome.code, shop.changes) == ("success", REPAIR_OF_DB)
     assert outcome.health == {
-        "ocf:disk": Health(
-            "unobserved", "its monitor is overdue", Reason(Cause.OTHER, "ocf:disk", "its monitor is overdue")
-        )
+        "ocf:disk": Health("unobserved", detail=Reason(Cause.OTHER, "ocf:disk", "its monitor is overdue"))
     }
     assert (shop.notices[0], shop.now_s < 30) == ({"disk": "unobserved"}, True)
     shop.effects.clear()

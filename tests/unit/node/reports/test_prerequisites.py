@@ -136,7 +136,7 @@ def test_address_of_an_agent_needs_its_interface(
     if link:
         config["require_link"] = link
     lack = find_lack(tmp_path, "n1", "ocf:address", config)
-    assert (lack.explain().text if isinstance(lack, Lack) else lack or "") == text
+    assert (lack.reason.text if isinstance(lack, Lack) else lack or "") == text
 
 
 def test_disk_of_a_service_is_a_lack_despite_its_address(tmp_path: Path) -> None:
@@ -144,7 +144,7 @@ def test_disk_of_a_service_is_a_lack_despite_its_address(tmp_path: Path) -> None
     config = {"command": "x", STORED_KEYS["ip"]: ["127.0.0.2/8"], STORED_KEYS["disk"]: [disk]}
     lack = find_lack(tmp_path, "n1", "proc:db", config)
     assert isinstance(lack, Lack)
-    assert (lack.explain().subject.partition(":")[0], lack.has_earlier_parts) == ("disk", False)
+    assert (lack.reason.subject.partition(":")[0], lack.has_earlier_parts) == ("disk", False)
 
 
 def test_missing_agent_is_a_lack(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, standby: Standby) -> None:
@@ -153,7 +153,7 @@ def test_missing_agent_is_a_lack(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     agent = tmp_path / "resource.d/site/app"
     lack = standby.collect(configs)["ocf:it"]
     assert isinstance(lack, Lack)
-    assert (lack.is_per_node, lack.explain().advice) == (True, "install the agent")
+    assert (lack.is_per_node, lack.reason.advice) == (True, "install the agent")
     agent.parent.mkdir(parents=True)
     agent.touch(0o755)
     assert standby.collect(configs) == {checked_entry("ocf:it"): "0"}
