@@ -10,8 +10,8 @@ from tests.support.plugins import write_metadata
 from tests.support.processes import run_command
 from tests.support.repository import ROOT
 
-LAST_RELEASE = "4a59b715"
-"""The commit of version 0.3.0."""
+LAST_RELEASE = "be6a7d83"
+"""The commit of version 0.4.0."""
 
 
 def export_build(revision: str, directory: Path) -> Path:

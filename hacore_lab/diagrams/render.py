@@ -123,7 +123,8 @@ def markdown_table(columns: Collection[str], rows: Iterable[Iterable[object]]) -
     yield ""
 
 
-GENERATED_SUFFIXES = {".svg", ".md"}
+GENERATED_SUFFIXES = {".dot", ".svg", ".md"}
+"""Up to version 0.3.0, the dot sources were written, too."""
 
 
 def generate(tables: Collection[Table], directory: Path) -> list[Path]:

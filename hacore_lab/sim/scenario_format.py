@@ -14,13 +14,15 @@ import msgspec
 from msgspec import Struct
 
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
+from hacore.core.documents.document_keys import FORMAT_KEY, MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.core.documents.load_figures import Capacity, Usage
 from hacore.core.documents.manager_status import ServiceRecord, Status
+from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.names import check_node, check_sid
 from hacore.core.documents.resources import REQUESTED_STATES, Resource, ServiceConfig
 from hacore.core.documents.rules import parse_rules
 from hacore.core.documents.settings_document import Settings
+from hacore.core.documents.stored_format import StoredFormat
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 from hacore.linux.user_files import read_user_text, shorten_message
@@ -87,6 +89,7 @@ def initial_documents(scenario: Scenario) -> dict[str, JSON]:
     """Return the store's initial documents by key. Raises ValueError, KeyError or TypeError for an invalid scenario."""
     documents = {
         RESOURCES: {sid: dump(_to_resource(service)) for sid, service in scenario.services.items()},
+        FORMAT_KEY: dump(StoredFormat(FORMAT)),
         MEMBERS: sorted(scenario.nodes),
         SETTINGS: dump(_to_settings(scenario.settings)),
         RULES: dump(parse_rules(scenario.rules)),

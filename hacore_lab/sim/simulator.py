@@ -104,8 +104,8 @@ class Simulator(RequestHandler):
 
     def start_cluster(self, services: Mapping[str, str], **settings: JSON) -> None:
         """Create a cluster with these services (service -> node) and settings, and boot all nodes."""
-        self.write(MEMBERS, list(self.nodes))
         self.write(FORMAT_KEY, dump(StoredFormat(FORMAT)))
+        self.write(MEMBERS, list(self.nodes))
         self.write(SETTINGS, settings)
         self.write(RESOURCES, {sid: {"node": node} for sid, node in services.items()})
         for name in self.nodes:

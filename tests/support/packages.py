@@ -7,13 +7,11 @@ import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from benchmarks.builds import export_build
+from benchmarks.builds import LAST_RELEASE, export_build
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.processes import run_command
 from tests.support.repository import ROOT
 
-RELEASE_0_3 = "4a59b715"
-RELEASE_0_4 = "be6a7d83"
 LAST_BUILD = ROOT / "build/package"
 
 
@@ -52,10 +50,10 @@ def provide_package(directory: Path) -> Path:
         return Path(shutil.copy(package, directory))
 
 
-def provide_release_package(commit: str = RELEASE_0_3) -> Path:
-    """Return the package of a release. It is cached with the machines' roots."""
-    package = BUILD_DIR.with_name(f"hacore_{commit}.deb")
+def provide_release_package() -> Path:
+    """Return the package of the last release. It is cached with the machines' roots."""
+    package = BUILD_DIR.with_name(f"hacore_{LAST_RELEASE}.deb")
     if not package.exists():
         with TemporaryDirectory(dir=package.parent) as directory:
-            build_package(export_build(commit, Path(directory))).rename(package)
+            build_package(export_build(LAST_RELEASE, Path(directory))).rename(package)
     return package

@@ -37,6 +37,7 @@ SENTENCES = {
     "master_changed": "{node} became master{in_place}",
     "lock_renewed": "{node} is in contact with the store again",
     "lease_extended": "{node} lost contact with the store, and {peers} agreed that it keeps its services",
+    "store_migrated": "{node} converted the store to format {format}, which ends the way back to the previous release",
     "lrm_resumed": "hacore crashed on {node}, and was back in time",
     "services_killed": "{node} killed {services}, because {why_killed}",
     "reset_needed": "{node} had to give up {services}, because {why_killed}; a kill was not enough: {reasons}",

@@ -176,7 +176,7 @@ class PowerOns:
                 yield EmitEvent("powered_on", {"node": outcome.target})
 
 
-class MigrationWatch:
+class MigrationPace:
     """Decides when the master takes the next step of a migration: see :mod:`hacore.core.documents.stored_format`."""
 
     def __init__(self, timing: Timing) -> None:
@@ -240,7 +240,7 @@ class Crm(Daemon):
         """The inputs of that decision, which is made again only when they change."""
         self.chosen = NO_DECISION
         """The decision that a row has chosen to write."""
-        self.migration = MigrationWatch(timing)
+        self.migration = MigrationPace(timing)
         self._service_facts: Mapping[str, ServiceFacts] = {}
         self._facts_basis: object = None
         self.node_to_fence = ""
@@ -460,7 +460,7 @@ class Crm(Daemon):
 
     def _is_migration_due(self) -> bool:
         """Whether the migration may take a step. One that keeps failing must not keep the master from fencing."""
-        if not self.migration.is_step_due(self.round_start_s):
+        if self.decision.writes or not self.migration.is_step_due(self.round_start_s):
             return False
         return not (self.decision.node_to_fence or self.decision.node_to_power_off or self._find_node_to_power_on())
 
@@ -543,10 +543,10 @@ class Crm(Daemon):
 
     @performs(protocol.CHOOSE_CHANGES)
     def _choose_changes(self) -> None:
-        if self.decision.writes:
-            self.chosen = self.decision
-        else:
+        if self._is_migration_due():
             self.chosen = self.migration.choose_step(self.complete_snapshot, self.round_start_s)
+        else:
+            self.chosen = self.decision
 
     @performs(protocol.WRITE_CHANGES)
     def _write(self) -> RequestGenerator[None]:

@@ -38,7 +38,7 @@ DOCUMENT_BY_EVENT = {
         CHANGES: "added changed removed command",
         MOVES: "rebalance move_failed move_cancelled",
         NODES: "node_state node_started master_changed lease_extended lrm_resumed lock_renewed store_unavailable "
-        "node_check disarmed disarm_withdrawn rearmed cluster_shutdown cluster_resumed",
+        "node_check disarmed disarm_withdrawn rearmed cluster_shutdown cluster_resumed store_migrated",
         SERVICES: "service_state service_started service_exited service_crash_looping service_removed start_failed "
         "service_held_back already_running stop_failed operation_failed member_failed second_copy command_refused "
         "service_unlocked operation_aborted start_aborted replica_state node_spared stop_forced",

@@ -237,6 +237,11 @@ def lose_node_during_update(sim: Simulator) -> None:
     sim.schedule(4.0, lambda: sim.power_off("n2", "power"))
 
 
+def stop_during_backup(sim: Simulator) -> None:
+    Operator(sim).set_lock("vm:2", "backup")
+    Operator(sim).configure("vm:2", Resource("n2", "stopped"))
+
+
 def reboot_without_return(sim: Simulator) -> None:
     sim.nodes["n2"].is_defective = True
     sim.shut_down("n2", "reboot")
@@ -277,7 +282,7 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
     "arming": (give_command("disarm-ha freeze"), 10.0, "vm:2", "The cluster is paused ... run `hacore cluster resume`"),
     "a repair": (lambda sim: sim.write(RESOURCES, "damaged"), 3.0, "vm:2", "The document resources is invalid"),
     "a backup": (
-        lambda sim: Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup")),
+        stop_during_backup,
         25.0,
         "vm:2",
         "vm:2 is left alone on n2 until",

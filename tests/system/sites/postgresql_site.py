@@ -100,20 +100,3 @@ class PairSite(PostgresqlSite):
         self.cleanup.enter_context(serve_bmcs(*switches))
         for title, (block,) in read_steps(HOWTO / "two-machines.md"):
             self.cluster.run_section(title, [point_guide_to_bmcs(block, self.cluster.net.outside, switches)])
-
-
-class ReleasedSite(PostgresqlSite):
-    """The site on three nodes, with the cluster file of release 0.3.0. It gets that release's package."""
-
-    services = ("group:postgresql", "group:shop")
-
-    def adapt_guide(self) -> dict[str, str]:
-        return super().adapt_guide() | {"install -y postgresql": "install -y resource-agents psmisc postgresql"}
-
-    def copy_examples(self) -> None:
-        super().copy_examples()
-        self.copy_with_own_addresses(Path(__file__).with_name("postgresql-0.3.toml"), "postgresql.toml")
-
-
-class ReleasedPairSite(ReleasedSite, PairSite):
-    """The pair, with the package and the cluster file of release 0.3.0."""

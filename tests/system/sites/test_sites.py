@@ -12,11 +12,12 @@ from typing import TypeAlias
 import msgspec
 import pytest
 
+from benchmarks.builds import LAST_RELEASE
 from hacore.linux.external_programs import try_program
 from tests.support.etcd.network import needs_namespaces
 from tests.support.machine import needs_machines
 from tests.support.needs import needs, require
-from tests.support.packages import RELEASE_0_3, RELEASE_0_4, provide_release_package
+from tests.support.packages import provide_release_package
 from tests.support.repository import ROOT
 from tests.system.sites import events
 from tests.system.sites.campaign import SITES
@@ -29,7 +30,7 @@ from tests.system.sites.haproxy_site import HaproxySite
 from tests.system.sites.keeper import SiteKeeper
 from tests.system.sites.mount_client import MountClient
 from tests.system.sites.namespace_site import SITES_ROOT
-from tests.system.sites.postgresql_site import PairSite, PostgresqlSite, ReleasedPairSite, ReleasedSite
+from tests.system.sites.postgresql_site import PairSite, PostgresqlSite
 from tests.system.sites.results import Failure
 from tests.system.sites.site import ACTIVE, Site
 from tests.system.sites.updates import fail_over_and_back, update
@@ -45,7 +46,7 @@ pytestmark = [
 
 Judge: TypeAlias = Callable[[type[Site], Event], None]
 
-HAS_RELEASE = try_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
+HAS_RELEASE = try_program("git", "-C", str(ROOT), "cat-file", "-e", LAST_RELEASE)
 
 
 def make_keeper(paths: pytest.TempPathFactory, package: Path) -> SiteKeeper:
@@ -169,7 +170,7 @@ def test_found_sequence(tmp_path_factory: pytest.TempPathFactory, package: Path,
         assert not keeper.play(SITES[site_name], site_name, name, FOUND_SEQUENCES[cell]).surprise
 
 
-@require("the git history with release 0.3.0", is_met=HAS_RELEASE)
+@require("the git history with the last release", is_met=HAS_RELEASE)
 @pytest.mark.search
 class TestUpdate:
     @pytest.fixture
@@ -178,24 +179,24 @@ class TestUpdate:
         with closing(make_keeper(tmp_path_factory, old_package)) as keeper:
             yield keeper
 
-    @pytest.mark.parametrize("kind", [ReleasedSite, ReleasedPairSite], ids=["postgresql-update", "pair-update"])
+    @pytest.mark.parametrize("kind", [PostgresqlSite, PairSite], ids=["postgresql-update", "pair-update"])
     def test_cell(self, judge: Judge, keeper: SiteKeeper, package: Path, kind: type[Site]) -> None:
         judge(kind, partial(update, package, kind.nodes))
         assert not keeper.run(kind, events.power_loss, "updated-power_loss").surprise
 
     def test_pair_fails_over_between_two_versions(self, keeper: SiteKeeper, package: Path) -> None:
         """The standby is updated first. It takes over, and the old version rejoins it and gets the services back."""
-        assert not keeper.run(ReleasedPairSite, partial(update, package, ["beta"]), "mixed-update").surprise
-        assert not keeper.run(ReleasedPairSite, fail_over_and_back, "mixed-power_loss").surprise
-        assert not keeper.run(ReleasedPairSite, partial(update, package, ["alpha"]), "mixed-update").surprise
+        assert not keeper.run(PairSite, partial(update, package, ["beta"]), "mixed-update").surprise
+        assert not keeper.run(PairSite, fail_over_and_back, "mixed-power_loss").surprise
+        assert not keeper.run(PairSite, partial(update, package, ["alpha"]), "mixed-update").surprise
 
 
-@require("the git history with release 0.4.0", is_met=HAS_RELEASE)
+@require("the git history with the last release", is_met=HAS_RELEASE)
 def test_last_release_is_updated_and_fails_over_between_two_versions(
     tmp_path_factory: pytest.TempPathFactory, package: Path
 ) -> None:
     """The site has today's cluster file, so its disk and its addresses have the built-in types."""
-    with closing(make_keeper(tmp_path_factory, provide_release_package(RELEASE_0_4))) as keeper:
+    with closing(make_keeper(tmp_path_factory, provide_release_package())) as keeper:
         assert not keeper.run(PostgresqlSite, partial(update, package, ["alpha"]), "mixed-update").surprise
         assert not keeper.run(PostgresqlSite, fail_over_and_back, "mixed-power_loss").surprise
         assert not keeper.run(PostgresqlSite, partial(update, package, ["beta", "gamma"]), "mixed-update").surprise

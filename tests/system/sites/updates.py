@@ -12,6 +12,8 @@ from pathlib import Path
 
 from hacore import __version__
 from hacore.admin.explain.vocabulary import NodeState
+from hacore.core.documents.document_keys import FORMAT_KEY
+from hacore.core.documents.migrations import FORMAT
 from hacore.linux.clock import now_s
 from tests.support.processes import run_in_background
 from tests.system.deploy.machines import HOWTO, STEPS, read_block
@@ -44,6 +46,7 @@ def update(package: Path, nodes: Sequence[str], site: Site, watch: Watch, _: Exi
             _update_node(site, node)
             _watch_status(site, watch)
             site.cluster.run_ok(node, "hacore doctor")
+        _check_format(site, nodes[0])
         watch.wait_until_served()
 
     if site.cluster.run_ok(ACTIVE, SHOW_SERVERS) != servers:
@@ -53,10 +56,7 @@ def update(package: Path, nodes: Sequence[str], site: Site, watch: Watch, _: Exi
 
 
 def fail_over_and_back(site: Site, watch: Watch, repairs: ExitStack) -> None:
-    """Cut the power of ACTIVE, and move the services back after its return.
-
-    A cell must end with a standby that is known to be ready, and a node of release 0.3.0 reports no readiness.
-    """
+    """Cut the power of ACTIVE, and move the services back after its return."""
     power_loss(site, watch, repairs)
     site.cluster.wait_for("all nodes", site.manager.are_nodes_online)
     for sid in site.services:
@@ -73,6 +73,17 @@ def _update_node(site: Site, node: str) -> None:
     output = site.cluster.run_ok(node, INSTALL_UPDATE)
     assert site.cluster.running_versions() == versions | {node: __version__}, output
     assert not old_daemons & _list_daemons(site, node), output
+
+
+def _check_format(site: Site, node: str) -> None:
+    """Check that the master migrates the store when all nodes are updated, and not before."""
+    show = "hacore cluster document format --json"
+    if set(site.cluster.running_versions().values()) != {__version__}:
+        assert not site.machines[node].has(show)
+        return
+    site.cluster.wait_for_success(site.machines[node], show)
+    operator = site.machines[node].operator
+    site.cluster.wait_for("the migration", lambda: operator.read_document(FORMAT_KEY) == {"number": FORMAT})
 
 
 def _list_daemons(site: Site, node: str) -> set[str]:

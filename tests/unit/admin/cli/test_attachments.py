@@ -162,12 +162,6 @@ def test_members_named_ip_and_disk_keep_their_settings(cluster: FakeCluster) -> 
     assert "group:old manages 203.0.113.60" in cluster.run_refused("add unit:a --ip 203.0.113.60/24")
 
 
-@pytest.mark.parametrize("words", [f"ip:a {IP}", f"unit:a {IP}", f"unit:a {DISK}"])
-def test_keys_are_refused_while_a_node_is_not_updated(cluster: FakeCluster, words: str) -> None:
-    cluster.mark_updated(1)
-    assert "is new" in cluster.run_refused(f"add {words}")
-
-
 @pytest.mark.parametrize("other", ["unit:job", "unit:job.timer", "unit:b.timer --set job=job.service"])
 def test_job_of_a_timer_is_used_exclusively(cluster: FakeCluster, other: str) -> None:
     add(cluster, "group:a --members unit:a.timer")

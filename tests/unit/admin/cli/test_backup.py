@@ -67,7 +67,7 @@ def test_restored_store_has_the_configuration_but_no_old_state(old: Path, tmp_pa
     [
         (lambda content: content[:-1], "checksum is wrong"),
         (lambda content: content.replace(b"sleep 9", b"sleep 8"), "checksum is wrong"),
-        (lambda content: content.replace(b"backup 1", b"backup 2"), "unknown format"),
+        (lambda content: re.sub(rb"backup \d+", b"backup x", content), "unknown format"),
         (lambda _: b"", "no file of `hacore cluster backup`"),
         (lambda _: b'nodes = ["a"]', "no file of `hacore cluster backup`"),
     ],

@@ -136,7 +136,7 @@ class ContestedStore:
         return Snapshot({"key": Document(self.revision, self.revision)}, self.revision)
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
-        assert checks == {"key": self.revision, "other": 0}
+        assert checks == {"key": self.revision, "other": 0, "format": 0}
         self.transaction_count += 1
         answer = self.answers.pop(0)
         self.revision += isinstance(answer, Conflict)

@@ -67,8 +67,3 @@ def test_stored_rule_of_release_0_3_is_exported_as_an_entry(cluster: FakeCluster
 )
 def test_mistakes_are_refused(updated: FakeCluster, text: str, error: str) -> None:
     assert error in updated.apply_refused(text)
-
-
-def test_unit_is_refused_while_a_node_would_ignore_it(cluster: FakeCluster) -> None:
-    cluster.mark_updated(level=1)
-    assert "update and start hacore on all nodes" in cluster.apply_refused(PROXY + WEB + NEEDS)

@@ -24,7 +24,7 @@ def services(cluster: FakeCluster) -> None:
 
 
 def make_problem(sid: str, reason: str) -> dict[str, Problem]:
-    return {sid: Problem(make_reason(f"{sid}: {reason}"), 1.0, detail=Reason(Cause.OTHER, sid, reason))}
+    return {sid: Problem(Reason(Cause.OTHER, sid, reason), 1.0)}
 
 
 def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

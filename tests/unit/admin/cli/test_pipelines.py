@@ -73,18 +73,6 @@ def test_result_of_the_new_check_decides(
     assert result.reason in answer.stderr
 
 
-@pytest.mark.parametrize(("result", "exit_code"), [(HEALTHY, 0), (REFUSED, 1)])
-def test_node_of_0_3_gets_the_time_for_a_probe(
-    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, result: Health, exit_code: int
-) -> None:
-    deploy(cluster, f'{WEB}health.tcp = "a:80"')
-    clock = count(1e9, 0.1).__next__
-    monkeypatch.setattr("hacore.admin.api.control.time_of_day_s", clock)
-    monkeypatch.setattr("hacore.admin.api.configuration.time_of_day_s", clock)
-    with report_late(cluster, "proc:web", WHOLE, result, version=0):
-        cluster.run_expecting(exit_code, "set proc:web --health-tcp a:81 --timeout 600")
-
-
 def test_check_that_an_earlier_run_has_written_is_awaited(cluster: FakeCluster) -> None:
     cluster.mark_updated()
     deploy(cluster, WEB)

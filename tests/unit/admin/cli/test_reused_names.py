@@ -4,10 +4,13 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, RULES, STATIC_STATS, STATUS, UPDATE, lrm_key
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.node_reports import COPIES_REPORT, PREREQUISITES_REPORT
 from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.service_results import Problem
+from tests.support.reasons import make_reason
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 ADD = "add proc:web --node node1 --command 'exec sleep 9'"
@@ -75,7 +78,7 @@ def test_sizes_are_removed_with_their_node_or_service(cluster: FakeCluster) -> N
 def test_service_inherits_nothing_from_a_node_that_is_off(cluster: FakeCluster) -> None:
     cluster.run_ok(f"{ADD} --state stopped")
     cluster.settle()
-    problem = {"reason": "old", "at_s": 1}
+    problem = dump(Problem(make_reason("old"), 1))
     cluster.put(lrm_key("node3"), {"exits": {"proc:web/proc:part": 1}, "problems": {"proc:web": problem}})
     cluster.put(COPIES_REPORT.key("node3"), {"proc:web": {"state": "stopped", "at_s": 1, "count": 1}})
     cluster.put(PREREQUISITES_REPORT.key("node3"), {"proc:web": "old"})

@@ -10,15 +10,18 @@ from msgspec.structs import replace
 
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import FORMAT_KEY
+from hacore.core.documents.migrations import FORMAT
+from hacore.core.documents.node_reports import Lack
 from hacore.core.manager.node_lifecycle import (
     MachineBoot,
     MachineRefusedError,
     Registration,
-    list_old_nodes,
     machine_of,
 )
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
+from hacore.linux.file_locks import ProcessLock
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
@@ -26,6 +29,7 @@ from hacore.node.runtime.joining import JoiningSupervisor, NodeStore, identify_m
 from hacore.node.stores import Store
 from hacore.node.trace.recorder import Trace
 from hacore_lab.trace_check.checker import check
+from tests.support.reasons import make_reason
 from tests.unit.admin.cli.transcript import Transcript
 
 ORIGINAL = MachineBoot("first boot", "alpha", "uuid", ["a", "b"], "/etc/hacore")
@@ -161,23 +165,40 @@ def test_only_ids_that_a_disk_cannot_carry_are_read(tmp_path: Path) -> None:
     assert read_firmware_id(tmp_path) not in {"", "uuid"}
 
 
-def test_node_counts_as_old_until_this_version_has_registered_its_boot(store: Store, tmp_path: Path) -> None:
-    def list_old() -> list[str]:
-        return list_old_nodes(read_documents(tmp_path, ""))
-
-    assert list_old() == []
-    register(store, ORIGINAL)
-    assert list_old() == ["alpha"]
+def test_registration_is_marked_only_while_nodes_of_the_previous_release_may_run(store: Store, tmp_path: Path) -> None:
+    assert "upgraded/alpha" not in decide(store, Registration("alpha", ORIGINAL)).writes
+    store.transact({}, {FORMAT_KEY: None})
     assert try_to_register(tmp_path, Registration("alpha", ORIGINAL))
-    assert list_old() == []
-    register(store, REBOOTED)
-    assert list_old() == ["alpha"]
+    assert read_documents(tmp_path, "")["upgraded/alpha"].value == ORIGINAL.instance
 
 
-def test_refusal_of_an_old_node_names_the_release_in_between(store: Store, tmp_path: Path) -> None:
+@pytest.mark.parametrize("stored_format", [None, {"number": FORMAT}])
+def test_failure_has_its_text_twice_only_while_such_nodes_may_run(store: Store, stored_format: object) -> None:
+    store.transact({}, {FORMAT_KEY: stored_format})
+    NodeStore(store, "alpha", "boot").transact({}, {"prerequisites/alpha": {"proc:a": dump(Lack(make_reason("no")))}})
+    lack = store.read(("",))["prerequisites/alpha"].value["proc:a"]
+    assert lack.get("reason") == (None if stored_format else "no")
+
+
+@pytest.mark.parametrize(
+    ("documents", "message"),
+    [
+        ({FORMAT_KEY: {"number": FORMAT + 1}}, f"the store has format {FORMAT + 1}"),
+        ({FORMAT_KEY: None, "heartbeat/alpha/crm": {"at_s": 1}}, "update all nodes to 0.4.0 first"),
+    ],
+)
+def test_node_changes_nothing_in_a_newer_store_or_beside_0_3(
+    store: Store, tmp_path: Path, capsys: pytest.CaptureFixture[str], documents: dict[str, object], message: str
+) -> None:
+    store.transact({}, documents)
+    before = read_documents(tmp_path, "")
+    supervisor = JoiningSupervisor(tmp_path, "alpha", is_reload=True)
+    with ProcessLock(tmp_path / "node.lock") as lock:
+        supervisor._start_daemons(lock)
+    assert message in capsys.readouterr().err
+    assert (read_documents(tmp_path, ""), supervisor.pids) == (before, {})
+
+
+def test_registration_cannot_be_deleted(store: Store, tmp_path: Path) -> None:
     register(store, ORIGINAL)
-    transcript = Transcript(tmp_path)
-    transcript.run_refused("cluster resume", "0.3.0")
-    transcript.run("status")
-    assert any("alpha has last run hacore 0.2.0" in line for line in transcript.lines)
-    transcript.run_refused("cluster document machine/alpha --delete", "")
+    Transcript(tmp_path).run_refused("cluster document machine/alpha --delete", "")

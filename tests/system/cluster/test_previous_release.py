@@ -1,0 +1,118 @@
+"""What the real programs of the previous release do with the data of this version."""
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from hacore.linux.systemd_units import run_program
+
+from benchmarks.builds import LAST_RELEASE, export_build
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.node_reports import Lack
+from hacore.core.documents.stored_format import make_format_documents
+from hacore.core.protocol import previous_release
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
+from hacore.core.protocol.service_results import Problem
+from tests.support.clusters.process_cluster import ProcessCluster
+from tests.support.needs import require
+from tests.support.old_formats import read_all
+from tests.support.reasons import make_reason
+from tests.support.repository import ROOT
+
+HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", LAST_RELEASE)
+pytestmark = [pytest.mark.slow, require("the git history with the last release", is_met=HAS_HISTORY)]
+
+LIST_FEATURES = """
+from importlib import import_module
+from hacore.services.registry import BUILT_IN_TYPES, find_driver
+
+def find(name, module):
+    return getattr(import_module("hacore.core.documents." + ("schema" if sys.argv[1] == "old" else module)), name)
+
+fields = [*find("SERVICE_SETTINGS", "resources").values(), *find("CLUSTER_SETTINGS", "settings_document").values()]
+features = [f"the setting {field.key}" for field in fields]
+kinds = re.findall(r"([a-z]+)[:|)]", find("_HOLD_PATTERN", "resources").pattern)
+features += [f"the kind of hold {kind}" for kind in kinds]
+for kind in BUILT_IN_TYPES:
+    features.append(f"the type {kind}")
+    for settings in find_driver(f"{kind}:100").settings:
+        for key in settings.__struct_encode_fields__:
+            features.append(f"the key {key.removesuffix('_s')} of the type {kind}")
+print(json.dumps(features))
+"""
+LIST_INVALID = """
+from hacore.core.documents.validation import find_invalid_parts
+from hacore.core.protocol.requests import Document, Snapshot
+
+documents = {key: Document(value, 1) for key, value in json.loads(sys.argv[1]).items()}
+print(json.dumps([part.key for part in find_invalid_parts(Snapshot(documents, 1))]))
+"""
+
+
+@pytest.fixture(scope="module")
+def old_build(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return export_build(LAST_RELEASE, tmp_path_factory.mktemp("release"))
+
+
+def run_python(build: Path, *words: str) -> subprocess.CompletedProcess[str]:
+    environment = os.environ | {"PYTHONPATH": str(build)}
+    return subprocess.run(
+        [sys.executable, *words], cwd=build, env=environment, capture_output=True, text=True, check=False
+    )
+
+
+def ask(build: Path, script: str, argument: str) -> set[str]:
+    done = run_python(build, "-c", f"import json, re, sys\n{script}", argument)
+    assert done.returncode == 0, done.stderr
+    return set(json.loads(done.stdout))
+
+
+def test_each_new_feature_waits_for_the_last_update(old_build: Path) -> None:
+    new = ask(ROOT, LIST_FEATURES, "new") - ask(old_build, LIST_FEATURES, "old")
+    assert new == previous_release.MISSING_FEATURES
+
+
+def test_it_reads_failures_only_in_the_form_for_a_mixed_cluster(old_build: Path) -> None:
+    reason = make_reason("no disk")
+    documents = {
+        "lrm/a": dump(LrmStatus(problems={"proc:a": Problem(reason, 1.0)})),
+        "prerequisites/a": {"proc:a": dump(Lack(reason))},
+    }
+    assert ask(old_build, LIST_INVALID, json.dumps(documents)) == documents.keys()
+    converted = {key: previous_release.convert_for_writing(key, value) for key, value in documents.items()}
+    assert ask(old_build, LIST_INVALID, json.dumps(converted)) == set()
+
+
+def test_it_takes_no_lock_in_the_present_format(
+    old_build: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All nodes are rolled back, so that nothing but the store can keep them from running services."""
+    monkeypatch.setenv("PYTHONPATH", str(old_build))  # for the nodes, whereas commands run in the checkout
+    with closing(ProcessCluster(tmp_path)) as cluster:
+        locks = {MANAGER_LOCK_KEY, *map(agent_lock_key, cluster.nodes)}
+        heartbeats: dict[str, set[int]] = {node: set() for node in cluster.nodes}
+
+        def have_run_rounds() -> bool:
+            for node, revisions in heartbeats.items():
+                revisions.add(read_all(cluster.store)[heartbeat_key(node)].revision)
+            return all(len(revisions) > 10 for revisions in heartbeats.values())
+
+        cluster.bring_up()
+        cluster.wait_for("rounds of the old daemons", have_run_rounds)
+        assert locks.isdisjoint(read_all(cluster.store).documents)
+
+        lockout = make_format_documents()[STATUS]
+        repairs = [("cluster", "document", STATUS, field, "--delete") for field in lockout]
+        for words in (("stop", "proc:web"), ("node", "update", "node1"), *repairs):
+            done = run_python(old_build, "-m", "hacore", "-C", str(cluster.directory), *words)
+            assert (done.returncode, STATUS in done.stderr) == (1, True), done.stderr
+        assert read_all(cluster.store)[STATUS].value == lockout
+
+        cluster.store.transact({}, {STATUS: {}})
+        cluster.wait_for("the locks, without the lockout", lambda: locks <= read_all(cluster.store).documents.keys())
