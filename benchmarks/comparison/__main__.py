@@ -1,7 +1,7 @@
 """Compare hacore with its rivals at the client, on the sites of `make sites`. docs/comparison.md has the results.
 
-The PostgreSQL site runs under hacore and Pacemaker, and the HAProxy site under hacore and keepalived. Release 0.3.0
-meets only the reboot of the HAProxy site. All get the same machines, clients and events, which docs/sites.md describes.
+The PostgreSQL site runs under hacore and Pacemaker, and the HAProxy site under hacore and keepalived.
+All get the same machines, clients and events, which docs/sites.md describes.
 
 Run it as root from the repository, on an idle machine: ``make comparison``. The logs go to build/comparison.log.
 Exit code: 1 if a target is missed, an event has done harm under hacore, or a measurement has failed; otherwise 0.
@@ -29,7 +29,6 @@ from msgspec import Struct
 from benchmarks.command_line import make_parser, parse_count, run_benchmark
 from benchmarks.comparison.client_tables import (
     HACORE,
-    RELEASE,
     SHOWN_FAILURES,
     TITLES,
     Measurement,
@@ -40,7 +39,7 @@ from benchmarks.comparison.client_tables import (
     format_targets,
 )
 from benchmarks.comparison.fine_watch import FineWatch
-from benchmarks.comparison.rival_sites import RIVALS_ROOT, KeepalivedSite, PacemakerSite, ReleasedHaproxySite
+from benchmarks.comparison.rival_sites import RIVALS_ROOT, KeepalivedSite, PacemakerSite
 from hacore.admin.cli.json_output import JsonOutput
 from hacore.linux.clock import now_s
 from tests.support.leftovers import start_guard
@@ -83,7 +82,6 @@ ENTRIES = (
     Entry("postgresql", "pacemaker", PacemakerSite, events.YEAR),
     Entry("haproxy", HACORE, HaproxySite, events.PROXY_YEAR),
     Entry("haproxy", "keepalived", KeepalivedSite, events.PROXY_YEAR),
-    Entry("haproxy", RELEASE, ReleasedHaproxySite, [events.reboot]),
 )
 RIVALS = {"postgresql": "pacemaker", "haproxy": "keepalived"}
 
@@ -187,10 +185,7 @@ def prepare_packages(systems: set[str], directory: Path) -> dict[str, Path]:
     print("Preparing the machines and the packages ...", file=sys.stderr)
     for root in (SITES_ROOT, RIVALS_ROOT):
         run_command(ROOT / "tools/build-debian-root.sh", root.name, stdout=sys.stderr)
-    packages = dict.fromkeys(systems, provide_package(directory))
-    if RELEASE in systems:
-        packages[RELEASE] = provide_release_package()
-    return packages
+    return dict.fromkeys(systems, provide_package(directory))
 
 
 def print_tables(answer: ComparisonAnswer) -> None:

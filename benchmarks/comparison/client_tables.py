@@ -10,8 +10,7 @@ from msgspec import Struct
 from tests.system.sites.results import Failure, Outage
 
 HACORE = "hacore"
-RELEASE = "0.3.0"
-TITLES = {HACORE: "hacore", "pacemaker": "Pacemaker", "keepalived": "keepalived", RELEASE: "hacore 0.3.0"}
+TITLES = {HACORE: "hacore", "pacemaker": "Pacemaker", "keepalived": "keepalived"}
 SHOWN_FAILURES = {Failure.LOST_WRITES: "lost writes", Failure.RAN_TWICE: "ran twice"}
 SHOWN_FAILURES |= {Failure.NEEDED_PERSON: "person needed"}
 """The others concern hacore's status and notifications, or show in the seconds."""
@@ -38,7 +37,7 @@ class Target(Struct, frozen=True):
     limit: float
 
 
-TARGETS = (Target("haproxy", "stopped_daemon", "keepalived", 1.5), Target("haproxy", "reboot", RELEASE, 0.05))
+TARGETS = (Target("haproxy", "stopped_daemon", "keepalived", 1.5),)
 
 
 class TargetCheck(Struct, frozen=True):

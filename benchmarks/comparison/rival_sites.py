@@ -85,12 +85,3 @@ class KeepalivedSite(RivalSite, HaproxySite):
         self.copy_configuration()
         self.run_on(self.nodes, "install -m 644 keepalived.conf /etc/keepalived; systemctl enable --now keepalived")
         return KeepalivedManager(self)
-
-
-class ReleasedHaproxySite(HaproxySite):
-    """The HAProxy site with the cluster file of release 0.3.0. It gets that release's package."""
-
-    services = ("ocf:web",)
-
-    def copy_examples(self) -> None:
-        self.copy_with_own_addresses(CONFIGURATION / "haproxy-0.3.toml", "haproxy.toml")

@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.migrations import migrate_file
 from hacore.admin.api.arguments import check_new_sid, check_node_names, suggest_name
 from hacore.admin.api.cluster_settings import parse_setting
 from hacore.admin.api.file_keys import DEVICE_KEYS, EVERY_NODE_KEYS, FILE_KEYS, RULE_KEYS, read_service, read_table
@@ -86,7 +87,7 @@ def read_tables(source: FileText) -> dict[str, JSON]:
         raise InvalidInputError(shorten_message(f"{source.name} is not valid TOML: {problem}{advice}")) from None
     if not raw:  # with --prune, a failed export would otherwise remove everything
         raise InvalidInputError(f"{source.name} is empty; `hacore export` prints a file to begin with")
-    return raw
+    return migrate_file(raw)
 
 
 def parse_tables(raw: Mapping[str, JSON], mistakes: Mistakes) -> ClusterFile:

@@ -71,6 +71,32 @@ def migrate(documents: Documents, number: int) -> dict[str, JSON]:
     return migrated
 
 
+def migrate_file(tables: Documents) -> dict[str, JSON]:
+    """Return the tables of a cluster file of any format in the present one. A file has no number.
+
+    In format 1, a check of nodes was a rule. Such a rule stays if the file does not define all its services.
+    """
+    match {"every_node": {}, **tables}:
+        case {"rules": dict(rules), "services": dict(services), "every_node": dict(entries)}:
+            rules, services, entries = dict(rules), dict(services), dict(entries)
+        case _:
+            return dict(tables)
+    for name, rule in tables["rules"].items():
+        match rule:
+            case {"check": dict(check), "services": list(sids), **others} if name not in entries:
+                if not all(isinstance(sid, str) and _can_add_need(services.get(sid)) for sid in sids):
+                    continue
+                entries[name] = {**others, "health": {"interval": "10s", "retries": 3, **check}}  # its old defaults
+                for sid in sids:
+                    services[sid] = services[sid] | {"needs": [*services[sid].get("needs", []), name]}
+                del rules[name]
+    return {**tables, "rules": rules, "services": services, "every_node": entries}
+
+
+def _can_add_need(service: JSON) -> bool:
+    return isinstance(service, dict) and isinstance(service.get("needs", []), list)
+
+
 def _convert_entries(entries: JSON, convert: Callable[[dict[str, JSON]], JSON]) -> JSON:
     """Return an object of objects with each entry converted."""
     if not isinstance(entries, dict):

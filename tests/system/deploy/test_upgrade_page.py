@@ -1,4 +1,4 @@
-"""Updates machines with the package of 0.3.0 node by node, as docs/howto/deploy.md describes, and goes back."""
+"""Updates machines from the last release node by node, as docs/howto/deploy.md describes, and goes back."""
 
 import json
 import shutil
@@ -6,12 +6,16 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.builds import LAST_RELEASE
+from hacore.core.documents.document_keys import FORMAT_KEY
+from hacore.core.documents.migrations import FORMAT
+from hacore.core.protocol import previous_release
 from hacore import __version__
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.linux.external_programs import try_program
 from hacore.services.unit.start_condition import FILE_NAME, UNIT_DIRECTORY
 from tests.support.needs import require
-from tests.support.packages import RELEASE_0_3, provide_release_package
+from tests.support.packages import provide_release_package
 from tests.support.systemd_machine import ROOT
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
@@ -20,8 +24,8 @@ from tests.system.deploy.machines import (
     read_steps,
 )
 
-HAS_HISTORY = try_program("git", "-C", str(ROOT), "cat-file", "-e", RELEASE_0_3)
-pytestmark = [*DEPLOY_MARKS, require("the git history with release 0.3.0", is_met=HAS_HISTORY), pytest.mark.search]
+HAS_HISTORY = try_program("git", "-C", str(ROOT), "cat-file", "-e", LAST_RELEASE)
+pytestmark = [*DEPLOY_MARKS, require("the git history with the last release", is_met=HAS_HISTORY), pytest.mark.search]
 
 UNITS = r"""
 cd /etc/systemd/system
@@ -36,6 +40,8 @@ systemctl daemon-reload
 """
 """shop.service starts only with db.service, which is a later member of its group."""
 UNIT_NAMES = ("job.service", "job.socket", "job.timer", "db.service", "shop.service")
+UPDATE = "apt-get install -y ./hacore_*.deb"
+DOWNGRADE = "apt-get install -y --allow-downgrades /srv/shared/old.deb"
 OLD_SERVICES = """
 hacore add proc:web --node beta --if-isolated reset --comment 'the shop' \\
     --command 'exec python3 -m http.server 8000 --bind 127.0.0.1'
@@ -57,15 +63,19 @@ def old_package() -> Path:
 
 def test_way_from_the_last_release_and_back(cluster: DeployedCluster, old_package: Path) -> None:
     set_up_old_cluster(cluster, old_package)
+    check_rollback(cluster)
     processes = find_processes(cluster)
     assert [name for name, pid in processes.items() if pid] == ["beta", "gamma"]
 
     for name in cluster.machines:
-        cluster.run_ok(name, "apt-get install -y ./hacore_*.deb")
+        cluster.run_ok(name, UPDATE)
         cluster.settle()
         assert find_processes(cluster) == processes
     assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, __version__), processes)
+    cluster.wait_for_success(cluster.machines["beta"], f"hacore cluster document {FORMAT_KEY}")
+    cluster.wait_for("the migration", lambda: cluster.operate("beta").read_document(FORMAT_KEY) == {"number": FORMAT})
     check_documents(cluster)
+    check_late_downgrade(cluster)
 
     cluster.set_version("99.1")
     cluster.run_section(*next(step for step in read_steps(PAGE) if step[0].startswith("Update all")))
@@ -76,7 +86,6 @@ def test_way_from_the_last_release_and_back(cluster: DeployedCluster, old_packag
     cluster.operate("alpha").move("group:shop", "beta")
     enable_units(cluster)
     check_removal(cluster)
-    check_downgrade(cluster)
     assert not cluster.reset_machines()
 
 
@@ -99,28 +108,34 @@ def check_units_are_released(cluster: DeployedCluster, name: str) -> None:
 
 
 def check_removal(cluster: DeployedCluster) -> None:
-    """Remove the package from alpha, which has no unit, and install 0.3.0 there after a boot."""
+    """Remove the package from alpha, which has no unit, and boot it."""
     cluster.operate("alpha").stop("proc:web")
     cluster.run_ok("alpha", "apt-get remove -y hacore")
     check_units_are_released(cluster, "alpha")
     cluster.take_down("alpha", "systemctl reboot")
     cluster.machines["alpha"].boot()
     assert not cluster.machines["alpha"].has(f"systemctl is-active {' '.join(UNIT_NAMES)}")
-    cluster.run_ok("alpha", "apt-get install -y /srv/shared/old.deb; systemctl enable --now hacore")
-    cluster.operate("beta").start("proc:web")
-    cluster.settle()
 
 
-def check_downgrade(cluster: DeployedCluster) -> None:
-    """Downgrade the machines on which the units run. Each is the standby of the other one's units."""
+def check_rollback(cluster: DeployedCluster) -> None:
+    """Update all machines but one, and downgrade them again. The units run on the second one."""
     processes = find_processes(cluster)
-    for name in ("beta", "gamma"):
-        cluster.run_ok(name, "apt-get install -y --allow-downgrades /srv/shared/old.deb")
-        check_units_are_released(cluster, name)
-        assert find_processes(cluster) == processes
-    assert cluster.running_versions() == dict.fromkeys(processes, "0.3.0")
-    cluster.run_ok("alpha", "hacore move group:shop gamma")
-    assert [name for name, machine in cluster.machines.items() if machine.has_process("^sleep 86397")] == ["gamma"]
+    for command in (UPDATE, DOWNGRADE):
+        for name in ("beta", "gamma"):
+            cluster.run_ok(name, command)
+            assert find_processes(cluster) == processes
+    assert cluster.running_versions() == dict.fromkeys(processes, previous_release.VERSION)
+    cluster.run_ok("alpha", "hacore move group:shop beta; hacore move group:shop gamma")
+
+
+def check_late_downgrade(cluster: DeployedCluster) -> None:
+    """After the migration, the old package restarts no daemon, so the new one can simply be installed again."""
+    processes = find_processes(cluster)
+    cluster.run_ok("beta", DOWNGRADE)
+    assert cluster.running_versions()["beta"] == __version__
+    cluster.run_ok("beta", UPDATE)
+    cluster.settle()
+    assert find_processes(cluster) == processes
 
 
 def set_up_old_cluster(cluster: DeployedCluster, package: Path) -> None:

@@ -243,19 +243,18 @@ def test_fault_of_etc_on_all_nodes_is_a_warning_and_disturbs_no_service(
         a.operator.remove(f"unit:{unit}", stop=True)
 
 
-def test_downgrade_disables_the_unit_and_removes_its_condition(cluster: Cluster) -> None:
+def test_cleanup_disables_the_unit_and_removes_its_condition(cluster: Cluster) -> None:
     a, b = cluster.both
     cluster.install("shop")
     cluster.add_unit("shop")
     cluster.run_on_both("systemctl enable shop")
-    prerm = "py3clean() {{ :; }}; set -- upgrade {}; . packaging/debian/prerm"
-    b.run_ok(prerm.format("0.4.1"))
+    b.run_ok("py3clean() { :; }; set -- upgrade 0.4.0; . packaging/debian/prerm")
     assert not can_start(b, "shop")
-    cluster.run_on_both(prerm.format("0.3.0"))
+    cluster.run_on_both("hacore -C /etc/hacore daemon cleanup")
     assert can_start(a, "shop")
-    a.operator.move("unit:shop", "b")  # the daemons have not been replaced yet
+    a.operator.move("unit:shop", "b")  # the daemons have not been removed yet
     for machine in cluster.both:
         assert not machine.has(f"systemctl is-enabled shop || test -e {locate('shop.service')}")
-    b.operator.update_node("b", "true")  # the downgrade is given up
+    b.operator.update_node("b", "true")  # the removal is given up
     cluster.wait_for_condition(b, "shop")
     assert can_start(b, "shop")

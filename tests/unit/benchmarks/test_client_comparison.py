@@ -4,7 +4,7 @@ import tomllib
 
 import pytest
 
-from benchmarks.comparison.client_tables import HACORE, RELEASE, Measurement, check_targets, format_site
+from benchmarks.comparison.client_tables import HACORE, Measurement, check_targets, format_site
 from benchmarks.comparison.fine_watch import find_gaps
 from benchmarks.comparison.rival_sites import CONFIGURATION
 from hacore.admin.api.file_words import EVERY_NODE_DEFAULTS
@@ -48,9 +48,7 @@ def test_table_has_medians_and_the_harm_of_any_run() -> None:
     [
         (make_run(HACORE, "stopped_daemon", 4.4), make_run("keepalived", "stopped_daemon", 3), [True]),
         (make_run(HACORE, "stopped_daemon", 4.6), make_run("keepalived", "stopped_daemon", 3), [False]),
-        (make_run(HACORE, "reboot", 3.4), make_run(RELEASE, "reboot", 70), [True]),
-        (make_run(HACORE, "reboot", 3.6), make_run(RELEASE, "reboot", 70), [False]),
-        (make_run(HACORE, "reboot", 3, Failure.NEEDED_PERSON), make_run(RELEASE, "reboot", 70), [False]),
+        (make_run(HACORE, "stopped_daemon", 3, Failure.NEEDED_PERSON), make_run("keepalived", "stopped_daemon", 3), [False]),
         (make_run(HACORE, "reboot", 3), make_run("keepalived", "reboot", 0.2), []),
     ],
 )

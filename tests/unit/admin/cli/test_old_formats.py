@@ -120,9 +120,12 @@ def test_old_cluster_file_is_applied_to_a_new_cluster(tmp_path: Path, name: str)
     cluster.write(**make_format_documents())
     text = (FIXTURES / name).read_text()
     if "export" in name:  # 0.3.0 has exported rules with the removed node
-        text = text.replace('nodes = ["node1", "node2", "node3"]\n', "", 1)
+        text = text.replace('nodes = ["node1",', 'nodes = ["node4", "node1",', 1)
     cluster.apply(text)
     assert cluster.resources.keys() == tomllib.loads(text)["services"].keys()
+    tables = export(cluster)
+    assert tables["every_node"] == read_old_export(name[:5])["every_node"]
+    assert tables["services"]["proc:web"]["needs"] == ["gateway"]
 
 
 def test_new_cluster_has_the_present_format(tmp_path: Path) -> None:
@@ -143,7 +146,7 @@ def test_new_cluster_has_the_present_format(tmp_path: Path) -> None:
         "node drain node1",
         "node dismiss node1",
         "node remove node3",
-        "node update node1",
+        "node update node1 -- true",
         "cluster pause",
         "cluster set max_workers=2",
         "cluster backup saved",
@@ -169,6 +172,6 @@ def test_cluster_of_0_3_is_told_to_update_to_0_4_first(cluster: FakeCluster) -> 
     load_store(cluster.store, "0.3.0")
     values = read_values(cluster.store)
     assert "update all nodes to 0.4.0 first" in cluster.run_refused("set proc:web --comment new")
-    assert "update all nodes to 0.4.0 first" in cluster.run_flat("status")
+    assert "update all nodes to 0.4.0 first" in str(cluster.read_json("status")["warnings"])
     assert not can_migrate(cluster.snapshot())
     assert read_values(cluster.store) == values
