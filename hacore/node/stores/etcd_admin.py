@@ -123,7 +123,8 @@ class EtcdAdmin:
                 reason = str(problem)
                 if isinstance(problem, StoreError) or "etcdserver" in reason:
                     refusal = reason
-        raise StoreError(f"cannot {what}: {refusal or reason}")
+        reason = refusal or reason
+        raise StoreError(f"cannot {what}: {reason}")
 
 
 def _list_etcd_members(call: Call) -> list[EtcdMember]:
