@@ -43,7 +43,7 @@ from benchmarks.comparison.rival_sites import RIVALS_ROOT, KeepalivedSite, Pacem
 from hacore.admin.cli.json_output import JsonOutput
 from hacore.linux.clock import now_s
 from tests.support.leftovers import start_guard
-from tests.support.packages import provide_package, provide_release_package
+from tests.support.packages import provide_package
 from tests.support.processes import run_command
 from tests.support.repository import ROOT
 from tests.system.sites import events

@@ -14,7 +14,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.migrations import migrate_file
 from hacore.admin.api.arguments import check_new_sid, check_node_names, suggest_name
 from hacore.admin.api.cluster_settings import parse_setting
 from hacore.admin.api.file_keys import DEVICE_KEYS, EVERY_NODE_KEYS, FILE_KEYS, RULE_KEYS, read_service, read_table
@@ -33,6 +32,7 @@ from hacore.admin.api.file_words import (
 )
 from hacore.admin.api.service_configs import validate
 from hacore.core.documents.memory_sizes import parse_memory
+from hacore.core.documents.migrations import migrate_file
 from hacore.core.documents.redaction import MASK, find_masks
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, Rule

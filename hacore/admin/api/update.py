@@ -76,6 +76,8 @@ def update_node(directory: Path, node: str, command: Sequence[str], report: Repo
         if command:  # it may restart etcd
             for warning in find_quorum_warnings(store, read(store), node):
                 report(f"warning: {warning.text}")
+        elif problem := explain_unsupported_nodes(read(store)):  # a command may install the right version
+            raise IncompatibleVersionError(problem)
         if (own := load_config(directory).node) not in {"", node}:
             raise ConfigError(f"this machine is {own}, not {node}; run this on {node}, or use --rolling --via")
         try:
@@ -160,8 +162,6 @@ class _NodeUpdate:
             raise RefusedError(f"{self.node} is not running on this machine; see `systemctl status hacore`")
         self._require_live_master()
         seen = read(self.store)
-        if not command and (problem := explain_unsupported_nodes(seen)):  # a command may install the right version
-            raise IncompatibleVersionError(problem)
         checks = self._select_checks(seen) if command else {}
         with self._hold_update_marker(Update(self.node, has_command=bool(checks))) as marked:
             before = self._move_dependents() if checks else marked

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from benchmarks.builds import LAST_RELEASE
+from hacore import __version__
+from hacore.admin.explain.vocabulary import ServiceState
 from hacore.core.documents.document_keys import FORMAT_KEY
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.protocol import previous_release
-from hacore import __version__
-from hacore.admin.explain.vocabulary import ServiceState
 from hacore.linux.external_programs import try_program
 from hacore.services.unit.start_condition import FILE_NAME, UNIT_DIRECTORY
 from tests.support.needs import require

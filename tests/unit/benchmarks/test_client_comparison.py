@@ -48,7 +48,11 @@ def test_table_has_medians_and_the_harm_of_any_run() -> None:
     [
         (make_run(HACORE, "stopped_daemon", 4.4), make_run("keepalived", "stopped_daemon", 3), [True]),
         (make_run(HACORE, "stopped_daemon", 4.6), make_run("keepalived", "stopped_daemon", 3), [False]),
-        (make_run(HACORE, "stopped_daemon", 3, Failure.NEEDED_PERSON), make_run("keepalived", "stopped_daemon", 3), [False]),
+        (
+            make_run(HACORE, "stopped_daemon", 3, Failure.NEEDED_PERSON),
+            make_run("keepalived", "stopped_daemon", 3),
+            [False],
+        ),
         (make_run(HACORE, "reboot", 3), make_run("keepalived", "reboot", 0.2), []),
     ],
 )

@@ -8,10 +8,12 @@ from typing import Any
 import pytest
 
 from hacore.admin.api.setup.backup import make_documents, read_backup
+from hacore.admin.api.update import update_node
 from hacore.core.documents.document_keys import FORMAT_KEY, RESOURCES, RULES, STATUS
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.stored_format import can_migrate, make_format_documents
 from hacore.core.documents.validation import find_invalid_parts, leave_out_invalid
+from hacore.core.errors import IncompatibleVersionError
 from hacore.core.membership.recovery import write_documents
 from hacore.node.runtime.member_host import run_steps
 from tests.support.old_formats import FIXTURES, RELEASES, load_store, read_values, take_steps
@@ -173,5 +175,7 @@ def test_cluster_of_0_3_is_told_to_update_to_0_4_first(cluster: FakeCluster) -> 
     values = read_values(cluster.store)
     assert "update all nodes to 0.4.0 first" in cluster.run_refused("set proc:web --comment new")
     assert "update all nodes to 0.4.0 first" in str(cluster.read_json("status")["warnings"])
+    with pytest.raises(IncompatibleVersionError):  # what the package runs after its installation
+        update_node(cluster.directory, "node1", (), print)
     assert not can_migrate(cluster.snapshot())
     assert read_values(cluster.store) == values
