@@ -8,7 +8,6 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from hacore.linux.systemd_units import run_program
 
 from benchmarks.builds import LAST_RELEASE, export_build
 from hacore.core.documents.document_codec import dump
@@ -19,13 +18,14 @@ from hacore.core.documents.stored_format import make_format_documents
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
 from hacore.core.protocol.service_results import Problem
+from hacore.linux.external_programs import try_program
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import require
 from tests.support.old_formats import read_all
 from tests.support.reasons import make_reason
 from tests.support.repository import ROOT
 
-HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", LAST_RELEASE)
+HAS_HISTORY = try_program("git", "-C", str(ROOT), "cat-file", "-e", LAST_RELEASE)
 pytestmark = [pytest.mark.slow, require("the git history with the last release", is_met=HAS_HISTORY)]
 
 LIST_FEATURES = """
