@@ -45,10 +45,6 @@ class RefusedError(HacoreError):
     """The state of the cluster does not allow the request."""
 
 
-class IncompatibleVersionError(RefusedError):
-    """This version of hacore is too old for the store, or too new for a node."""
-
-
 class OperationFailedError(HacoreError):
     """A request was accepted, but did not have the intended result."""
 
@@ -68,6 +64,10 @@ class StoreError(HacoreError):
         super().__init__(f"{problem}; {advice}" if advice else problem)
         self.problem = problem
         """The message without its advice, which may not hold for a command of several steps."""
+
+
+class IncompatibleVersionError(StoreError):
+    """This version of hacore is too old for the store, or too new for a node that uses it."""
 
 
 class StoreUnavailableError(StoreError):

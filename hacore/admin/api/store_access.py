@@ -90,14 +90,14 @@ def read(store: Store) -> Snapshot:
 
 
 def read_unchecked(store: Store, prefix: str = "") -> Snapshot:
-    """Read the documents as they are, by default all. Raises StoreError and IncompatibleVersionError."""
+    """Read the documents as they are, by default all. Raises StoreError, also for a newer format."""
     answer = store.read((prefix, FORMAT_KEY) if prefix else ("",))
     if isinstance(answer, Unavailable):
         raise StoreUnavailableError(
             f"the store did not answer: {answer.reason}", f"nothing was changed; {OUTAGE_ADVICE}"
         )
     if problem := explain_newer_store(answer):
-        raise IncompatibleVersionError(f"{problem}; nothing was changed")
+        raise IncompatibleVersionError(problem, "nothing was changed")
     return answer
 
 

@@ -55,7 +55,7 @@ def try_to_register(directory: Path, registration: Registration, prepare: Callab
     """Return whether the machine is registered now; otherwise this must be called again.
 
     ``prepare`` is called once the earlier machine counts as off, before the registration is written.
-    Raises MachineRefusedError, IncompatibleVersionError, StoreError, ConfigError or TimingError.
+    Raises MachineRefusedError, StoreError, ConfigError or TimingError.
     """
     try:
         snapshot = _read_if_compatible(directory)
@@ -72,7 +72,7 @@ def try_to_register(directory: Path, registration: Registration, prepare: Callab
 
 
 def _read_if_compatible(directory: Path) -> Snapshot:
-    """Return the valid documents. Raises IncompatibleVersionError, StoreError, ConfigError or TimingError."""
+    """Return the valid documents. Raises StoreError, ConfigError or TimingError."""
     unchecked = read_documents(directory, "")
     if problem := explain_newer_store(unchecked):
         raise IncompatibleVersionError(problem)

@@ -211,7 +211,7 @@ def test_validate_all_and_check_level(node: WorkerNode) -> None:
     node.write("validate-all-db", 6)
     outcome = node.run("started", make_group("db"))
     assert outcome.problem
-    assert "ocf:db: validate-all of test:it failed: bad configuration" in outcome.problem.reason
+    assert "ocf:db: validate-all of test:it failed: bad configuration" in str(outcome.problem.reason)
     assert "start" not in node.calls()
     assert node.run("started", make_group("db", validate=False, check_level=20)).code == "success"
     assert node.read("level") == "20\n"

@@ -58,7 +58,7 @@ def test_group_waits_for_a_member_and_restarts_from_it_when_it_is_unhealthy(node
     outcome = node.run("watch", checks=checks)
     assert (node.calls(), outcome.failed_member) == ("stop db, stop disk, start disk", "ocf:disk")
     assert outcome.problem
-    assert outcome.problem.reason.startswith("ocf:disk: health check failed: cat: ")
+    assert str(outcome.problem.reason).startswith("ocf:disk: health check failed: cat: ")
     assert node.run_and_list_calls("request_stop") == ("success", "stop disk, stop ip")
 
 

@@ -411,4 +411,4 @@ def test_failed_stop_for_a_move_is_reported_instead_of_its_consequence(node: Wor
         outcome = node.run(state, members, "group:all")
     assert (outcome.code, node.running()) == ("stuck", set())
     assert outcome.problem
-    assert outcome.problem.reason.startswith(f"{SID}: ")
+    assert str(outcome.problem.reason).startswith(f"{SID}: ")
