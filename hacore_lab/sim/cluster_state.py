@@ -223,11 +223,16 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
             resources = self.store[RESOURCES].value
             self.abandoned |= {sid for sid in resources if self.is_locked(sid) and resources[sid]["node"] == node}
 
+    def change_locks(self, sid: str, operation: str) -> dict[str, str]:
+        """Return the document GUEST_LOCKS with this lock of the service; without one if ``operation`` is ""."""
+        locks = {**self.store.get(GUEST_LOCKS), sid: operation}
+        return {locked: lock for locked, lock in locks.items() if lock}
+
     def is_locked(self, sid: str) -> bool:
         return self.find_lock(sid) is not None
 
     def find_lock(self, sid: str) -> Busy | None:
-        lock = (self.store[GUEST_LOCKS].value or {}).get(sid)
+        lock = self.store.get(GUEST_LOCKS).get(sid)
         return Busy(lock, is_in_progress=sid not in self.abandoned) if lock else None
 
     def _should_fail(self, node: str, sid: str, position: int) -> bool:

@@ -91,7 +91,7 @@ class Operator:
 
     def set_lock(self, sid: str, operation: str) -> None:
         """Let an operation, such as a backup, lock the service; "" unlocks it."""
-        self.sim.write(GUEST_LOCKS, {**(self.sim.store[GUEST_LOCKS].value or {}), sid: operation})
+        self.sim.write(GUEST_LOCKS, self.sim.services.change_locks(sid, operation))
 
     def request(self, sid: str, state: str) -> None:
         """Request a state for a service, if it is configured."""

@@ -412,7 +412,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         if busy := self._services.find_lock(service):
             if busy.is_in_progress != is_abort or not (is_abort or busy.operation in STALE_LOCKS):
                 raise ServiceError("its lock is not known to be stale", sid)
-            self._sim.write(GUEST_LOCKS, {**self._sim.store[GUEST_LOCKS].value, service: ""})
+            self._sim.write(GUEST_LOCKS, self._services.change_locks(service, ""))
 
     def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
         has_local_data = sid in self._services.with_local_data

@@ -55,6 +55,11 @@ print(json.dumps([part.key for part in find_invalid_parts(Snapshot(documents, 1)
 """
 
 
+class OldCluster(ProcessCluster):
+    def check_traces(self) -> None:
+        """The old daemons have other tables, so this version cannot replay them."""
+
+
 @pytest.fixture(scope="module")
 def old_build(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return export_build(LAST_RELEASE, tmp_path_factory.mktemp("release"))
@@ -94,7 +99,7 @@ def test_it_takes_no_lock_in_the_present_format(
 ) -> None:
     """All nodes are rolled back, so that nothing but the store can keep them from running services."""
     monkeypatch.setenv("PYTHONPATH", str(old_build))  # for the nodes, whereas commands run in the checkout
-    with closing(ProcessCluster(tmp_path)) as cluster:
+    with closing(OldCluster(tmp_path)) as cluster:
         locks = {MANAGER_LOCK_KEY, *map(agent_lock_key, cluster.nodes)}
         heartbeats: dict[str, set[int]] = {node: set() for node in cluster.nodes}
 
@@ -109,7 +114,7 @@ def test_it_takes_no_lock_in_the_present_format(
 
         lockout = make_format_documents()[STATUS]
         repairs = [("cluster", "document", STATUS, field, "--delete") for field in lockout]
-        for words in (("stop", "proc:web"), ("node", "update", "node1"), *repairs):
+        for words in (("stop", "proc:web"), ("node", "update", "node1", "--", "true"), *repairs):
             done = run_python(old_build, "-m", "hacore", "-C", str(cluster.directory), *words)
             assert (done.returncode, STATUS in done.stderr) == (1, True), done.stderr
         assert read_all(cluster.store)[STATUS].value == lockout
