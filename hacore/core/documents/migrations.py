@@ -76,12 +76,13 @@ def migrate_file(tables: Documents) -> dict[str, JSON]:
 
     In format 1, a check of nodes was a rule. Such a rule stays if the file does not define all its services.
     """
-    match {"every_node": {}, **tables}:
-        case {"rules": dict(rules), "services": dict(services), "every_node": dict(entries)}:
-            rules, services, entries = dict(rules), dict(services), dict(entries)
-        case _:
-            return dict(tables)
-    for name, rule in tables["rules"].items():
+    sections = {name: tables.get(name, {}) for name in ("rules", "services", "every_node")}
+    if not all(isinstance(section, dict) for section in sections.values()):
+        return dict(tables)
+    rules = dict(sections["rules"])
+    services = dict(sections["services"])
+    entries = dict(sections["every_node"])
+    for name, rule in sections["rules"].items():
         match rule:
             case {"check": dict(check), "services": list(sids), **others} if name not in entries:
                 if not all(isinstance(sid, str) and _can_add_need(services.get(sid)) for sid in sids):
@@ -90,6 +91,8 @@ def migrate_file(tables: Documents) -> dict[str, JSON]:
                 for sid in sids:
                     services[sid] = services[sid] | {"needs": [*services[sid].get("needs", []), name]}
                 del rules[name]
+    if rules == sections["rules"]:
+        return dict(tables)
     return {**tables, "rules": rules, "services": services, "every_node": entries}
 
 
