@@ -13,7 +13,7 @@ from fnmatch import fnmatch
 from math import inf
 from typing import Any
 
-from hacore.core.documents.document_keys import ADMITTED, COMMANDS, RESOURCES, STATUS
+from hacore.core.documents.document_keys import ADMITTED, COMMANDS, FORMAT_KEY, RESOURCES, STATUS, lrm_key, machine_key
 from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.documents.progress import mark_key, progress_key
 from hacore.core.documents.validation import valid_value
@@ -141,6 +141,8 @@ class ClientTracker(LineChecker):
 
 MASTER_DOCUMENTS = frozenset({STATUS, ADMITTED, RESOURCES, COMMANDS})
 """The documents that a master writes, except the locks that it releases."""
+NEVER_MIGRATED = (LOCK_PREFIX, heartbeat_key(""), lrm_key(""), machine_key(""), expiry_key(""))
+"""The prefixes of the documents that are evidence about a node, so that a migration must not write them."""
 
 
 def _may_write(action: str, line: Line) -> bool:
@@ -154,6 +156,8 @@ def _may_write(action: str, line: Line) -> bool:
         patterns = ("defects/*", mark_key("*"), power_cut_key("*"))
         are_reports = all(any(fnmatch(key, pattern) for pattern in patterns) for key in others)
         return are_reports and heartbeat_key(node) in writes
+    if action == "WRITE_CHANGES" and FORMAT_KEY in line["checks"]:  # only the steps of a migration depend on that
+        return all(key in line["checks"] and not key.startswith(NEVER_MIGRATED) for key in writes)
     if action == "WRITE_CHANGES":
         return all(
             key.startswith(LOCK_PREFIX) and writes[key]["owner"] == "" for key in writes.keys() - MASTER_DOCUMENTS

@@ -113,7 +113,8 @@ def test_it_takes_no_lock_in_the_present_format(
         assert locks.isdisjoint(read_all(cluster.store).documents)
 
         lockout = make_format_documents()[STATUS]
-        repairs = [("cluster", "document", STATUS, field, "--delete") for field in lockout]
+        document = ("cluster", "document", STATUS, min(lockout))  # the part that its `status` advises to repair
+        repairs = [(*document, "--set", "[]"), (*document, "--delete")]
         for words in (("stop", "proc:web"), ("node", "update", "node1", "--", "true"), *repairs):
             done = run_python(old_build, "-m", "hacore", "-C", str(cluster.directory), *words)
             assert (done.returncode, STATUS in done.stderr) == (1, True), done.stderr

@@ -18,6 +18,7 @@ def test_master_migrates_and_records_that(tmp_path: Path) -> None:
         old = {sid: service | {"lock": "backup", "reset_if_fenced": True} for sid, service in services.items()}
         cluster.store.transact({}, {FORMAT_KEY: None, STATUS: None, RESOURCES: old})
         cluster.settle()
+        cluster.wait_for("all starts", lambda: all(map(cluster.is_running, services)))
         records = read_values(cluster.store)[STATUS]["services"]
 
         cluster.wait_for("the migration", lambda: read_values(cluster.store).get(FORMAT_KEY) == {"number": FORMAT})
