@@ -7,10 +7,18 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 
-def read_sections(page: Path) -> Iterator[tuple[str, list[str]]]:
-    """The headings of a page, each with its blocks."""
-    for section in re.split(r"^## ", page.read_text(), flags=re.MULTILINE)[1:]:
-        heading, _, text = section.partition("\n")
+def split_at_headings(text: str, marker: str) -> dict[str, str]:
+    """Return the text below each heading of one level."""
+    sections = re.split(f"^{marker} ", text, flags=re.MULTILINE)[1:]
+    return {heading: body for heading, _, body in (section.partition("\n") for section in sections)}
+
+
+def read_sections(page: Path, chapter: str = "") -> Iterator[tuple[str, list[str]]]:
+    """Yield the headings of a page, or those below its heading ``chapter``, each with its blocks."""
+    sections = split_at_headings(page.read_text(), "##")
+    if chapter:
+        sections = split_at_headings(sections[chapter], "###")
+    for heading, text in sections.items():
         blocks = re.findall(r"(?:^    .*\n|^\n(?=    ))+", text, re.MULTILINE)
         yield heading, [re.sub(r"^    ", "", block, flags=re.MULTILINE).strip() for block in blocks]
 
@@ -18,9 +26,11 @@ def read_sections(page: Path) -> Iterator[tuple[str, list[str]]]:
 def read_steps(guide: str, names: Mapping[str, str], skipped: Collection[str] = ()) -> Iterator[tuple[str, str]]:
     """Yield the place, such as "on each machine", and the script of each numbered section, with ``names`` replaced.
 
+    ``guide`` is a page in docs/, such as "recipes/files.md", or its chapter, such as "recipes/postgresql.md#On DRBD".
     Sections whose heading has one of the words ``skipped`` are left out.
     """
-    for heading, blocks in read_sections(Path(__file__).parents[2] / "docs/howto" / guide):
+    page, _, chapter = guide.partition("#")
+    for heading, blocks in read_sections(Path(__file__).parents[2] / "docs" / page, chapter):
         if heading[0].isdigit() and not any(word in heading for word in skipped):
             script = "\n".join(blocks)
             for name, own in names.items():
