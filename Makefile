@@ -199,6 +199,8 @@ diagrams: setup
 
 pages: setup
 	@$(BIN)/python -m tools.pages.reference
+	@$(BIN)/python -m tools.pages.assumptions
+	@$(BIN)/python -m tools.pages.fence_agents
 	@$(BIN)/python -m tools.pages.pve_deviations
 
 docs: pages ## Build the documentation as a website: build/docs/index.html

@@ -50,7 +50,7 @@ def test_each_fact_and_action_is_declared_once(name: str) -> None:
 
 
 def test_safeguards_name_assumptions_of_the_docs() -> None:
-    headings = re.findall(r"^#+ (.+)", (ROOT / "docs" / "assumptions.md").read_text(), re.MULTILINE)
+    headings = re.findall(r"^#+ (.+)", (ROOT / "docs/reference/assumptions.md").read_text(), re.MULTILINE)
     assert {safeguard.assumption for _, safeguard in SAFEGUARDS} <= set(headings)
 
 

@@ -1,32 +1,40 @@
-"""docs/assumptions.md explains exactly the assumptions of the proof, and names only tests that exist."""
+"""docs/reference/assumptions.md explains exactly the assumptions of the proof, and names only tests that exist."""
 
 import re
 
 from model_check.proof.theorem import ASSUMPTIONS
 from tests.support.repository import ROOT
+from tools.pages.assumptions import PAGE_PATH, read_sections, render_page
 
-PAGE = (ROOT / "docs" / "assumptions.md").read_text()
-SECTIONS = re.findall(r"^## (.+)\n\n((?:> .+\n)+)", PAGE, re.MULTILINE)
+SECTIONS = read_sections()
+CASES = [case for section in SECTIONS.values() for case in section.cases]
+SECTIONS_OF_OTHER_PROOFS = {"Old machines", "Replicated data"}
+"""Pairs and replicas have models of their own, whose assumptions are not in ``ASSUMPTIONS``."""
+
+
+def test_page_is_fresh() -> None:
+    assert PAGE_PATH.read_text(encoding="utf8") == render_page(), "run make pages"
 
 
 def test_page_has_a_section_for_each_assumption() -> None:
-    sections = {name: " ".join(quote.replace("> ", "").split()) for name, quote in SECTIONS}
-    assert sections == ASSUMPTIONS
+    assert SECTIONS.keys() == ASSUMPTIONS.keys() | SECTIONS_OF_OTHER_PROOFS, "edit tests/assumptions.toml"
+    assert dict(re.findall(r"^## (.+)\n\n> (.+)", render_page(), re.MULTILINE)) == ASSUMPTIONS
+
+
+def test_each_section_has_a_case() -> None:
+    assert [heading for heading, section in SECTIONS.items() if not section.cases] == []
 
 
 def test_page_names_only_tests_that_exist() -> None:
-    named = set(re.findall(r"`(test_\w+)`", PAGE))
+    named = {name for case in CASES for name in case.tests} | set(re.findall(r"`(test_\w+)`", render_page()))
     existing = {
         name
         for path in ROOT.glob("tests/**/test_*.py")
         for name in re.findall(r"^def (test_\w+)", path.read_text(), re.M)
     }
-    assert named - existing == set()
+    assert named - existing == set(), "edit tests/assumptions.toml"
 
 
 def test_each_failure_has_a_test_or_says_that_there_is_none() -> None:
-    rows = [line.strip("| ").split(" | ") for line in PAGE.splitlines() if line.startswith("| ")]
-    failures = [row for row in rows if row[0] != "in practice"]
-    assert failures
-    untested = [row for row in failures if not re.search("`(test_|hacore protocol mutants )", row[-1])]
-    assert [row for row in untested if "no test" not in row[1] or row[-1] != "none"] == []
+    untested = [case for case in CASES if not case.tests and not case.mutants]
+    assert [case.fault for case in untested if "no test" not in " ".join(case.response.split())] == []

@@ -22,8 +22,8 @@ from tests.support.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
 from tests.support.processes import python_words
-from tests.support.repository import ROOT
 from tests.support.waiting import ends_within, wait_for
+from tools.pages.fence_agents import PAGE_PATH, render_page
 
 AGENT_SCRIPT = """
 # Its parameters say what it does: $off, $on and $status are commands. $before replaces $status until the first `off`.
@@ -63,7 +63,6 @@ case $* in
 esac
 """
 SBIN = Path("/usr/sbin")
-FENCING_PAGE = ROOT / "docs/fencing.md"
 MAX_WAIT_S = 30.0
 """Longer than any working agent takes, even on a busy machine."""
 
@@ -455,11 +454,15 @@ def test_fence_ipmilan_switches_a_node_off(node: subprocess.Popen[bytes]) -> Non
     )
 
 
+def test_page_of_the_agents_is_fresh() -> None:
+    assert PAGE_PATH.read_text(encoding="utf8") == render_page(), "run make pages"
+
+
 @needs("fence_ipmilan")
 @pytest.mark.thorough
 def test_documentation_lists_the_agents_that_can_be_used() -> None:
     rows = re.findall(
-        r"^\| (`fence_.*`) \| (?:yes|no: (.*?))(?: \(\[source\].*)? \|$", FENCING_PAGE.read_text(), re.MULTILINE
+        r"^\| (`fence_.*`) \| (?:yes|no: (.*?))(?: \(\[source\].*)? \|$", PAGE_PATH.read_text(), re.MULTILINE
     )
     documented = {agent: reason for agents, reason in rows for agent in re.findall(r"`(\w+)`", agents)}
     assert documented.keys() >= REFUSED_AGENTS.keys()
