@@ -23,13 +23,14 @@ def read_sections(page: Path, chapter: str = "") -> Iterator[tuple[str, list[str
         yield heading, [re.sub(r"^    ", "", block, flags=re.MULTILINE).strip() for block in blocks]
 
 
-def read_steps(guide: str, names: Mapping[str, str], skipped: Collection[str] = ()) -> Iterator[tuple[str, str]]:
+def read_steps(guide: str | Path, names: Mapping[str, str], skipped: Collection[str] = ()) -> Iterator[tuple[str, str]]:
     """Yield the place, such as "on each machine", and the script of each numbered section, with ``names`` replaced.
 
     ``guide`` is a page in docs/, such as "recipes/files.md", or its chapter, such as "recipes/postgresql.md#On DRBD".
+    Steps that only a test needs lie beside that test, and ``guide`` is then their absolute path.
     Sections whose heading has one of the words ``skipped`` are left out.
     """
-    page, _, chapter = guide.partition("#")
+    page, _, chapter = (guide, "", "") if isinstance(guide, Path) else guide.partition("#")
     for heading, blocks in read_sections(Path(__file__).parents[2] / "docs" / page, chapter):
         if heading[0].isdigit() and not any(word in heading for word in skipped):
             script = "\n".join(blocks)

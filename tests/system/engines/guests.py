@@ -1,4 +1,4 @@
-"""The guest of docs/howto/guest.md on the lab's machines, with guest.s as its system, and a client of that guest."""
+"""The guest of docs/recipes/guest.md on the lab's machines, with guest.s as its system, and a client of that guest."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Disk:
 
 def write_guest(machine: EngineMachine) -> None:
     """Write the XML file of the guide."""
-    (script,) = dict(read_sections(ROOT / "docs/howto/guest.md"))["2. The guest, on each machine"]
+    (script,) = dict(read_sections(ROOT / "docs/recipes/guest.md"))["2. The guest, on each machine"]
     for name, own in LAB_NAMES.items():
         script = script.replace(name, own)
     machine.run_ok(script)
@@ -80,7 +80,7 @@ def follow_guide(path: Path) -> Iterator[Client]:
             _add_at_boot(machine, "hosts", f"f+ /etc/hosts - - - - {hosts}")
         client = Client(cluster, Disk(cluster.both, cleanup))
         with client.run():
-            follow(cluster, "guest.md", LAB_NAMES)
+            follow(cluster, "recipes/guest.md", LAB_NAMES)
             yield client
 
 

@@ -1,4 +1,4 @@
-"""Type a guide of docs/howto/ on the lab's machines, and inject faults while a client writes."""
+"""Type a guide of docs/recipes/ on the lab's machines, and inject faults while a client writes."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
+from pathlib import Path
 from typing import TypeAlias
 
 from hacore.linux.clock import now_s
@@ -25,7 +26,7 @@ Fault: TypeAlias = Callable[[EngineCluster, EngineMachine], AbstractContextManag
 """Lasts as long as its context. Gets the service's machine, and yields the one that must serve during the fault."""
 
 
-def follow(cluster: EngineCluster, page: str, names: Mapping[str, str]) -> str:
+def follow(cluster: EngineCluster, guide: str | Path, names: Mapping[str, str]) -> str:
     """Type the numbered sections of a guide, with ``names`` replaced, and return the output of the last one.
 
     alpha and beta are the machines a and b, and 10.0.0.0/24 is their network.
@@ -33,7 +34,7 @@ def follow(cluster: EngineCluster, page: str, names: Mapping[str, str]) -> str:
     places = {"on each machine": cluster.both, "on alpha only": [cluster.a], "on beta only": [cluster.b]}
     names = {**names, "10.0.0.": f"{cluster.net.subnet}.", "alpha": "a", "beta": "b"}
     outputs = [
-        machine.run_ok(_PREAMBLE + script) for place, script in read_steps(page, names) for machine in places[place]
+        machine.run_ok(_PREAMBLE + script) for place, script in read_steps(guide, names) for machine in places[place]
     ]
     return outputs[-1]
 

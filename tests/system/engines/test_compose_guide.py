@@ -1,8 +1,9 @@
-"""Types docs/howto/compose.md as it is written, and stops dockerd while a client writes. `make sites` loses nodes."""
+"""Types steps/compose.md, and stops dockerd while a client writes. `make sites` loses nodes."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from http.client import HTTPConnection, HTTPException
+from pathlib import Path
 
 import pytest
 
@@ -14,6 +15,7 @@ from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMach
 
 pytestmark = LAB_MARKS
 
+STEPS = Path(__file__).parent / "steps/compose.md"
 NAMES = {"docker pull": f"docker tag {IMAGE}", '{"live-restore"': '{"storage-driver": "vfs", "live-restore"'}
 FIND_SERVER = "pgrep -of '^httpd'"
 stop_docker = stop_units("docker.socket docker containerd")
@@ -56,7 +58,7 @@ def test_guide_survives_faults(cluster: EngineCluster) -> None:
     address = f"{cluster.net.subnet}.50"
     for machine in cluster.both:  # the shared directory stands for the guide's file server
         machine.run_ok("echo 'files:/shared /srv/shared nfs nofail' >> /etc/fstab")
-    *logs, orders = follow(cluster, "compose.md", NAMES).splitlines()
+    *logs, orders = follow(cluster, STEPS, NAMES).splitlines()
     assert orders == "0"
     assert "container:shop" in logs[-1]
     workload = Workload(

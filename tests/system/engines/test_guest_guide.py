@@ -1,4 +1,4 @@
-"""docs/howto/guest.md, typed as written, and then faults while a client writes to the guest's disk."""
+"""docs/recipes/guest.md, typed as written, and then faults while a client writes to the guest's disk."""
 
 import time
 from functools import partial

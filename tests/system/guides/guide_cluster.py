@@ -1,4 +1,4 @@
-"""Nodes on which the guides of docs/howto/ can be typed: each has this computer's programs, and a shared disk.
+"""Nodes on which the guides of docs/recipes/ can be typed: each has this computer's programs, and a shared disk.
 
 The disk is one file with a loop device per node. So each node has its own cache, and two mounts destroy the file
 system, as on a SAN.
@@ -27,6 +27,8 @@ from tests.support.needs import SEARCH_PATH
 from tests.support.processes import attach_loop, run_captured, run_command
 
 DISK_SIZE = "512M"
+STEPS = Path(__file__).with_name("steps")
+"""The steps that only tests need, in the format of a guide."""
 
 PREPARE = """
 install -d run/resource-agents dev/disk/by-id
@@ -70,10 +72,10 @@ class GuideCluster(NamespaceCluster):
 
     # -------------------------------------------------------------------------------------------- operating it
 
-    def follow(self, page: str) -> str:
+    def follow(self, guide: str | Path) -> str:
         """Type the numbered sections of a guide, and return the output of the last one."""
         output = ""
-        for place, script in read_steps(page, self._names):
+        for place, script in read_steps(guide, self._names):
             if place == "on a client":
                 output = self.run_on_client(script)
             else:

@@ -1,6 +1,6 @@
 """Write a row to PostgreSQL every 100 ms while its node is killed, isolated, put into maintenance and updated.
 
-The cluster is made by typing docs/howto/postgresql.md on three nodes in namespaces, with etcd and the default timing.
+The cluster is made by typing steps/postgresql.md on three nodes in namespaces, with etcd and the default timing.
 A killed node loses the data that it has not written to the disk. An isolated node can still be reached by the client.
 """
 

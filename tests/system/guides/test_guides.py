@@ -1,5 +1,6 @@
 """Types the guides for groups and virtual addresses as they are written, and injects faults."""
 
+import re
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -18,7 +19,7 @@ from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_control_groups
 from tests.support.repository import ROOT
-from tests.system.guides.guide_cluster import GuideCluster
+from tests.system.guides.guide_cluster import STEPS, GuideCluster
 from tests.system.guides.postgresql_workload import GROUP, PSQL, Workload
 
 pytestmark = [
@@ -26,6 +27,14 @@ pytestmark = [
     needs("/usr/lib/ocf/resource.d/heartbeat/IPaddr2", "/dev/loop-control", "mkfs.ext4", "fuser", "dpkg"),
 ]
 needs_postgresql = needs(PSQL, "/usr/lib/postgresql/15/bin/postgres")
+
+POSTGRESQL = STEPS / "postgresql.md"
+
+
+def read_backup_and_restore() -> list[str]:
+    """Return the recipe's blocks, with the changes that it names for a shared disk."""
+    blocks = dict(read_sections(ROOT / "docs/recipes/postgresql.md"))["Back up and restore"]
+    return [re.sub(r"drbdadm .*\n", "", block).replace("/dev/drbd0", "/dev/disk/by-id/SHARED") for block in blocks]
 
 
 def count_crashes(cluster: GuideCluster) -> Counter[str]:
@@ -42,7 +51,7 @@ def cluster(tmp_path: Path) -> Iterator[GuideCluster]:
 @pytest.mark.search
 def test_virtual_ip(tmp_path: Path) -> None:
     with GuideCluster(tmp_path, "eth1").run() as cluster:
-        cluster.follow("virtual-ip.md")
+        cluster.follow("recipes/haproxy.md#An address alone")
         assert cluster.find_address() == {"node2"}
         cluster.net.unplug_second(1)
         node = cluster.wait_for_move("ip:web", "node2")
@@ -86,7 +95,7 @@ def test_service_keeps_running_when_its_address_is_put_back_and_keeps_its_disk_w
 
 @needs("nginx", "curl")
 def test_web_server(cluster: GuideCluster) -> None:
-    assert cluster.follow("web-server.md") == "served by node2\n"
+    assert cluster.follow(STEPS / "web_server.md") == "served by node2\n"
     operator = cluster.log_in("node2")
     answer = operator.why("proc:web")
     assert answer.state == ServiceState.RUNNING
@@ -112,7 +121,8 @@ def test_web_server(cluster: GuideCluster) -> None:
 @needs("ganesha.nfsd", "nfs-cat")
 def test_nfs(cluster: GuideCluster) -> None:
     note = "written before the move\n"
-    assert cluster.follow("nfs.md") == note
+    cluster.follow("recipes/files.md#NFS-Ganesha")
+    assert cluster.follow(STEPS / "ganesha_client.md") == note
     cluster.power_off("node2")
     node = cluster.wait_for_move("proc:nfs", "node2")
     assert cluster.run_on_client(f"nfs-cat 'nfs://{cluster.address}/files/note.txt?version=4'") == note
@@ -122,7 +132,7 @@ def test_nfs(cluster: GuideCluster) -> None:
 @needs_postgresql
 @pytest.mark.search
 def test_drill(cluster: GuideCluster) -> None:
-    cluster.follow("postgresql.md")
+    cluster.follow(POSTGRESQL)
     cluster.run_on("node3", "rm /dev/disk/by-id/SHARED")
     (report,) = cluster.log_in("node1").drill(GROUP)
     assert not report.passed
@@ -138,7 +148,7 @@ def test_postgresql(cluster: GuideCluster) -> None:
         lines = cluster.trace("node2", "lrm")
         return [line["about"]["member"] for line in lines if line.get("event") == "member_started"]
 
-    cluster.follow("postgresql.md")
+    cluster.follow(POSTGRESQL)
     workload = Workload(cluster)
     with workload.run():
         cluster.run_on("node2", "kill -KILL $(head -1 /srv/shop/data/postmaster.pid)")
@@ -165,9 +175,8 @@ def test_restore_of_postgresql(cluster: GuideCluster) -> None:
         return [(copy.node, copy.state, copy.members) for copy in copies]
 
     psql = f"PGPASSWORD=change-me psql -XAt -h {cluster.address} -U shop -c"
-    sections = dict(read_sections(ROOT / "docs/howto/postgresql.md"))
-    backup, *restore = sections["Back up and restore"]
-    cluster.follow("postgresql.md")
+    backup, *restore = read_backup_and_restore()
+    cluster.follow(POSTGRESQL)
     cluster.run_on("node2", backup)
     cluster.run_on_client(f"{psql} 'UPDATE orders SET id = 1'")
     for block in restore:
@@ -184,7 +193,7 @@ def test_restore_of_postgresql(cluster: GuideCluster) -> None:
 
 @needs_postgresql
 def test_paused_postgresql_is_restarted_alone(cluster: GuideCluster) -> None:
-    cluster.follow("postgresql.md")
+    cluster.follow(POSTGRESQL)
     cluster.log_in("node1").set(GROUP, set={"shop-db.monitor_timeout": 5, "shop-db.stop_timeout": 15})
     cluster.log_in("node1").restart(GROUP)  # a probe that is under way would keep the old timeouts
     paused = cluster.run_on("node2", "head -1 /srv/shop/data/postmaster.pid").strip()
@@ -199,7 +208,7 @@ def test_isolated_node_kills_its_group_without_a_reset(tmp_path: Path) -> None:
     with closing(GuideCluster(tmp_path)) as cluster:
         cluster.settings["watchdog_s"] = 16
         cluster.start()
-        cluster.follow("postgresql.md")
+        cluster.follow(POSTGRESQL)
         cluster.log_in("node1").set(GROUP, if_isolated="kill")  # the shared disk is a local directory here
         workload = Workload(cluster)
         with workload.run():
@@ -212,7 +221,7 @@ def test_isolated_node_kills_its_group_without_a_reset(tmp_path: Path) -> None:
 @needs_postgresql
 @pytest.mark.search
 def test_benchmark_notices_lost_rows_and_overlaps(cluster: GuideCluster) -> None:
-    cluster.follow("postgresql.md")
+    cluster.follow(POSTGRESQL)
     cluster.run_on(
         "node2",
         "echo fsync=off >> /srv/shop/data/postgresql.conf; sync -f /srv/shop\n"

@@ -29,7 +29,7 @@ HANG_POD = hang_unit("kiosk-pod")
 class ContainerSite(NamespaceSite):
     """Each event hits both applications."""
 
-    guide = "containers.md"
+    guide = "recipes/containers.md"
     services = (SHOP, KIOSK)
     packaged_units = "docker"
     disks = ("SHOP", "KIOSK")

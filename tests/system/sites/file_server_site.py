@@ -63,7 +63,7 @@ OTHER_UNITS = "smbd nmbd rtslib-fb-targetctl"
 class NfsSite(Site):
     """NFS alone. The client's machine takes the place of a fourth node in the network."""
 
-    guide = "file-server.md"
+    guide = "recipes/files.md"
     skipped_steps: ClassVar[Sequence[str]] = ("SMB", "iSCSI")
     nodes = ("alpha", "beta")
     watchdog_identity = "Software Watchdog"

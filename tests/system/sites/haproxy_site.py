@@ -17,7 +17,7 @@ BACKEND_PORT = 8080
 class HaproxySite(NamespaceSite):
     """The server behind HAProxy is outside the cluster, and never fails."""
 
-    guide = "haproxy.md"
+    guide = "recipes/haproxy.md"
     services = (ADDRESS,)
     packaged_units = "haproxy"
 

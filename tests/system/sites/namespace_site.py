@@ -34,7 +34,7 @@ class SiteCluster(DeployedCluster):
 
 
 class NamespaceSite(Site):
-    """A site with three nodes, as docs/howto/deploy.md makes them."""
+    """A site with three nodes, as docs/install.md makes them."""
 
     packaged_units: ClassVar[str]
     """The units that are running after the guide's `apt-get install`. The root has those of all sites, disabled."""

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
-from tests.system.deploy.machines import HOWTO, read_steps
+from tests.support.repository import ROOT
+from tests.system.deploy.machines import read_steps
 from tests.system.sites.clients import Client, HttpClient, SqlClient
 from tests.system.sites.namespace_site import NamespaceSite
 from tests.system.sites.site import Change, Part, hang_unit
@@ -25,7 +26,7 @@ systemctl daemon-reload
 class PostgresqlSite(NamespaceSite):
     """The site on three nodes. Each minute is a night, so that the job runs during the events."""
 
-    guide = "database-and-application.md"
+    guide = "recipes/postgresql.md"
     services = ("unit:postgresql", "unit:shop")
     packaged_units = "postgresql"
     disks = ("DATABASE",)
@@ -80,7 +81,7 @@ class PostgresqlSite(NamespaceSite):
 
 
 class PairSite(PostgresqlSite):
-    """The same site on the pair of docs/howto/two-machines.md, with emulated BMCs."""
+    """The same site on the pair of docs/two-machines.md, with emulated BMCs."""
 
     nodes = ("alpha", "beta")
 
@@ -98,7 +99,7 @@ class PairSite(PostgresqlSite):
             PowerSwitch(power.switch_off, power.is_switched_on, power.switch_on) for power in self.power.values()
         ]
         self.cleanup.enter_context(serve_bmcs(*switches))
-        for title, (block,) in read_steps(HOWTO / "two-machines.md"):
+        for title, (block,) in read_steps(ROOT / "docs/two-machines.md"):
             self.cluster.run_section(title, [point_guide_to_bmcs(block, self.cluster.net.outside, switches)])
 
 

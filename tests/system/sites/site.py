@@ -74,7 +74,7 @@ class Site(ABC):
     """What the events need to know of a site. :meth:`set_up` builds it, and ``cleanup`` removes it."""
 
     guide: ClassVar[str]
-    """The page in docs/howto whose numbered sections set the site up."""
+    """The page, below docs/, whose numbered sections set the site up."""
     skipped_steps: ClassVar[Sequence[str]] = ()
     """Words in the headings of those that the site leaves out."""
     nodes: ClassVar[Sequence[str]] = THREE

@@ -35,7 +35,8 @@ from tests.support.uml import KERNEL
 from tests.support.uml_machine import UmlMachine
 
 DEBIAN = BUILD_DIR.with_name("drbd")
-GUIDE = ROOT / "docs/howto/postgresql-drbd.md"
+GUIDE = ROOT / "docs/recipes/postgresql.md"
+CHAPTER = "On DRBD"
 LAB_MARKS = [
     *(pytest.mark.vm, pytest.mark.timeout(7200), needs_etcd, needs_namespaces),
     needs(str(DEBIAN / KERNEL), "mkfs.ext4", "psql", "/dev/net/tun"),
@@ -244,7 +245,8 @@ class Lab(ExitStack):
 
     def type_step(self, number: int, only: Sequence[Server] = ()) -> str:
         """Type a numbered section of the guide, on its servers or ``only`` on these; return its output."""
-        heading, blocks = next(section for section in read_sections(GUIDE) if section[0].startswith(f"{number}. "))
+        sections = read_sections(GUIDE, CHAPTER)
+        heading, blocks = next(section for section in sections if section[0].startswith(f"{number}. "))
         script, place = "\n".join(blocks), heading.rpartition(", ")[2]
         if place == "on a client":
             return subprocess.check_output(["bash", "-ec", self.localize(script)], text=True)
@@ -253,7 +255,7 @@ class Lab(ExitStack):
 
     def type_section(self, heading: str) -> None:
         """Type the lines of another section, each on the server that its comment names."""
-        (block,) = dict(read_sections(GUIDE))[heading]
+        (block,) = dict(read_sections(GUIDE, CHAPTER))[heading]
         for line in block.splitlines():
             getattr(self, line.rpartition("# on ")[2]).run_ok(line)
 
@@ -267,7 +269,7 @@ class PairLab(Lab):
         switches = [PowerSwitch(server.power_off, partial(getattr, server, "has_power")) for server in self.servers]
         self.enter_context(serve_bmcs(*switches))
         self._boot_servers()
-        (create,) = dict(read_sections(GUIDE.with_name("two-machines.md")))["2. The cluster, on alpha only"]
+        (create,) = dict(read_sections(ROOT / "docs/two-machines.md"))["2. The cluster, on alpha only"]
         self.alpha.run_ok(f"{point_guide_to_bmcs(create, self.net.outside, switches).strip()} {TIMING}")
         invitation = self.alpha.run_ok("hacore node invite beta 10.0.0.2")
         self.beta.run_ok(f"hacore node join --invitation - <<'END'\n{invitation}END")

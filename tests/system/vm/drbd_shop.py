@@ -1,4 +1,4 @@
-"""The database of docs/howto/postgresql-drbd.md, with a client that records its confirmed writes."""
+"""The database on DRBD of docs/recipes/postgresql.md, with a client that records its confirmed writes."""
 
 from collections.abc import Iterator
 

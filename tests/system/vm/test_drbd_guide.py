@@ -1,4 +1,4 @@
-"""Type docs/howto/postgresql-drbd.md, and inject its faults while a client writes. ``make test-vm``."""
+"""Type "On DRBD" of docs/recipes/postgresql.md, and inject its faults while a client writes. ``make test-vm``."""
 
 import time
 from collections.abc import Iterator

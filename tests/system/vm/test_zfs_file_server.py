@@ -1,4 +1,4 @@
-"""docs/howto/file-server.md on ZFS: two servers and a client, with a kernel each.
+"""docs/recipes/files.md on ZFS: two servers and a client, with a kernel each.
 
 The only kernel with ZFS is too slow for a cluster, so the test takes the place of the daemons, and calls the drivers.
 """
@@ -32,7 +32,7 @@ from tests.system.vm.driver_guest import PREPARE, DriverGuest
 ROOT = BUILD_DIR.with_name("zfs")
 pytestmark = [pytest.mark.vm, pytest.mark.timeout(1800), needs(str(ROOT), "ip", namespaces=True), pytest.mark.search]
 
-GUIDE = CHECKOUT / "docs/howto/file-server.md"
+GUIDE = CHECKOUT / "docs/recipes/files.md"
 GROUP = "group:files"
 NAMES = ("alpha", "beta", "client")
 HOST_ID, CREATE_POOL, RELEASE_POOL = dict(read_sections(GUIDE))["On ZFS"]
@@ -86,7 +86,7 @@ def follow_guide(machines: Sequence[UmlMachine], subnet: str) -> None:
     steps = [
         ("on each node", SETUP + HOST_ID),
         ("on alpha only", CREATE_POOL.replace("100G", "32M") + CLIENT_GROUP),
-        *read_steps(GUIDE.name, names, skipped=("LVM", "The volumes", "The group", "on a client")),
+        *read_steps(GUIDE, names, skipped=("LVM", "The volumes", "The group", "on a client")),
         ("on alpha only", f"udevadm settle; {RELEASE_POOL}"),
     ]
     for place, script in steps:
@@ -123,7 +123,7 @@ def test_clients_lose_nothing_in_a_move_and_a_crash(net: Network, machines: list
     on_beta = open_group(beta, net.subnet)
     assert not on_alpha("check_starters").found
     assert on_alpha.start().probe()
-    for place, script in read_steps(GUIDE.name, {"10.0.0.": f"{net.subnet}."}):
+    for place, script in read_steps(GUIDE, {"10.0.0.": f"{net.subnet}."}):
         if place == "on a client":
             client_machine.run_ok(script)
     clients = [MountClient(name, GROUP, client_machine, net.address(NAMES.index("client"))) for name in PORTS]
