@@ -24,7 +24,7 @@ pytestmark = [needs_etcd, needs("etcdctl")]
 
 TIMEOUT_S = 5.0
 PASSWORD = "secret"
-PAGE = Path(__file__).parents[3] / "docs" / "etcd.md"
+PAGE = Path(__file__).parents[3] / "docs" / "install.md"
 
 
 def configure(directory: Path, url: str) -> EtcdBackend:
