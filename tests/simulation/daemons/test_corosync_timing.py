@@ -13,7 +13,7 @@ from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
-PAGE = (Path(__file__).parents[3] / "docs/howto/proxmox.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/proxmox.md").read_text()
 
 
 def default_timeouts(nodes: int) -> CorosyncTimeouts:

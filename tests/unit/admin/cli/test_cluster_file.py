@@ -423,7 +423,7 @@ def test_schema_agrees_with_apply(cluster: FakeCluster) -> None:
 
 
 def test_file_of_the_guide_survives_failures(cluster: FakeCluster) -> None:
-    text = (ROOT / "docs/howto/cluster-file.md").read_text().partition("```toml")[2].partition("```")[0]
+    text = (ROOT / "docs/services.md").read_text().partition("```toml")[2].partition("```")[0]
     assert len(cluster.run_json("plan failures", cluster.write_file(text))["protected"]) == 2
 
 
