@@ -47,7 +47,7 @@ from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 __all__ = ["cluster"]
 
-HOWTO = ROOT / "docs/howto/service-type.md"
+API_PAGE = ROOT / "docs/reference/api.md"
 DISK = """
 from hacore.core.operations.driver import Uses
 from hacore.services.proc import ProcessDriver
@@ -235,7 +235,7 @@ def test_node_without_the_plug_in_reports_nothing_as_ended(tmp_path: Path, sid: 
 
 
 def test_type_that_cannot_be_killed_is_stopped_and_needs_a_reset(install: Install, tmp_path: Path) -> None:
-    install(f"{(HOWTO.parents[1] / 'examples/hacore-site/hacore_site.py').read_text()}\nPlugin = SiteDriver")
+    install(f"{(ROOT / 'docs/examples/hacore-site/hacore_site.py').read_text()}\nPlugin = SiteDriver")
     host, config = LocalHost(tmp_path, "node1"), {"root": str(tmp_path), "port": 0}
     service = Service(host, "lun:a", config)
     service.start_alone(service.parts[0])
@@ -277,7 +277,8 @@ def test_service_of_an_unknown_type_holds_back_no_other(cluster: FakeCluster) ->
 
 
 def test_store_of_the_guide_is_selected_in_the_configuration(install: Install, tmp_path: Path) -> None:
-    source, settings = re.findall(r"```\w+\n(.*?)```", HOWTO.read_text().partition("## A store")[2], re.DOTALL)
+    section = API_PAGE.read_text().partition("## Add a store")[2]
+    source, settings = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
     (tmp_path / CONFIG_NAME).write_text(settings)
     with pytest.raises(ConfigError, match=r"unknown engine 'file' \(known: etcd, pmxcfs, sqlite.*install it"):
         load_config(tmp_path)

@@ -32,6 +32,7 @@ from hacore.node.history.event_types import ERROR, EVENTS, INFO, NOTICE, STATE_S
 from hacore.node.watchdogs.watchdog_info import DRIVERS
 from hacore_lab.diagrams.dot import group_states
 from hacore_lab.diagrams.render import markdown_table
+from tools.pages.interfaces import interface_pages
 from tools.pages.model import declarations_page, model_page
 
 NOTICE_TEXT = "<!-- Generated from the program by `make docs`; do not edit. -->"
@@ -54,7 +55,7 @@ def reference_pages() -> dict[str, str]:
         "declarations.md": ("What the checks cover of each fact and action", declarations_page()),
         "watchdog-drivers.md": ("Watchdog drivers", _watchdog_drivers_page()),
     }
-    return {
+    return interface_pages() | {
         name: "\n".join((NOTICE_TEXT, f"# {title}", "", *lines)).rstrip() + "\n"
         for name, (title, lines) in pages.items()
     }

@@ -127,7 +127,7 @@ POOL_CASES = {
 }
 CASES = GUEST_CASES | ENGINE_CASES | POOL_CASES
 UNTESTED = {"heartbeat:nvmet-namespace", "heartbeat:scsi2reservation", "ceph:rbd"}
-"""The test machines lack their module, program or server. The reference must say that they are untested."""
+"""The test machines lack their module, program or server. The page on service types must say that they are untested."""
 BROKEN = {"heartbeat:nfsnotify"}
 OTHER_MEANINGS = {"LVM", "Stateful", "dovecot", "ids", "iscsi", "lvmlockd", "lxc", "named", "postfix", "slapd"}
 """The names of agents that the docs use only as ordinary words, or for other software."""
@@ -202,7 +202,7 @@ def test_each_agent_in_the_docs_has_a_case() -> None:
     named.update(re.findall(r"\b(?:heartbeat|pacemaker|ceph):[\w-]+", text))
     accepted = {agent for agent in named - PROMOTABLE_AGENTS if not needs_pacemaker(agent)}
     assert accepted - CASES.keys() == UNTESTED | BROKEN
-    reference = (ROOT / "docs/reference/service-types.md").read_text()
+    reference = (ROOT / "docs/service-types.md").read_text()
     [sentence] = re.findall(r"The agents ([^.]+) were \*\*not tested\*\*", reference)
     assert set(re.split(r",\s|\sand\s", sentence)) == {agent.removeprefix("heartbeat:") for agent in UNTESTED}
 
