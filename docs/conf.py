@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[1]
 project = "hacore"
 extensions = ["myst_parser", "sphinx_click"]
 include_patterns = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md", "docs/**", "diagrams/**", "spec/**"]
+include_patterns += ["hacore/README.md", "hacore_lab/README.md", "model_check/README.md", "tests/README.md"]
 root_doc = "README"
 html_theme = "furo"
 html_title = "hacore"

@@ -39,7 +39,8 @@ def test_changed_rows_exist_and_differ_from_hacores() -> None:
 
 
 def test_pages_cite_only_entries_that_exist() -> None:
-    pages = " ".join(page.read_text() for page in (ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")))
+    files = {ROOT / "CONTRIBUTING.md", *ROOT.glob("*/README.md"), *ROOT.glob("docs/**/*.md")}
+    pages = " ".join(file.read_text() for file in files)
     cited = set(re.findall(r"(?:`|protocol )mutants (\w[\w.]*)", pages)) - {"NAME"}
     known = [f"{name}.".replace(":", ".") for name in WRONG_PROTOCOLS_BY_NAME]
     assert "lease.not_all" in cited

@@ -60,7 +60,7 @@ def test_overview_names_every_package() -> None:
 
 def test_architecture_shows_the_size_of_each_part() -> None:
     """The sizes may be off by a tenth, so that the page need not change with each commit."""
-    rows = re.findall(r"^\| \**`([\w/]+)`\** \| ([\d,]+) \|", (ROOT / "docs/architecture.md").read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| \**`([\w/]+)`\** \| ([\d,]+) \|", (ROOT / "hacore/README.md").read_text(), re.MULTILINE)
     parents = ("hacore", "hacore/core", "hacore/node", "hacore/admin", "hacore_lab")
     packages = [file.parent for parent in parents for file in ROOT.glob(f"{parent}/*/__init__.py")]
     lines = {

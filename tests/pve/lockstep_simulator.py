@@ -93,7 +93,7 @@ class ViolationLog:
     """The first violation of each property, by the property's name.
 
     They are checked after each step and reported at the end. Proxmox VE HA is known to violate some
-    (docs/differences-from-proxmox.md), so a violation does not end the run.
+    (docs/reference/differences-from-proxmox.md), so a violation does not end the run.
     """
 
     services: Services

@@ -9,9 +9,6 @@ from hacore_lab.sim.faults.campaign import find_failure
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from tests.pve.pve_daemons import RestartableTracker
 from tests.pve.pve_simulator import PveSimulator
-from tests.support.repository import ROOT
-
-PAGE = ROOT / "docs" / "simulation.md"
 
 
 def test_restarted_timers_count_from_now_until_a_change_is_seen() -> None:
@@ -37,9 +34,7 @@ def test_proxmox_fails_on_a_seed_that_hacore_survives() -> None:
 
 
 @pytest.mark.slow
-def test_pve_tables_fail_as_documented() -> None:
+def test_random_faults_break_the_pve_tables() -> None:
     runs = [find_failure(make_pve_run(seed, 60.0)) for seed in range(40)]
     found = Counter(failure.name for failure in runs if failure)
-    assert set(found) == {"ServicesGuarded", "OneMaster"}
-    counts = ", ".join(f"{number} by `{name}`" for name, number in sorted(found.items()))
-    assert f"of the seeds 0 to 39, {found.total()} fail: {counts}." in " ".join(PAGE.read_text().split())
+    assert found == {"OneMaster": 4, "ServicesGuarded": 11}

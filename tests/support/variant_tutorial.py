@@ -1,4 +1,4 @@
-"""Follow docs/howto/check-your-idea.md: save its files, run its commands, and compare the output that it quotes."""
+"""Follow the example in docs/protocol.md: save its files, run its commands, and compare the output that it quotes."""
 
 import re
 from collections.abc import Callable
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.support.repository import ROOT
 
-PAGE = (ROOT / "docs" / "howto" / "check-your-idea.md").read_text()
+PAGE = (ROOT / "docs/protocol.md").read_text().partition("\n## Check your own idea\n")[2]
 
 
 def save_files(directory: Path) -> None:

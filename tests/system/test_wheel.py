@@ -74,8 +74,8 @@ def run_installed(home: Path, installed: Path) -> Run:
 
 def test_pages_that_the_code_names_are_installed(installed: Path) -> None:
     sources = "".join(file.read_text() for file in installed.glob("lib/*/site-packages/**/*.py"))
-    named = set(re.findall(r"\bdocs/[\w/-]+\.md", sources))
-    assert "docs/variants.md" in named
+    named = set(re.findall(r"\b(?:docs|hacore|hacore_lab|model_check)/[\w/-]+\.md", sources))
+    assert "model_check/README.md" in named
     assert [page for page in named if not (installed / "share/hacore" / page).exists()] == []
 
 
@@ -92,7 +92,7 @@ def test_command(run_installed: Run, name: str) -> None:
 
 
 def test_example_that_breaks_a_rule(run_installed: Run) -> None:
-    """The command of docs/verification.md."""
+    """The command of docs/protocol.md."""
     output = run_installed("protocol check --quick --tables docs/examples/no_fencing.py --svg run.svg", exit_code=12)
     assert "so it runs twice" in " ".join(output.split())
     assert "drawn in run.svg" in output

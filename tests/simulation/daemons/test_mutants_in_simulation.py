@@ -22,7 +22,6 @@ from tests.simulation.daemons.targeted_faults import TargetPoint, find_targets, 
 from tests.simulation.daemons.weakened_variants import mutate_tables
 from tests.simulation.tracing import traced_in_long_tests, untraced
 
-PAGE = " ".join((Path(__file__).parents[3] / "docs" / "simulation.md").read_text().split())
 UNDETECTED_MUTANTS = dict(
     line.split(" -- ") for line in Path(__file__).with_name("undetected_mutants.txt").read_text().splitlines()
 )
@@ -191,9 +190,10 @@ def test_rare_interleaving_reveals_its_mutants(scenario: str) -> None:
             SCENARIOS[scenario](tables=mutate_tables(name))
 
 
-def test_documented_numbers_of_mutants() -> None:
-    assert f"{len(SEARCHED_MUTANTS)} of the {len(KILLED_MUTANTS)} mutants" in PAGE
-    assert f"all but {MAX_MISSED} of them, each within {MAX_RUNS} runs" in PAGE
+def test_numbers_of_mutants() -> None:
+    """The search must not shrink unnoticed."""
+    assert (len(SEARCHED_MUTANTS), len(KILLED_MUTANTS)) == (23, 46)
+    assert (MAX_MISSED, MAX_RUNS) == (9, 30)
     reproduced = sum(why in SCENARIOS for why in UNDETECTED_MUTANTS.values())
-    assert f"- {reproduced} need a coincidence" in PAGE
-    assert f"- {len(UNDETECTED_MUTANTS) - reproduced} cannot do harm" in PAGE
+    assert reproduced == 78
+    assert len(UNDETECTED_MUTANTS) - reproduced == 2, "these cannot do harm in a real daemon"

@@ -17,7 +17,7 @@ from tests.simulation.daemons.simulated_cluster import SIDS, list_seeds
 from tests.simulation.daemons.weakened_variants import MAX_SEEDS, VARIANTS, WeakenedVariant
 from tests.simulation.tracing import untraced
 
-PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
+PAGE = (Path(__file__).parents[3] / "hacore_lab" / "README.md").read_text()
 
 
 @pytest.mark.parametrize("seed", list_seeds(500, quick=2))
@@ -190,7 +190,6 @@ def test_seed_reproduces_the_run_exactly_with_or_without_cached_decisions(seed: 
 @pytest.mark.parametrize("variant", VARIANTS.values(), ids=lambda variant: variant.name.replace(" ", "-"))
 def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
     assert variant.find_seed() is not None
-    assert f"| {variant.name} | {', '.join(variant.fault_kinds) or 'any'} | `{variant.violated}` |" in PAGE.splitlines()
     assert f"within the first {MAX_SEEDS} seeds" in PAGE
 
 

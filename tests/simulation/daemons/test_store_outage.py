@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from hacore.core.protocol.durations import Timing
@@ -14,7 +12,6 @@ from tests.simulation.daemons.weakened_variants import MISSING_PRECAUTIONS, Miss
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
-PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
 
 
 @pytest.mark.thorough
@@ -145,4 +142,4 @@ def test_precaution_is_needed(timing: Timing, variant: MissingPrecaution) -> Non
     variant.scenario(timing=timing)
     with pytest.raises(ViolationError) as violation:
         variant.scenario(timing=timing, **variant.options)
-    assert f"| {variant.name} | `{variant.scenario.__name__}` | `{violation.value.name}` |" in PAGE.splitlines()
+    assert violation.value.name == variant.violated

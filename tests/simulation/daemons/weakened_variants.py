@@ -346,6 +346,7 @@ class MissingPrecaution:
     """A weakened protocol, given as options of the simulator, and the scenario in which it violates a property."""
 
     name: str
+    violated: str
     scenario: Callable[..., None]
     options: dict[str, Any]
 
@@ -353,47 +354,61 @@ class MissingPrecaution:
 MISSING_PRECAUTIONS = (
     MissingPrecaution(
         "agree without restarting the count",
+        "FenceBeforeRecover",
         outage_scenarios.end_an_outage_except_for_one_node,
         {"tables": mutate_tables("crm.wait.extend_lease: does not RESTART_LOCK_COUNT")},
     ),
     MissingPrecaution(
         "wait for a majority of the peers only",
+        "ResetBeforeTakeover",
         outage_scenarios.isolate_from_the_store_and_the_master,
         {"lrm": make_lrm_type(MajorityExtension)},
     ),
     MissingPrecaution(
-        "ignore the peers of a lock", outage_scenarios.join_during_an_outage, {"crm": UnlistedFencingCrm}
+        "ignore the peers of a lock",
+        "FenceBeforeRecover",
+        outage_scenarios.join_during_an_outage,
+        {"crm": UnlistedFencingCrm},
     ),
     MissingPrecaution(
         "forget unanswered renewals",
+        "ResetBeforeTakeover",
         outage_scenarios.list_a_peer_without_an_answer,
         {"lrm": make_lrm_type(ConfirmedPeersExtension)},
     ),
     MissingPrecaution(
-        "count old agreements", outage_scenarios.repeat_an_old_agreement, {"lrm": make_lrm_type(AnyAgreementExtension)}
+        "count old agreements",
+        "ResetBeforeTakeover",
+        outage_scenarios.repeat_an_old_agreement,
+        {"lrm": make_lrm_type(AnyAgreementExtension)},
     ),
     MissingPrecaution(
         "close the watchdog without verification",
+        "ServicesGuarded",
         outage_scenarios.isolate_with_an_unkillable_service,
         {"tables": mutate_tables("lrm.lost.killed: without NOTHING_LEFT")},
     ),
     MissingPrecaution(
         "close the watchdog once the processes are gone",
+        "NoLateWrite",
         outage_scenarios.isolate_with_a_pending_write,
         {"tables": mutate_tables("lrm.lost.reset_needed: left out")},
     ),
     MissingPrecaution(
         "trust the kill of an uncontained service",
+        "SingleOwner",
         outage_scenarios.isolate_with_an_uncontained_service,
         {"tables": mutate_tables("lrm.lost.reset_needed: left out")},
     ),
     MissingPrecaution(
         "resume although a reset is needed",
+        "NoLateWrite",
         outage_scenarios.replace_an_lrm_that_awaits_a_reset,
         {"tables": mutate_tables("lrm.wait.reset_needed: left out")},
     ),
     MissingPrecaution(
         "resume although commands are left",
+        "StoppedRunsNowhere",
         outage_scenarios.kill_an_lrm_whose_start_hangs,
         {"tables": mutate_tables("lrm.wait.resume: without NOTHING_LEFT")},
     ),

@@ -36,7 +36,7 @@ def test_log_gets_a_line_per_check(option: str) -> None:
 
 @pytest.mark.thorough
 def test_first_counterexample_is_explained_and_ends_the_check() -> None:
-    """The example of docs/verification.md."""
+    """The example of docs/protocol.md."""
     children = set(multiprocessing.active_children())
     tables = EARLY_ACTIVE.with_name("no_fencing.py")
     answer = check(12, "--tables", tables)

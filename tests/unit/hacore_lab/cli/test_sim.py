@@ -33,7 +33,7 @@ def run(exit_code: int, *words: object) -> str:
 
 
 def test_documented_example_runs(tmp_path: Path) -> None:
-    text = (ROOT / "docs" / "simulation.md").read_text()
+    text = (ROOT / "hacore_lab" / "README.md").read_text()
     path = tmp_path / "failover.json"
     path.write_text(text.partition("```json\n")[2].partition("```")[0])
     report = ask(ScenarioReport, 0, "sim", "run", path)

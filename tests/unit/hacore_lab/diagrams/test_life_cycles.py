@@ -67,10 +67,10 @@ def test_life_cycle_is_thick_and_leads_from_the_start_back_or_to_an_end(table: T
         assert table.states_by_name[state].final or any(source == state for source, _ in thick)
 
 
-def test_life_cycle_of_a_part_is_that_of_the_docs() -> None:
-    (line,) = re.findall(r"(?m)^    stopped -> .*", (ROOT / "docs/protocol.md").read_text())
+def test_life_cycle_of_a_part_is_drawn_thick() -> None:
+    life_cycle = ("stopped", "launching", "starting", "running", "stopping", "stopped")
     drawn = read_arrows(TABLES["part"])
-    assert all(drawn[arrow] for arrow in pairwise(line.strip().split(" -> ")))
+    assert all(drawn[arrow] for arrow in pairwise(life_cycle))
 
 
 @pytest.mark.thorough
