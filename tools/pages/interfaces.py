@@ -125,24 +125,35 @@ RESULTS = (
 )
 """The results that no command prints as they are, so that the page about ``--json`` lacks them."""
 
-FUNCTIONS = {
-    "hacore.admin.machine.template": "ensure_config",
-    "hacore.admin.machine.credentials": "create_credentials rotate_credentials",
-    "hacore.admin.api.members": "create_cluster",
-    "hacore.admin.api.setup.create": "create_first_node",
-    "hacore.admin.api.setup.invitation": "invite format_invitation fetch_invitation parse_invitation",
-    "hacore.admin.api.setup.join": "join_cluster",
-    "hacore.admin.api.setup.witness": "invite_witness join_as_witness admit_witness",
-    "hacore.admin.api.setup.stolen_machine": "StolenMachineRemoval",
-    "hacore.admin.api.setup.recover": "recover_store",
-    "hacore.admin.api.setup.backup": "save_backup read_backup restore_backup",
-    "hacore.admin.api.redundancy": "check_redundancy",
-    "hacore.admin.api.doctor": "run_checks",
-    "hacore.admin.api.timing": "preview_timing",
-    "hacore.admin.api.update": "update_node update_all_nodes switch_to_installed clear_update_marker",
-    "hacore.admin.api.notifications": "send_notification",
+FUNCTION_COMMANDS = {
+    "machine.template.ensure_config": "cluster create --endpoint",
+    "machine.credentials.create_credentials": "cluster certificates",
+    "machine.credentials.rotate_credentials": "cluster certificates",
+    "api.members.create_cluster": "cluster create",
+    "api.setup.create.create_first_node": "cluster create",
+    "api.setup.invitation.invite": "node invite",
+    "api.setup.invitation.format_invitation": "node invite",
+    "api.setup.invitation.fetch_invitation": "node join",
+    "api.setup.invitation.parse_invitation": "node join",
+    "api.setup.join.join_cluster": "node join",
+    "api.setup.witness.invite_witness": "node invite --witness",
+    "api.setup.witness.admit_witness": "node invite --witness",
+    "api.setup.witness.join_as_witness": "node join",
+    "api.setup.stolen_machine.StolenMachineRemoval": "node remove --stolen",
+    "api.setup.recover.recover_store": "cluster recover",
+    "api.setup.backup.save_backup": "cluster backup",
+    "api.setup.backup.read_backup": "cluster restore",
+    "api.setup.backup.restore_backup": "cluster restore",
+    "api.redundancy.check_redundancy": "plan failures",
+    "api.doctor.run_checks": "doctor",
+    "api.timing.preview_timing": "cluster timing",
+    "api.update.update_node": "node update",
+    "api.update.update_all_nodes": "node update --rolling",
+    "api.update.switch_to_installed": "node update --installed",
+    "api.update.clear_update_marker": "node update",
+    "api.notifications.send_notification": "cluster notify",
 }
-"""By module: the names that belong to the API, and need no open ``Cluster``."""
+"""The names below ``hacore.admin`` that belong to the API and need no open ``Cluster``, with their commands."""
 
 
 def _format_call(function: Callable[..., object]) -> str:
@@ -180,10 +191,10 @@ def _list_results() -> Iterator[str]:
 
 def _tabulate_functions() -> Iterator[str]:
     rows = []
-    for module, names in FUNCTIONS.items():
-        for name in names.split():
-            rows.append((f"`{module}.{name}`", _summarize(resolve_name(f"{module}:{name}"))))
-    return markdown_table(("function", "meaning"), rows)
+    for path, command in FUNCTION_COMMANDS.items():
+        name = f"hacore.admin.{path}"
+        rows.append((f"`{name}`", f"`hacore {command}`", _summarize(resolve_name(name))))
+    return markdown_table(("function", "command", "meaning"), rows)
 
 
 def _tabulate_errors() -> Iterator[str]:
@@ -247,8 +258,9 @@ class JsonAnswer(NamedTuple):
 CLI, LAB = "hacore.admin.cli", "hacore_lab.cli"
 CHANGES = (
     JsonAnswer(
-        ["apply", "set", "start", "stop", "restart", "remove", "cluster set", "cluster rule", "node device"],
+        ["apply", "set", "start", "stop", "restart", "remove", "cluster set", "cluster rule"],
         f"{CLI}.plan_commands:ConfigurationChange",
+        "and `node device` with an agent or `--remove`",
     ),
     JsonAnswer(["add"], f"{CLI}.service_commands:ServiceAddition"),
     JsonAnswer(["move"], f"{CLI}.control_commands:MoveChange"),
@@ -295,7 +307,7 @@ REPORTS = (
 )
 
 
-def _describe_json_fields(answer: JsonAnswer) -> dict[str, str]:
+def describe_json_fields(answer: JsonAnswer) -> dict[str, str]:
     """Return the meaning of each field by its name in JSON, except for the fields that all changes have."""
     kind: type[Struct] = resolve_name(answer.path)
     omitted = {*answer.omitted}
@@ -315,7 +327,7 @@ def _list_json_fields(answers: Iterable[JsonAnswer]) -> Iterator[str]:
         if answer.remark:
             heading += f", {answer.remark}"
         yield from ("", f"{heading}:", "")
-        meanings = _describe_json_fields(answer)
+        meanings = describe_json_fields(answer)
         if self_explaining := [name for name, meaning in meanings.items() if not meaning]:
             yield f"- {_format_names(self_explaining)}"
         for name, meaning in meanings.items():

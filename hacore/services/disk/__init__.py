@@ -7,6 +7,10 @@ util-linux, lvm2 and OpenZFS do the work. Of what the OCF agents do besides:
 - LVM-activate. Kept: taking over the system id, ignoring LVM's hints, and refusing a group that lacks a disk. Left out:
   tags, lvmlockd, and switching autoactivation off, which `hacore add` demands instead.
 - ZFS. Kept: the forced import without a cache file. Left out: the forced export, and further options of the import.
+
+Before a mount, the identity of the disk is checked. The monitor reads from the device, past the cache, and writes
+nothing. A stop sends SIGTERM and then SIGKILL to the users of the mount. It never unmounts lazily, because the file
+system would then stay active.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Holds of the kind ``container``: a container of root's Docker or Podman, or all containers of a Compose project."""
+"""Holds of the kind ``container``: a container of root's Docker or Podman, or all containers of a Compose project.
+
+Only the containers of ``compose up`` are monitored, not those of ``compose run``. The kernel shows which of them run,
+so the engine is asked only after a change. How a container with ``--rm`` has ended shows only in the events of its
+engine. Docker keeps the last 256, and none from before its own restart; without the event, the service is restarted.
+"""
 
 from __future__ import annotations
 

@@ -10,6 +10,13 @@ created it resumes it: after a migration, when that has succeeded and the kernel
 Any other such QEMU is never resumed, because the disk may be newer than its memory. A probe reports it as broken, so
 it is killed, and the guest boots again. To tell it from a guest that an operator has paused, probes note the process
 that they have seen running in the file ``SID.guest``.
+
+What a fault during a migration does to the guest:
+
+- The target, the link, libvirtd or the LRM fails during the copy, or the move is aborted: it continues on the source.
+- QEMU ends on the source: it boots there, or continues on the target if the copy was complete.
+- The source fails or is isolated, or its LRM or the link fails just before the resumption: it boots on the target.
+- The target shuts down: the shutdown waits up to ``lock_ttl_s`` for the guest, which is then recovered from there.
 """
 
 from __future__ import annotations
