@@ -21,7 +21,7 @@ from hacore_lab.sim.skip_idle import advance
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
-DOCS = Path(__file__).parents[2] / "docs" / "performance.md"
+DOCS = Path(__file__).parents[2] / "docs" / "measurements.md"
 
 
 def test_downtime_counts_each_service_that_runs_nowhere_with_skipped_time() -> None:

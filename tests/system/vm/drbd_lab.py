@@ -269,7 +269,8 @@ class PairLab(Lab):
         switches = [PowerSwitch(server.power_off, partial(getattr, server, "has_power")) for server in self.servers]
         self.enter_context(serve_bmcs(*switches))
         self._boot_servers()
-        (create,) = dict(read_sections(ROOT / "docs/two-machines.md"))["2. The cluster, on alpha only"]
+        steps = dict(read_sections(ROOT / "docs/two-machines.md", "Set up a pair"))
+        (create,) = steps["2. The cluster, on alpha only"]
         self.alpha.run_ok(f"{point_guide_to_bmcs(create, self.net.outside, switches).strip()} {TIMING}")
         invitation = self.alpha.run_ok("hacore node invite beta 10.0.0.2")
         self.beta.run_ok(f"hacore node join --invitation - <<'END'\n{invitation}END")

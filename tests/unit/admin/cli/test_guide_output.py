@@ -44,9 +44,9 @@ def create(directory: Path) -> Iterator[ClusterFactory]:
         yield create_cluster
 
 
-def read_example(guide: str, pattern: str) -> str:
-    """Return the first text of the guide that the group of the pattern matches."""
-    text = (ROOT / "docs/howto" / f"{guide}.md").read_text()
+def read_example(page: str, pattern: str) -> str:
+    """Return the first text of the page that the group of the pattern matches."""
+    text = (ROOT / "docs" / page).read_text()
     return dedent(re.findall(pattern, text, re.DOTALL)[0])
 
 
@@ -67,7 +67,7 @@ def test_change_shape(create: ClusterFactory) -> None:
 
 def test_cluster_file(create: ClusterFactory) -> None:
     cluster = create(NODES)
-    services = read_example("cluster-file", r"```toml\n(.*?)\[\[fence_devices")
+    services = read_example("services.md", r"```toml\n(.*?)\[\[fence_devices")
     with cluster.run_master():
         cluster.apply(services)
         cluster.settle()
@@ -92,7 +92,7 @@ def test_every_node(create: ClusterFactory, monkeypatch: pytest.MonkeyPatch) -> 
     failing = {"haproxy": {"state": "failing", "reason": "haproxy.service is stopped", "is_local": True}}
     cluster.write(**{f"checks/{node}": passing for node in MACHINES})
     with cluster.run_master(online=MACHINES):
-        cluster.apply(read_example("every-node", r'(    \[every_node.haproxy].*?\["haproxy"]\n)'))
+        cluster.apply(read_example("services.md", r'(    \[every_node.haproxy].*?\["haproxy"]\n)'))
         cluster.settle(MACHINES, rounds=10)
     stop_clock(cluster, monkeypatch)
     with compare_with_golden("guide every-node", cluster.directory) as shell:
@@ -157,7 +157,7 @@ def test_upgrade(create: ClusterFactory, monkeypatch: pytest.MonkeyPatch) -> Non
 def test_web_server(create: ClusterFactory, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = create(MACHINES)
     with cluster.run_master(online=MACHINES):
-        cluster.run_ok(read_example("web-server", r"    hacore (add .*?)\n").replace("nginx", "ngnix"))
+        cluster.run_ok(read_example("recipes/haproxy.md", r"    hacore (add proc:web .*?)\n").replace("nginx", "ngnix"))
         cluster.settle(MACHINES)
     reason = Reason(Cause.OTHER, "", "ngnix: not found (exit code 127)")
     problems = {WEB: {"reason": str(reason), "at_s": NOW_S, "detail": dump(reason)}}
