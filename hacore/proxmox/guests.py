@@ -31,7 +31,7 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import STALE_LOCKS
+from hacore.core.documents.lrm_status import STALE_LOCKS
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
 from hacore.core.evidence.verdicts import YES, judge_end
@@ -55,7 +55,7 @@ from hacore.core.operations.driver import (
     find_stop_timeout_s,
 )
 from hacore.core.operations.service import require_end
-from hacore.core.protocol.requests import Busy
+from hacore.core.protocol.service_results import Busy
 from hacore.linux import process_search
 from hacore.linux.control_group import find_root
 from hacore.linux.process_search import command_line, is_from_trusted_user, list_open_files

@@ -12,7 +12,7 @@ from hacore.core.documents.attachments import (
     name_attachment,
     order_parts,
 )
-from hacore.core.documents.schema import InvalidNameError, check_sid
+from hacore.core.documents.names import InvalidNameError, check_sid
 from hacore.core.operations.driver import (
     Config,
     DriverUnavailableError,
@@ -25,7 +25,7 @@ from hacore.core.operations.driver import (
     is_registered,
     split_config,
 )
-from hacore.core.protocol.requests import ServiceDescription
+from hacore.core.protocol.description_requests import ServiceDescription
 from hacore.plugins import PluginError, Plugins
 from hacore.services.group import is_group, list_members
 

@@ -20,10 +20,14 @@ from msgspec import Struct
 from hacore.admin.api.node_queries import call_cluster
 from hacore.admin.machine.first_documents import create
 from hacore.admin.machine.processes import handle_signals, is_daemon
-from hacore.core.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.resources import Resource
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import own_command
 from hacore.linux.procfs import descendants

@@ -21,16 +21,12 @@ from hacore.core.daemons.state_machine import Evaluators, performs
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents.instructions import MigrateService, RelocateService, ServiceInstruction, parse_instruction
-from hacore.core.documents.rules import compile_rules, rules_of
-from hacore.core.documents.schema import (
-    STALE_LOCKS,
-    UNREADABLE,
-    Command,
-    ServiceRecord,
-    Status,
-    node_names_of,
-    status_summary_of,
-)
+from hacore.core.documents.lrm_status import STALE_LOCKS
+from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord, Status, status_summary_of
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.operator_documents import Command
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import rules_of
 from hacore.core.manager import disarm_steps, nodes, power_steps, services
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget
 from hacore.core.manager.placement.filters import Placement, Strategy
@@ -38,19 +34,12 @@ from hacore.core.manager.placement.selection import most_frequent
 from hacore.core.manager.round import MASTER_TABLES, NO_DECISION, Decision, run_round
 from hacore.core.manager.round_state import Event, PendingCommand, RoundState
 from hacore.core.manager.services import ServiceStep
+from hacore.core.protocol.description_requests import ServiceFacts
+from hacore.core.protocol.job_requests import CanMigrate
 from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
-from hacore.core.protocol.requests import (
-    JSON,
-    Accepted,
-    CanMigrate,
-    Migrate,
-    Reply,
-    RequestGenerator,
-    ServiceFacts,
-    Sleep,
-    Snapshot,
-    ask,
-)
+from hacore.core.protocol.requests import JSON, RequestGenerator, ask
+from hacore.core.protocol.round_requests import Sleep
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Action, CompiledTable, Fact
 from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED
 from hacore.core.protocol.tables.crm_table import WRITE_CHANGES
@@ -59,6 +48,8 @@ from hacore.core.protocol.tables.lrm_table import POLICY_FREEZE, POLICY_MIGRATE
 from hacore.core.protocol.tables.service_table import ASSIGN_FOUND_NODE, RECORD_FAILED_MOVE
 from hacore.core.protocol.tables.watchdog_table import ACCEPT
 from hacore.core.protocol.tables.worker_table import MOVE_SERVICE, SEND_DATA
+from hacore.core.protocol.watchdog_requests import Accepted, Reply
+from hacore.core.protocol.worker_requests import Migrate
 from model_check.pve_rows import substitution
 from tests.pve.pve_variant import PVE_TABLES
 

@@ -10,14 +10,17 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.checks import UNMONITORED
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
+from hacore.core.documents.lrm_status import JobWait
 from hacore.core.documents.node_reports import Lack
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS, JobWait, dump
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.manager.node_lifecycle import timing_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import WHOLE, Document, Snapshot
+from hacore.core.protocol.service_results import WHOLE
+from hacore.core.protocol.store_requests import Document, Snapshot
 from tests.unit.admin.cli.fake_cluster import NODES, make_check_report, make_report, resource
 
 WEB, NOW_S, GIB = "proc:web", 1_000_000.0, 2**30

@@ -22,6 +22,8 @@ from hacore.admin.explain.codes import Condition, format_age
 from hacore.admin.explain.node_conditions import check_mounts
 from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
 from hacore.admin.explain.stop_conditions import describe_kills
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import COMMANDS
 from hacore.core.documents.instructions import (
     ArmCluster,
     BeginShutdown,
@@ -38,14 +40,16 @@ from hacore.core.documents.instructions import (
     ResumeNode,
     list_instructions,
 )
-from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, settings_of, status_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.operator_documents import Command, Commands, commands_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.manager import commands
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, explain_old_nodes
 from hacore.core.manager.queries import choose_move_target, find_move_rejection, read_state
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
-from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s, time_of_day_s
 
 if TYPE_CHECKING:

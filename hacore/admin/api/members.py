@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 
 from msgspec import Struct
@@ -16,8 +16,10 @@ from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.codes import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.generation import generation_of, is_missing
-from hacore.core.documents.rules import describe_rule, keep_nodes
-from hacore.core.documents.schema import Settings, node_names_of
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.rule_edits import keep_nodes
+from hacore.core.documents.rule_text import describe_rule
+from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration, machine_of
@@ -31,6 +33,7 @@ from hacore.node.runtime.joining import identify_machine, try_to_register
 from hacore.node.runtime.member_host import is_listening, load_backend, open_admin, run_steps
 from hacore.node.runtime.shape_keeper import settle_shape
 from hacore.proxmox.backend import CorosyncError, PmxcfsBackend, read_timeouts
+from hacore.services.execution import wait_until
 
 
 class Membership(Struct, frozen=True):
@@ -197,7 +200,6 @@ class NodeEditor(StoreConnection):
             if old and old.instance != registration.machine.instance and not registration.machine.has_hardware_of(old):
                 self._report_dropped_devices(write_configuration(self, lambda new: new.forget_machine(node)), node)
 
-        while not try_to_register(self.directory, registration, forget_other_hardware):
-            time.sleep(POLL_INTERVAL_S)
+        wait_until(lambda: try_to_register(self.directory, registration, forget_other_hardware), inf, POLL_INTERVAL_S)
         record_command(self.store, f"node add {node} --replace", node)
         return registration.machine

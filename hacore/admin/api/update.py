@@ -16,9 +16,7 @@ from __future__ import annotations
 import os
 import shlex
 import signal
-import subprocess
 import sys
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -27,27 +25,23 @@ from pathlib import Path
 from hacore.admin.api.etcd_view import find_quorum_warnings
 from hacore.admin.api.store_access import Report, connect_store, describe_service, read
 from hacore.admin.machine.processes import lock_holder_pid
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import STATUS, UPDATE
+from hacore.core.documents.lrm_status import CheckReport
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.operator_documents import Update, update_of
 from hacore.core.documents.progress import read_schema_level
-from hacore.core.documents.schema import (
-    EVERY_NODE_LEVEL,
-    STATUS,
-    UPDATE,
-    CheckReport,
-    Update,
-    dump,
-    node_names_of,
-    status_of,
-    update_of,
-)
+from hacore.core.documents.schema_levels import EVERY_NODE_LEVEL
 from hacore.core.errors import OUTAGE_ADVICE, NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.core.manager.dry_run import settle, with_documents
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Committed, Document, Snapshot, Unavailable
 from hacore.linux import procfs
-from hacore.linux.clock import now_s
+from hacore.linux.external_programs import run_program
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import own_command
 from hacore.node.config.directory import read_node_names, read_settings, timing_of
@@ -55,7 +49,7 @@ from hacore.node.config.machine import ConfigError, load_config, state_path
 from hacore.node.history.history_store import commit_change
 from hacore.node.runtime.supervisor import DAEMONS
 from hacore.node.stores import Store
-from hacore.services.execution import wait_until
+from hacore.services.execution import poll, wait_until
 
 POLL_INTERVAL_S = 0.05
 RESTART_TIMEOUT_S = 60.0
@@ -99,17 +93,16 @@ def switch_to_installed(directory: Path, report: Report) -> bool:
     if not lock_holder_pid(home / "node.lock"):
         report(f"hacore is not running on {node}; to start it, run `systemctl start hacore`")
         return False
-    give_up_s, reported = now_s() + REFUSAL_TIMEOUT_S, ""
-    while True:
+    refusals: list[Exception] = []
+    for _ in poll(REFUSAL_TIMEOUT_S, RETRY_INTERVAL_S):
         try:
             update_node(directory, node, (), report)
             return True
         except (RefusedError, StoreError) as problem:
-            if now_s() >= give_up_s:
-                raise
-            if not reported:
-                report(reported := f"waiting up to {REFUSAL_TIMEOUT_S:g} s, because {problem}")
-        time.sleep(RETRY_INTERVAL_S)
+            if not refusals:
+                report(f"waiting up to {REFUSAL_TIMEOUT_S:g} s, because {problem}")
+            refusals.append(problem)
+    raise refusals[-1]
 
 
 def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = None) -> list[str]:
@@ -126,12 +119,13 @@ def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = 
             full_command = [*shlex.split(via.replace("{node}", node)), remote]
         else:
             full_command = own_command(directory.resolve(), *words)
-        if code := subprocess.run(full_command, check=False).returncode:
+        ran = run_program(*full_command, shows_output=True)
+        if ran.returncode:
             begun = f"{', '.join(done)} updated" if done else "no node was updated before"
-            error = RefusedError if code == 1 and not done else UpdateIncompleteError
-            raise error(
-                f"stopped at {node} because of the problem above ({begun}; the remaining nodes were not touched)"
-            )
+            is_refused = ran.returncode == 1 or bool(ran.stderr)  # only a program that has not started has that text
+            error = RefusedError if is_refused and not done else UpdateIncompleteError
+            cause = ran.stderr or "the problem above"
+            raise error(f"stopped at {node} because of {cause} ({begun}; the remaining nodes were not touched)")
         done.append(node)
     return done
 
@@ -204,8 +198,7 @@ class _NodeUpdate:
     def _await_moves(self) -> str:
         """Wait for the master's moves to and from this node. Returns a service whose move has not ended."""
         reported: set[str] = set()
-        give_up_s = now_s() + MOVE_TIMEOUT_S
-        while True:
+        for _ in poll(MOVE_TIMEOUT_S, MOVE_POLL_INTERVAL_S):
             seen = read(self.store)
             rules = read_checks(seen).rules
             records = status_of(seen).services
@@ -221,9 +214,9 @@ class _NodeUpdate:
                         reported.add(sid)
                 elif sid in reported and settled[sid].running and not record.running:
                     moving.append(sid)
-            if not moving or now_s() >= give_up_s:
-                return next(iter(moving), "")
-            time.sleep(MOVE_POLL_INTERVAL_S)
+            if not moving:
+                return ""
+        return moving[0]
 
     def _require_passing(self, names: Sequence[str]) -> None:
         """Wait until these entries of every_node work again, so that a rolling update cannot break them everywhere."""
@@ -244,7 +237,7 @@ class _NodeUpdate:
             return 0
         self.report(f"running {' '.join(command)}")
         # The shell also names a program that is missing, or not executable.
-        code = subprocess.run(["sh", "-c", 'exec "$@"', "sh", *command], check=False).returncode
+        code = run_program("sh", "-c", 'exec "$@"', "sh", *command, shows_output=True).returncode
         exit_code = 128 - code if code < 0 else code
         self.report(f"the command exited with {exit_code}; restarting hacore")
         return exit_code
@@ -259,23 +252,15 @@ class _NodeUpdate:
         entries = (procfs.read_file(f"/proc/{init}/environ") or b"").split(b"\0")
         variables = dict(entry.split(b"=", 1) for entry in entries if b"=" in entry)
         _, *arguments = own_command(self.directory.absolute(), "daemon", "node", self.node, "--check")
-        try:
-            checked = subprocess.run(
-                [python, *arguments],
-                capture_output=True,
-                text=True,
-                check=True,
-                timeout=RESTART_TIMEOUT_S,
-                env=variables,
-                cwd=f"/proc/{init}/cwd",
-            )
-        except (OSError, subprocess.SubprocessError) as problem:
-            stderr = problem.stderr.strip() if isinstance(problem, subprocess.CalledProcessError) else ""
-            why = (stderr or str(problem)).splitlines()[-1]
+        checked = run_program(
+            os.fsdecode(python), *arguments, timeout_s=RESTART_TIMEOUT_S, env=variables, cwd=f"/proc/{init}/cwd"
+        )
+        if checked.returncode:
+            why = (checked.stderr.strip() or f"exit code {checked.returncode}").splitlines()[-1]
             raise UpdateIncompleteError(
                 f"the installed version of hacore does not run ({why}), so the services keep running, but are not "
                 f"monitored or recovered; fix the installation, then run `systemctl reload hacore`"
-            ) from None
+            )
         os.kill(init, signal.SIGUSR2)
         return checked.stdout.splitlines()
 
@@ -286,15 +271,14 @@ class _NodeUpdate:
         """Wait until the master renews its lock, which a live one does every round; the owner alone may be a dead
         one."""
         first = read(self.store)
-        give_up_s = now_s() + self.timing.lock_ttl_s
-        while not (reason := refusal_reason(snapshot := read(self.store), self.node)):
+        for _ in poll(self.timing.lock_ttl_s, POLL_INTERVAL_S):
+            snapshot = read(self.store)
+            if reason := refusal_reason(snapshot, self.node):
+                raise RefusedError(reason)
             master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
             if snapshot[MANAGER_LOCK_KEY].revision != first[MANAGER_LOCK_KEY].revision or not master:
                 return
-            if now_s() >= give_up_s:
-                raise RefusedError(f"{master} was in charge, and has stopped responding; see `hacore status`")
-            time.sleep(POLL_INTERVAL_S)
-        raise RefusedError(reason)
+        raise RefusedError(f"{master} was in charge, and has stopped responding; see `hacore status`")
 
     @contextmanager
     def _hold_update_marker(self, update: Update) -> Iterator[Snapshot]:
@@ -334,14 +318,14 @@ class _NodeUpdate:
             raise UpdateIncompleteError("hacore did not stop cleanly, and starts again; repeat the update")
 
     def _wait_until_restored(self, before: Snapshot, daemons: dict[str, int | None], *, awaits_dpkg: bool) -> None:
-        give_up_s = now_s() + self.timeout_s
-        while difference := self._find_difference(before, daemons, awaits_dpkg=awaits_dpkg):
-            if now_s() >= give_up_s:
-                raise UpdateIncompleteError(
-                    f"it did not return to its previous state: {difference}; see `hacore why {self.node}`"
-                )
-            time.sleep(POLL_INTERVAL_S)
-        self.report(f"{self.node} is back to its previous state")
+        for _ in poll(self.timeout_s, POLL_INTERVAL_S):
+            difference = self._find_difference(before, daemons, awaits_dpkg=awaits_dpkg)
+            if not difference:
+                self.report(f"{self.node} is back to its previous state")
+                return
+        raise UpdateIncompleteError(
+            f"it did not return to its previous state: {difference}; see `hacore why {self.node}`"
+        )
 
     def _find_difference(self, before: Snapshot, daemons: dict[str, int | None], *, awaits_dpkg: bool) -> str:
         for daemon, pid in self._daemon_pids().items():

@@ -38,15 +38,14 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.document_repair import check_document
 from hacore.admin.explain.request_conditions import find_request_warnings
-from hacore.core.documents.schema import (
-    Resource,
-)
+from hacore.core.documents.resources import Resource
 from hacore.core.errors import ArgumentError, RefusedError
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.dry_run import (
     Plan,
 )
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 
 PROPOSAL_TIMEOUT_S = 30.0
 """How long a command waits for a node to examine new holds."""

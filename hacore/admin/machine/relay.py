@@ -16,12 +16,13 @@ import msgspec
 from msgspec import Struct
 
 from hacore.admin.machine.etcd_health import SpaceReport, read_space, read_store_health
+from hacore.core.documents.document_keys import RULES, SECRET_KEY
 from hacore.core.documents.redaction import hide_document, mask_document
-from hacore.core.documents.schema import RULES, SECRET_KEY
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError, RefusedError
 from hacore.core.evidence.observations import EtcdHealth
-from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import HISTORY, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.config.machine import SYSTEM_DIRECTORY
 from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.stores import Store, StoreError

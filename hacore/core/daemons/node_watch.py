@@ -7,9 +7,10 @@ from functools import partial
 from math import inf
 
 from hacore.core.daemons.power_watch import PowerWatch
+from hacore.core.documents.compiled_rules import CompiledRules
+from hacore.core.documents.manager_status import NodeFailure, StatusSummary, status_summary_of
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.progress import read_lrm_heartbeat_s
-from hacore.core.documents.rules import CompiledRules
-from hacore.core.documents.schema import NodeFailure, StatusSummary, node_names_of, status_summary_of
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.remedies import (
     FAULT_MEMORY_S,
@@ -32,7 +33,7 @@ from hacore.core.protocol.locks import (
     heartbeat_key,
     is_switched_off,
 )
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 ABSENCE_TIMEOUT_S = 3600.0
 """A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""

@@ -11,7 +11,9 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import FenceDevice, dump, status_summary_of
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.manager_status import status_summary_of
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.evidence.reset import DeviceSettings, list_crash_levels, shows_power_loss
 from hacore.core.protocol.durations import Timing, min_offline_s
 from hacore.core.protocol.locks import (
@@ -22,15 +24,10 @@ from hacore.core.protocol.locks import (
     has_departed,
     heartbeat_key,
 )
-from hacore.core.protocol.requests import (
-    CollectPowerReports,
-    EmitEvent,
-    PowerReport,
-    QueryPower,
-    RequestGenerator,
-    Snapshot,
-    ask,
-)
+from hacore.core.protocol.power_requests import CollectPowerReports, PowerReport, QueryPower
+from hacore.core.protocol.requests import RequestGenerator, ask
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.store_requests import Snapshot
 
 MIN_QUERY_INTERVAL_S = 1.5
 """Each query costs a process here, and one of the few sessions of a BMC."""

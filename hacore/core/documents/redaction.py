@@ -20,13 +20,18 @@ from msgspec.structs import asdict, replace
 
 from hacore.core.documents.checks import Check
 from hacore.core.documents.document_catalog import type_of
+from hacore.core.documents.document_keys import ADMITTED, RESOURCES, RULES, SETTINGS
 from hacore.core.documents.generation import GENERATION_KEY
+from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.documents.rules import CheckOfNode
-from hacore.core.documents.schema import ADMITTED, RESOURCES, RULES, SETTINGS, Admitted, Resource, Settings
 from hacore.core.documents.secret_detector import is_secret
+from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.validation import list_parts
 from hacore.core.errors import InvalidInputError
-from hacore.core.protocol.requests import JSON, Clock, Job, Request, RowFired, Snapshot, Transact
+from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.requests import JSON, Request
+from hacore.core.protocol.round_requests import Clock, RowFired
+from hacore.core.protocol.store_requests import Snapshot, Transact
 
 MASK = "***"
 """Stands for a hidden text."""

@@ -23,6 +23,11 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from hacore.core.documents.compiled_rules import NO_RULES, CompiledRules
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.lrm_status import CheckReport
+from hacore.core.documents.manager_status import NodeFailure, Status, status_summary_of
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
     NetworkReach,
@@ -31,16 +36,10 @@ from hacore.core.documents.node_reports import (
     describe_outdated_replica,
     read_current,
 )
-from hacore.core.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
-from hacore.core.documents.schema import (
-    CheckReport,
-    NodeFailure,
-    Status,
-    dump,
-    node_names_of,
-    status_summary_of,
-)
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import rules_of
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
 
 NO_REPORT = CheckReport("pending")
 

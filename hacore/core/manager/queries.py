@@ -10,12 +10,8 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import (
-    UNREADABLE,
-    NodeFailure,
-    Resource,
-    ServiceRecord,
-)
+from hacore.core.documents.manager_status import UNREADABLE, NodeFailure, ServiceRecord
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.service_facts import Describer, collect_named_facts
 from hacore.core.manager.admission import Holdings
 from hacore.core.manager.decision_cache import DecisionCache
@@ -38,7 +34,7 @@ from hacore.core.manager.placement.filters import (
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.round_state import NodeObservations, RoundState
 from hacore.core.manager.standbys import Readiness
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 
 def read_state(

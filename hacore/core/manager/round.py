@@ -13,23 +13,20 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.core.documents.instructions import MigrateService, RelocateService
-from hacore.core.documents.node_reports import DEFECTS_REPORT, REACH_REPORT
-from hacore.core.documents.schema import (
-    ADMITTED,
-    COMMANDS,
+from hacore.core.documents.lrm_status import agent_lock_of
+from hacore.core.documents.manager_status import (
     NOT_RUNNING_STATES,
-    RESOURCES,
-    STATUS,
     UNREADABLE,
-    Command,
     PowerRecord,
     ServiceRecord,
-    admitted_of,
-    agent_lock_of,
-    dump,
     status_summary_of,
 )
+from hacore.core.documents.node_reports import DEFECTS_REPORT, REACH_REPORT
+from hacore.core.documents.operator_documents import Command
+from hacore.core.documents.resources import admitted_of
 from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.manager import commands, disarm_steps, nodes, power_steps, removals, services
 from hacore.core.manager.admission import admit
@@ -42,8 +39,11 @@ from hacore.core.manager.placement.selection import rebalance
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.manager.round_state import OWN_COMMAND_ID, Event, NodeObservations, RoundState
 from hacore.core.manager.timer_waits import find_awaited_job
+from hacore.core.protocol.description_requests import UNKNOWN_USE, ServiceFacts
 from hacore.core.protocol.locks import agent_lock_key
-from hacore.core.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFacts, Snapshot
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.round_requests import RowDecision
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import CompiledTable, Table
 from hacore.core.protocol.tables import disarm_table, node_table, power_table, service_table
 

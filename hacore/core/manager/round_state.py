@@ -9,6 +9,8 @@ from typing import Any, Self
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.compiled_rules import CompiledRules
+from hacore.core.documents.document_keys import ADMITTED, DYNAMIC_STATS, SETTINGS
 from hacore.core.documents.instructions import (
     ArmCluster,
     DisarmCluster,
@@ -16,34 +18,23 @@ from hacore.core.documents.instructions import (
     ServiceInstruction,
     StopService,
 )
-from hacore.core.documents.node_reports import has_outdated_report
-from hacore.core.documents.rules import CompiledRules
-from hacore.core.documents.schema import (
-    ADMITTED,
-    DYNAMIC_STATS,
-    RELEASE_MODES,
-    SETTINGS,
+from hacore.core.documents.lrm_status import RELEASE_MODES, LrmStatus, agent_lock_of
+from hacore.core.documents.manager_status import (
     UNREADABLE,
-    Admitted,
-    Command,
-    Commands,
     LeftService,
-    LrmStatus,
     NodeFailure,
     PowerRecord,
     Refusal,
-    Resource,
     ServiceRecord,
-    Settings,
     Status,
-    admitted_of,
-    agent_lock_of,
-    commands_of,
-    node_names_of,
-    settings_of,
     working_copy,
 )
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.node_reports import has_outdated_report
+from hacore.core.documents.operator_documents import Command, Commands, commands_of
+from hacore.core.documents.resources import Admitted, Resource, admitted_of
 from hacore.core.documents.service_facts import digest_uses
+from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.documents.timer_records import list_delaying_jobs
 from hacore.core.documents.unowned import Unowned
 from hacore.core.manager import remedies
@@ -51,9 +42,12 @@ from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, Ski
 from hacore.core.manager.placement.capacity import Budget
 from hacore.core.manager.placement.filters import Placement
 from hacore.core.manager.standbys import Prospect
+from hacore.core.protocol.description_requests import ServiceFacts
 from hacore.core.protocol.locks import FENCING_OWNER
 from hacore.core.protocol.reasons import Reason
-from hacore.core.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot, Votes
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.round_requests import RowDecision
+from hacore.core.protocol.store_requests import Snapshot, Votes
 from hacore.core.protocol.table import CompiledTable, Match
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from hacore.core.documents.checks import is_ready
 from hacore.core.documents.instructions import MigrateService, MoveInstruction, RelocateService, StopService
-from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, ServiceRecord
+from hacore.core.documents.lrm_status import RELEASE_MODES
+from hacore.core.documents.manager_status import NodeFailure, ServiceRecord
 from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
 from hacore.core.manager.placement.selection import choose_node, keep_without_outage
@@ -18,7 +19,7 @@ from hacore.core.manager.round_state import OWN_COMMAND_ID, RoundState
 from hacore.core.manager.standbys import Prospect
 from hacore.core.manager.timer_waits import find_awaited_job
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import Problem
+from hacore.core.protocol.service_results import Problem
 from hacore.core.protocol.table import Action, Fact, Row
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
 from hacore.core.protocol.tables import service_table as table

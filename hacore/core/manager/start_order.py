@@ -17,18 +17,14 @@ from math import inf
 
 from msgspec import Struct
 
-from hacore.core.documents.rules import (
-    StartOrder,
-    close_transitively,
-    find_cycles,
-    group_pairs,
-    list_successions,
-    rules_of,
-    select_rules,
-)
-from hacore.core.documents.schema import Status, join_names, lrm_of, status_of
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import Status, status_of
+from hacore.core.documents.names import join_names
+from hacore.core.documents.rule_conflicts import find_cycles
+from hacore.core.documents.rule_index import close_transitively, group_pairs, list_successions, select_rules
+from hacore.core.documents.rules import StartOrder, rules_of
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 
 STOPPING_STATES = frozenset({"request_stop", "relocate"})
 _AWAITED_STATES = STOPPING_STATES | {"started", "migrate", "new"}

@@ -12,7 +12,8 @@ from contextlib import suppress
 from typing import Any
 
 from hacore.core.daemons.takeover import CheckVote, Takeover
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, node_names_of
+from hacore.core.documents.document_keys import PAIR_KEY, PEERS
+from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.documents.shape import find_host
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, StoreError
@@ -34,7 +35,8 @@ from hacore.core.membership.machine_requests import (
 from hacore.core.membership.takeover_steps import TakeoverSteps
 from hacore.core.membership.unit_control import control_unit
 from hacore.core.protocol.locks import has_departed
-from hacore.core.protocol.requests import Committed, Read, Request, RequestGenerator, Snapshot, Transact
+from hacore.core.protocol.requests import Request, RequestGenerator
+from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Transact
 from hacore.core.protocol.tables import takeover_table as protocol
 
 CLAIM_KEY = f"{PEERS}departure"

@@ -19,9 +19,12 @@ from hacore.core.daemons.takeover import (
     confirm_others_off,
     distrust_replicas,
 )
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS, STATUS
 from hacore.core.documents.generation import GENERATION_KEY, OUTDATED_FILE, raise_generation
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, dump, node_names_of, settings_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, find_host, permits_takeover, record_withdrawal
 from hacore.core.documents.validation import DocumentFilter, leave_out_invalid
 from hacore.core.errors import HacoreError, RefusedError, StoreError
@@ -48,20 +51,11 @@ from hacore.core.membership.machine_requests import (
     TakeoverCause,
     WriteFile,
 )
+from hacore.core.protocol.job_requests import WORKED_FILE
 from hacore.core.protocol.locks import has_departed, heartbeat_key
-from hacore.core.protocol.requests import (
-    JSON,
-    WORKED_FILE,
-    Clock,
-    Committed,
-    Read,
-    Request,
-    RequestGenerator,
-    RowFired,
-    Snapshot,
-    Transact,
-    ask,
-)
+from hacore.core.protocol.requests import JSON, Request, RequestGenerator, ask
+from hacore.core.protocol.round_requests import Clock, RowFired
+from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Transact
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import takeover_table as protocol
 

@@ -14,11 +14,13 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, node_names_of, settings_of
+from hacore.core.documents.document_keys import MEMBERS, SETTINGS, STATUS
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import OUTAGE_ADVICE
 from hacore.core.protocol.durations import Timing, TimingError
-from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.node.config.machine import open_store
 from hacore.node.stores import StoreError
 

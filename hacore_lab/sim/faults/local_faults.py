@@ -11,12 +11,17 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RULES
 from hacore.core.documents.node_reports import Lack
-from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, compile_rules, rules_of
-from hacore.core.documents.schema import RULES, Resource, dump, settings_of
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.rule_compiler import compile_rules
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, rules_of
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.protocol.durations import PRESETS, Timing
+from hacore.core.protocol.job_requests import CollectOutcomes, Spawn
 from hacore.core.protocol.properties import AVAILABILITY, CALM, TRUTH
-from hacore.core.protocol.requests import CollectOutcomes, Read, Spawn
+from hacore.core.protocol.store_requests import Read
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK, Action
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun

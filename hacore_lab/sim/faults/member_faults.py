@@ -18,8 +18,8 @@ from random import Random
 from typing import Any, NamedTuple, TypeAlias
 
 from hacore.core.daemons.takeover import QueryPeerPower
+from hacore.core.documents.node_list import PAIR_SIZE
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import PAIR_SIZE
 from hacore.core.errors import RefusedError
 from hacore.core.manager.dry_run import check_node_can_leave
 from hacore.core.membership.etcd_member import HOLD_FILE, PROBE_FILE
@@ -38,8 +38,10 @@ from hacore.core.membership.machine_requests import (
     Systemctl,
     WriteFile,
 )
+from hacore.core.protocol.job_requests import WORKED_FILE, Facility
 from hacore.core.protocol.properties import AVAILABILITY, CALM
-from hacore.core.protocol.requests import WORKED_FILE, Facility, Request, Transact
+from hacore.core.protocol.requests import Request
+from hacore.core.protocol.store_requests import Transact
 from hacore_lab.sim.faults.fault_actions import COIN_FLIP
 from hacore_lab.sim.faults.fault_injection import Fault, FaultRun
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING

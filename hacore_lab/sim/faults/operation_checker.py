@@ -23,6 +23,7 @@ from msgspec import Struct
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.wording import describe_entry
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.instructions import (
     MigrateService,
     RelocateService,
@@ -30,7 +31,13 @@ from hacore.core.documents.instructions import (
     StopService,
     list_instructions,
 )
+from hacore.core.documents.load_figures import static_stats_of
+from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, ServiceRecord, Status, status_of
+from hacore.core.documents.memory_sizes import parse_memory
 from hacore.core.documents.node_reports import HANGS_REPORT, PREREQUISITES_REPORT, Lack, read_current
+from hacore.core.documents.operator_documents import commands_of
+from hacore.core.documents.resources import admitted_of, resources_of
 from hacore.core.documents.rules import (
     NodeAffinity,
     NodeAvoidance,
@@ -40,43 +47,17 @@ from hacore.core.documents.rules import (
     StartOrder,
     rules_of,
 )
-from hacore.core.documents.schema import (
-    NOT_RUNNING_STATES,
-    STATUS,
-    ServiceRecord,
-    Status,
-    admitted_of,
-    commands_of,
-    lrm_of,
-    parse_memory,
-    resources_of,
-    settings_of,
-    static_stats_of,
-    status_of,
-)
+from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_checks import read_checks
+from hacore.core.protocol.job_requests import CollectOutcomes, Facility, HangNotice
 from hacore.core.protocol.properties import AVAILABILITY, CALM, DEPENDENTS_FOLLOW, TRUTH, PropertyDeclaration
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import (
-    JSON,
-    CollectOutcomes,
-    Committed,
-    Facility,
-    HangNotice,
-    Migrate,
-    Probe,
-    Read,
-    Request,
-    RestartMembers,
-    RowDecision,
-    RowFired,
-    Snapshot,
-    Start,
-    Stop,
-    StopMembers,
-)
+from hacore.core.protocol.requests import JSON, Request
+from hacore.core.protocol.round_requests import RowDecision, RowFired
+from hacore.core.protocol.store_requests import Committed, Read, Snapshot
+from hacore.core.protocol.worker_requests import Migrate, Probe, RestartMembers, Start, Stop, StopMembers
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.observer import MasterTransaction
 from hacore_lab.sim.cluster_state import list_parts

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.document_catalog import type_of
-from hacore.core.documents.schema import (
+from hacore.core.documents.document_keys import (
     DYNAMIC_STATS,
     MEMBERS,
     RESOURCES,
@@ -27,7 +27,9 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.documents.validation import find_invalid_parts
 from hacore.core.protocol.locks import agent_lock_key
-from hacore.core.protocol.requests import JSON, Clock, Document, EmitEvent, Request, Snapshot
+from hacore.core.protocol.requests import JSON, Request
+from hacore.core.protocol.round_requests import Clock, EmitEvent
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import SafetyChecker

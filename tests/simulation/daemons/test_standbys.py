@@ -8,12 +8,13 @@ from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
+from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import Resource, dump
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Votes
+from hacore.core.protocol.store_requests import Votes
 from hacore_lab.sim.simulated_host import describe_service
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, together
 

@@ -35,7 +35,7 @@ import json, sys
 from pathlib import Path
 from hacore.services import local_host
 from hacore.core.operations.service import is_upgrading
-from hacore.core.protocol.requests import Job
+from hacore.core.protocol.job_requests import Job
 local_host.DPKG_PAUSE_S = float(sys.argv[1])
 host = local_host.LocalHost(Path("/run/hacore"), "node1")
 host.started.write("unit:own", {})
@@ -45,7 +45,10 @@ LIST_LACKS = """
 import os
 from pathlib import Path
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.resources import Resource
+from hacore.core.documents.settings_document import Settings
+from hacore.core.documents.manager_status import Status
 from hacore.node.reports import prerequisites
 prerequisites.CHECK_PAUSE_S = 0.0
 prerequisites.PATIENCE_S = 60.0

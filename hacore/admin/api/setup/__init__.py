@@ -6,8 +6,6 @@ This module has the steps that ``cluster create`` and ``node join`` share, besid
 from __future__ import annotations
 
 import os
-import subprocess
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -27,31 +25,25 @@ from hacore.admin.machine.processes import is_active
 from hacore.admin.machine.template import format_config, write_config
 from hacore.admin.machine.unit_files import install_own_units
 from hacore.admin.machine.watchdog_tools import driver_modules
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RULES, SETTINGS, machine_key
+from hacore.core.documents.node_list import PAIR_SIZE
 from hacore.core.documents.progress import read_schema_level
-from hacore.core.documents.schema import (
-    MEMBERS,
-    PAIR_KEY,
-    PAIR_SIZE,
-    RULES,
-    SCHEMA_LEVEL,
-    SETTINGS,
-    machine_key,
-    resources_of,
-)
+from hacore.core.documents.resources import resources_of
+from hacore.core.documents.schema_levels import SCHEMA_LEVEL
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY
 from hacore.core.membership.unit_control import start_unit
-from hacore.core.protocol.requests import Snapshot
-from hacore.linux.clock import now_s, time_of_day_s
+from hacore.core.protocol.store_requests import Snapshot
+from hacore.linux.clock import time_of_day_s
+from hacore.linux.external_programs import run_program, try_program
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
-from hacore.linux.systemd_units import run_program
 from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, URLS_FILE, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import run_steps
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_device import choose_default, is_trusted
-from hacore.services.execution import wait_until
+from hacore.services.execution import poll, wait_until
 
 MODULE_FILE = Path("/etc/systemd/system/hacore.service.d/watchdog.conf")
 MODULE_SETTINGS = """\
@@ -67,7 +59,7 @@ def prepare_system(directory: Path) -> None:
         raise RefusedError("setting up a machine needs root; run this with sudo")
     if directory.resolve() != SYSTEM_DIRECTORY.resolve():
         raise RefusedError(f"hacore.service uses {SYSTEM_DIRECTORY}, not {directory}; add -C {SYSTEM_DIRECTORY}")
-    if not run_program("systemctl", "cat", "hacore"):
+    if not try_program("systemctl", "cat", "hacore"):
         install_own_units()
 
 
@@ -81,7 +73,7 @@ def load_watchdog_module() -> str:
     MODULE_FILE.parent.mkdir(parents=True, exist_ok=True)
     for module in driver_modules(watchdog_info.SYSTEM_ROOT):
         replace_file(MODULE_FILE, MODULE_SETTINGS.format(module=module).encode(), 0o644)  # first: we may be interrupted
-        watchdog = _find_trusted_watchdog() if run_program("modprobe", module) else None
+        watchdog = _find_trusted_watchdog() if try_program("modprobe", module) else None
         if watchdog and (module == "softdog" or not watchdog.is_softdog):
             return module
     MODULE_FILE.unlink()
@@ -177,9 +169,10 @@ def read_setup_state(directory: Path) -> list[object]:
     for path in (directory / "origin", directory / CONFIG_NAME, *certificates):
         with suppress(OSError):
             state.append(path.read_bytes())
-    with suppress(OSError):  # each start of a unit has another id
-        units = ["systemctl", "show", "--property=InvocationID", "etcd", "hacore", "hacore-takeover"]
-        state.append(subprocess.run(units, capture_output=True, check=False).stdout)
+    # Each start of a unit has another id.
+    state.append(
+        run_program("systemctl", "show", "--property=InvocationID", "etcd", "hacore", "hacore-takeover").stdout
+    )
     with suppress(HacoreError, OSError), connect_store(directory) as store:
         seen = read(store)
         keys = (MEMBERS, SETTINGS, RULES, ETCD_KEY, PAIR_KEY, machine_key(load_config(directory).node))
@@ -193,16 +186,12 @@ def finish_patiently(finish: Callable[[], Setup]) -> Setup:
 
     Raises OperationFailedError instead of the store's error, which may claim that nothing was changed.
     """
-    give_up_s = now_s() + START_TIMEOUT_S
-    while True:
+    for _ in poll(START_TIMEOUT_S, RETRY_INTERVAL_S):
         try:
             return finish()
         except StoreError as error:
-            if now_s() >= give_up_s:
-                raise OperationFailedError(
-                    f"the set-up is not complete: {error.problem}; repeat this command"
-                ) from None
-        time.sleep(RETRY_INTERVAL_S)
+            problem = error.problem
+    raise OperationFailedError(f"the set-up is not complete: {problem}; repeat this command")
 
 
 def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setup:

@@ -17,7 +17,8 @@ from hacore.admin.api.store_access import Report, is_keyless_witness, report_not
 from hacore.admin.explain.codes import format_age
 from hacore.admin.machine.credentials import create_credentials, install_archive, read_addresses
 from hacore.core.daemons.takeover import Takeover
-from hacore.core.documents.schema import commands_of, status_of
+from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.operator_documents import commands_of
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
@@ -25,7 +26,7 @@ from hacore.core.membership.manual_takeover import ManualTakeover, take_over_fro
 from hacore.core.membership.recovery import ELSEWHERE_ADVICE, ConfirmOldCopy, change_address, recover_etcd_member
 from hacore.core.membership.shape_changes import enter_voter
 from hacore.core.membership.unit_control import control_unit
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import load_config

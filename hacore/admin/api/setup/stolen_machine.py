@@ -8,8 +8,6 @@ that an interrupted command can be repeated.
 from __future__ import annotations
 
 import shlex
-import subprocess
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -28,19 +26,20 @@ from hacore.admin.machine.credentials import (
     rotate_credentials,
 )
 from hacore.admin.machine.etcd_setup import change_passwords, list_users
-from hacore.core.documents.schema import SECRET_KEY, check_node
+from hacore.core.documents.document_keys import SECRET_KEY
+from hacore.core.documents.names import check_node
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, find_host
 from hacore.core.errors import ArgumentError, HacoreError, NotFoundError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import SETTINGS_FILE, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.locks import Lock, agent_lock_key
-from hacore.linux.clock import now_s
+from hacore.linux.external_programs import run_program
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.node.config.directory import read_documents, read_node_names
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.runtime.member_host import ROOT_PASSWORD_FILE, load_backend, open_admin, read_root_password
-from hacore.services.execution import wait_until
+from hacore.services.execution import poll, wait_until
 
 INSTALL = "tar -xC / && sync -f /etc"
 RESTART_ETCD = "systemctl kill --signal KILL etcd; systemctl restart etcd"
@@ -103,8 +102,9 @@ class StolenMachineRemoval:
 
     def _run_on(self, machine: str, script: str, data: bytes = b"") -> None:
         prefix = ["sh", "-c"] if machine == self._own else shlex.split(self._via.replace("{node}", machine))
-        if subprocess.run([*prefix, script], input=data, check=False).returncode:
-            raise OperationFailedError(f"`{script}` has failed on {machine}")
+        done = run_program(*prefix, script, shows_output=True, input=data)
+        if done.returncode:
+            raise OperationFailedError(done.stderr or f"`{script}` has failed on {machine}")
 
     def _check_identity(self, machine: str) -> None:
         """Check the machine's role and address on its own disk, because the thief can have changed both in etcd."""
@@ -199,15 +199,13 @@ class StolenMachineRemoval:
 
     def _remove_machine(self) -> Membership:
         self._report(f"removing {self._name}, once its services are recovered")
-        give_up_s = now_s() + START_TIMEOUT_S
-        while True:
+        for _ in poll(START_TIMEOUT_S, RETRY_INTERVAL_S):
             try:
                 with Cluster.open(self._directory, on_progress=self._report) as cluster:
                     return cluster.remove_member(self._name)
-            except HacoreError as problem:  # it may not be fenced yet
-                if now_s() >= give_up_s:
-                    raise OperationFailedError(
-                        f"all keys are replaced, but {self._name} is still listed ({problem}); "
-                        f"fix that, then run `hacore node remove {self._name}`"
-                    ) from None
-            time.sleep(RETRY_INTERVAL_S)
+            except HacoreError as error:  # it may not be fenced yet
+                problem = str(error)
+        raise OperationFailedError(
+            f"all keys are replaced, but {self._name} is still listed ({problem}); "
+            f"fix that, then run `hacore node remove {self._name}`"
+        )

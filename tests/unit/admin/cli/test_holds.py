@@ -14,10 +14,12 @@ from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.admin.explain.why import explain
 from hacore.core.documents.checks import UNMONITORED
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import AUTOSTART_REPORT
-from hacore.core.documents.schema import STATUS, resources_of
+from hacore.core.documents.resources import resources_of
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import WHOLE, Health, HoldsReport, HoldState, do_nothing
+from hacore.core.protocol.requests import do_nothing
+from hacore.core.protocol.service_results import WHOLE, Health, HoldsReport, HoldState
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.services.engines import ListedContainer
 from tests.support.condition_examples import with_health, with_members

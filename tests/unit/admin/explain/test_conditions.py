@@ -18,10 +18,10 @@ from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
-from hacore.core.documents.schema import RESOURCES, RULES, UPDATE
+from hacore.core.documents.document_keys import RESOURCES, RULES, UPDATE
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.proxmox.backend import CorosyncError
 from hacore.services.proc import ProcessDriver

@@ -6,22 +6,16 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import (
-    COMMANDS,
-    RESOURCES,
-    STATUS,
-    LrmStatus,
-    ServiceRecord,
-    Status,
-    resources_of,
-    status_of,
-)
+from hacore.core.documents.document_keys import COMMANDS, RESOURCES, STATUS
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import ServiceRecord, Status, status_of
+from hacore.core.documents.resources import resources_of
 from hacore.core.manager import services
 from hacore.core.manager.queries import read_state
 from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.core.protocol.table import Row
 from tests.unit.core.manager.cluster_state import (
     LAST_REQUEST_ID,

@@ -5,25 +5,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import ADMITTED, STATUS, machine_key
+from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.manager_status import UNREADABLE, Disarm, PowerRecord, ServiceRecord, StuckNode, status_of
 from hacore.core.documents.node_reports import DEFECTS_REPORT, PRESENCE_REPORT
+from hacore.core.documents.operator_documents import Command
+from hacore.core.documents.resources import Admitted, Resource, admitted_of
 from hacore.core.documents.rules import NodeAffinity
-from hacore.core.documents.schema import (
-    ADMITTED,
-    STATUS,
-    UNREADABLE,
-    Admitted,
-    Command,
-    Disarm,
-    LrmStatus,
-    PowerRecord,
-    Resource,
-    ServiceRecord,
-    StuckNode,
-    admitted_of,
-    dump,
-    machine_key,
-    status_of,
-)
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.manager import nodes
 from hacore.core.manager.admission import admit, apply_admitted
@@ -31,9 +20,11 @@ from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round import _build_decision
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.services import ACTIONS, FACTS, ServiceStep
+from hacore.core.protocol.description_requests import ServiceDescription
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.requests import Health, ServiceDescription, Votes
+from hacore.core.protocol.service_results import Health
+from hacore.core.protocol.store_requests import Votes
 from hacore.core.protocol.table import CompiledTable, Fact
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table
 from hacore.core.protocol.tables.service_table import (

@@ -8,8 +8,10 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import PairSettings, QueryPeerPower
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY
 from hacore.core.documents.generation import GENERATION_FILE, GENERATION_KEY, Generation
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, FenceDevice, dump
+from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.documents.shape import ETCD_KEY, find_host
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import EtcdMember
@@ -18,17 +20,9 @@ from hacore.core.membership import etcd_member
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
-from hacore.core.protocol.requests import (
-    Clock,
-    Read,
-    Request,
-    RequestGenerator,
-    RowFired,
-    Snapshot,
-    Transact,
-    Unavailable,
-    WallClock,
-)
+from hacore.core.protocol.requests import Request, RequestGenerator
+from hacore.core.protocol.round_requests import Clock, RowFired, WallClock
+from hacore.core.protocol.store_requests import Read, Snapshot, Transact, Unavailable
 from hacore_lab.sim.cluster_state import MemoryStore
 
 T = TypeVar("T")

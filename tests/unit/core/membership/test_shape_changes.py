@@ -5,15 +5,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY
 from hacore.core.documents.generation import GENERATION_KEY, Generation
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY, WITHDRAWN
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member, shape_changes
 from hacore.core.membership.machine_requests import CallStore, FindListening, MachineConfig, Pause, SaveShape
 from hacore.core.membership.shape_changes import VoteOffer
-from hacore.core.protocol.requests import RequestGenerator, Unavailable
+from hacore.core.protocol.requests import RequestGenerator
+from hacore.core.protocol.store_requests import Unavailable
 from tests.unit.core.membership.scripted_machine import (
     ANY_MEMBER,
     LOG_FILE,
