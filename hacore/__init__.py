@@ -10,7 +10,7 @@
 Each part imports only those above it. The simulator, the local cluster and the diagrams are in ``hacore_lab``, and the
 model checker is in ``model_check``. A node loads neither.
 
-docs/architecture.md explains how they work together.
+hacore/README.md explains how they work together.
 """
 
 from importlib import import_module

@@ -1,7 +1,7 @@
 """A variant of the protocol: your own tables, with your own invariants and configurations.
 
 A module for ``hacore protocol check --tables`` needs only this module and hacore's tables.
-docs/howto/check-your-idea.md is a tutorial, and docs/variants.md the reference.
+docs/protocol.md#check-your-own-idea is a tutorial, and model_check/README.md#variants the reference.
 """
 
 from __future__ import annotations

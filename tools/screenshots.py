@@ -1,4 +1,4 @@
-"""Takes the screenshots of docs/howto/status-page.md during a failover of a local cluster: ``make screenshots``."""
+"""Takes the screenshots of docs/operate.md#the-status-page during a failover of a local cluster: ``make screenshots``."""
 
 from __future__ import annotations
 

@@ -36,19 +36,19 @@ strace          # a slow disk for etcd and the multiplexer
 "
 system="$basic
 curl            # docs/howto/upgrade-etcd.md
-corosync        # its timeouts, and docs/howto/proxmox.md
+corosync        # its timeouts, and docs/proxmox.md
 python3-venv    # the Debian package
 debhelper       # builds it
 build-essential # dpkg-buildpackage insists
 man-db          # shows its manual page
-postgresql      # docs/howto/postgresql.md
+postgresql      # docs/recipes/postgresql.md
 lvm2            # the identity of volume groups, and thin pools
-nginx           # docs/howto/web-server.md
-nfs-ganesha-vfs # docs/howto/nfs.md: the server
+nginx           # docs/recipes/haproxy.md#an-address-with-a-service
+nfs-ganesha-vfs # docs/recipes/files.md#nfs-ganesha: the server
 libnfs-utils    # and a client
 prometheus      # the alert rules and the queries of the dashboard
 ipmitool        # used by fence_ipmilan
-ansible-core openssh-client # docs/howto/ansible.md
+ansible-core openssh-client # docs/install.md#ansible
 ansible-lint    # its role
 chromium        # the status page
 pacemaker-cli-utils # crm_simulate, with which imported configurations are compared

@@ -1,4 +1,4 @@
-"""The tables of docs/comparison.md, and their targets. Nothing here does input or output."""
+"""The tables of docs/measurements.md#when-to-take-another-system, and their targets. Nothing here does input or output."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """The services of this node: probe, start, stop and migrate them.
 
 The part of a service's id before the colon is its type (``proc:web``). Each type is a plug-in:
-docs/howto/service-type.md.
+docs/reference/api.md#add-a-type-of-service.
 """

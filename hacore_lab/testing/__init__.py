@@ -1,4 +1,4 @@
-"""Tools with which authors of plug-ins test their drivers: docs/howto/service-type.md."""
+"""Tools with which authors of plug-ins test their drivers: docs/reference/api.md#add-a-type-of-service."""
 
 from __future__ import annotations
 

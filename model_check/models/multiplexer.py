@@ -8,7 +8,7 @@ vanish, and the multiplexer is killed. Then a new one continues with the deadlin
 being handled is lost. The hardware resets the node when it has not been fed for its timeout. When all processes of the
 node are killed, the kernel feeds it once more.
 
-One combination of faults is excluded, because it exceeds ``reset_s`` (docs/assumptions.md): a pause makes the
+One combination of faults is excluded, because it exceeds ``reset_s`` (docs/reference/assumptions.md): a pause makes the
 multiplexer feed the hardware after a deadline, and before its next step it is paused again, or killed together with the
 node's main process. Likewise, all processes are not killed while the hardware runs on a feeding with the long timeout
 that a pause has made late. Left out is the margin in ``reset_s``, which allows for hardware that fires late.

@@ -73,7 +73,7 @@ ASSUMPTIONS = {
         "in between. In a chain of steps of one record, each step is decided on documents that are read again."
     ),
 }
-"""What the proof assumes; docs/assumptions.md explains how each condition fails, and what guards it. Everything else
+"""What the proof assumes; docs/reference/assumptions.md explains how each condition fails, and what guards it. Everything else
 may happen: any number of pauses, lost calls and crashes."""
 
 

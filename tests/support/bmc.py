@@ -44,7 +44,7 @@ class PowerSwitch:
 
 
 def point_guide_to_bmcs(script: str, address: str, switches: Iterable[PowerSwitch]) -> str:
-    """Replace the BMCs of docs/howto/two-machines.md by these."""
+    """Replace the BMCs of docs/two-machines.md by these."""
     for number, switch in enumerate(switches, 1):
         script = script.replace(f'"10.0.9.{number}"', f'"{address}", ipport = "{switch.port}"')
     return script.replace("change-me", PASSWORD)

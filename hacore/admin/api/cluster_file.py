@@ -1,4 +1,4 @@
-"""Reads the cluster file: services, rules, fence devices and settings in TOML. See docs/howto/cluster-file.md.
+"""Reads the cluster file: services, rules, fence devices and settings in TOML. See docs/services.md#the-cluster-file.
 
 The daemons leave out what they cannot read. A file is written by a person, so here every mistake is an error.
 """

@@ -69,7 +69,7 @@ def _run_checks(directory: Path) -> Iterator[Condition]:
         return
     is_witness = store_checks.is_witness(directory)
     if is_witness and has_authority(directory):
-        fix = 'once nodes have joined, remove them as "On a witness" in docs/howto/lost-majority.md shows'
+        fix = 'once nodes have joined, remove them as "On a witness" in docs/disasters.md shows'
         yield WarningCode.FILE_EXPOSED(str(directory), "this witness has the keys of a node", fix)
     is_local_cluster = (directory / HARDWARE_EVENTS_FILE).exists()
     if not (node or is_local_cluster or is_witness):
@@ -92,7 +92,7 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
             took_s = max(_measure_write_s(store, node) for _ in range(WRITE_PROBES))
             view = StatusReader(directory, store).read_view(with_power=not node)
     except StoreError as problem:
-        fix = "check that a majority of its members runs, and the network; see docs/etcd.md or docs/howto/proxmox.md"
+        fix = "check that a majority of its members runs, and the network; see docs/install.md#etcd or docs/proxmox.md"
         yield WarningCode.STORE_UNAVAILABLE("", str(problem), fix)
         yield from diagnose_outage(directory).warnings
         yield from _check_peers(directory, None)
@@ -194,7 +194,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield WarningCode.SERVICE_UNCHECKED(sid, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
         if risk:
-            fix = 'use shared storage as in docs/howto/production.md; for Proxmox, see "Disks" in docs/howto/proxmox.md'
+            fix = 'use shared storage as in docs/install.md#before-production; for Proxmox, see "Disks" in docs/proxmox.md'
             yield WarningCode.LOCAL_DATA(sid, risk, fix)
         if refusal := search.explain(sid, node_names_of(snapshot)):
             remedy = join_texts("; ", refusal.advice, "do that on every node")

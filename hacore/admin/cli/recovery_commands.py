@@ -53,7 +53,7 @@ def recover(
 
     If several machines have survived, the refusal names the one with the newest data.
 
-    Afterwards, run `hacore node join LOGIN --replace` on new machines. See docs/howto/lost-majority.md.
+    Afterwards, run `hacore node join LOGIN --replace` on new machines. See docs/disasters.md#most-machines-are-lost.
     """
     with needs_extra("tls"):
         from hacore.admin.api.setup.recover import recover_store
@@ -133,7 +133,7 @@ def restore(
 
     You confirm that all old machines are off. If they are running but cut off, services run twice. The command is
     refused while one answers. The new cluster has new certificates and passwords, so an old machine must be emptied
-    before it joins. The command can be repeated after an interruption. See docs/howto/backup.md.
+    before it joins. The command can be repeated after an interruption. See docs/disasters.md#backups.
 
     The new nodes keep contacting the nodes in the backup. One that they reach runs no services any more, and is reset
     if it is running. So keep a trial away from the real cluster. A majority of old machines that boots while cut off

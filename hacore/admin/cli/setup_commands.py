@@ -235,7 +235,7 @@ def remove(
       hacore node remove gamma --stolen
 
     Its etcd member is removed, too, so stop that first. Two nodes that remain without a witness become a pair: see
-    docs/howto/change-shape.md.
+    docs/two-machines.md#change-the-shape.
 
     A removed machine keeps valid keys. --stolen shuts it out, even while it runs: all other machines get a new
     certificate authority, new passwords and a new key for their messages, over ssh. Their services keep running. The
@@ -332,7 +332,7 @@ def create(
     ),
     witness: bool = option("With two nodes: a third machine will join as a witness."),
     pair_file: Path | None = option(
-        "With two nodes and no witness: a cluster file with their fence devices. See docs/howto/two-machines.md.",
+        "With two nodes and no witness: a cluster file with their fence devices. See docs/two-machines.md.",
         "--pair",
         type=FILE,
     ),
@@ -387,7 +387,7 @@ def create(
         if len(nodes) == PAIR_SIZE and not (witness or pair_file):
             raise RefusedError(
                 "two machines alone survive no failure; add --witness, which is recommended, if a small third "
-                "machine will join; or else --pair FILE if each can switch the other off: docs/howto/two-machines.md"
+                "machine will join; or else --pair FILE if each can switch the other off: docs/two-machines.md"
             )
         has_changed = watch_setup(directory)
         setup = create_first_node(directory, nodes, timing, print_step, pair_file=pair_file)

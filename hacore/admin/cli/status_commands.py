@@ -231,7 +231,7 @@ def metrics(
     name all nodes and services. Without ADDRESS, only this machine can connect.
 
     If the store does not answer, hacore_store_up is 0 and the metrics of the cluster are missing. Each metric is
-    explained in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/howto/production.md.
+    explained in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/install.md#before-production.
     """
     with needs_extra("metrics"):
         from prometheus_client import generate_latest
@@ -287,7 +287,7 @@ def web(
     The page shows nodes and services, what they wait for, and the recent history.
 
     By default only this machine can connect. Any other address needs --cert and --password-file, or --proxy. See
-    docs/howto/status-page.md.
+    docs/operate.md#the-status-page.
     """
     from hacore.admin.web import Access, read_password
 

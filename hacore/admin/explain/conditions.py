@@ -10,7 +10,7 @@ a particular request. Some conditions show only on a machine, such as a missing 
 adds them to the list. All have their codes in :mod:`hacore.admin.explain.codes`.
 
 To add a condition, declare its code and yield it from the function of its subject: see
-docs/contributing/new-warning.md.
+hacore/README.md#a-new-warning.
 """
 
 from __future__ import annotations

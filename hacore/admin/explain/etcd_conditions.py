@@ -226,7 +226,9 @@ def _compare_clocks(member: EtcdMemberHealth) -> str:
 
 
 def _describe_absent_majority(*, is_pair: bool) -> Condition:
-    restore = "if no member has usable data, run `hacore cluster restore FILE`; see docs/howto/lost-majority.md"
+    restore = (
+        "if no member has usable data, run `hacore cluster restore FILE`; see docs/disasters.md#most-machines-are-lost"
+    )
     if is_pair:
         remedy = (
             "a machine of a pair takes over by itself, and `systemctl status hacore-takeover` shows why it waits; "

@@ -65,7 +65,7 @@ def translate_fencing(cib: Cib) -> None:
         if is_pair and (problem := explain_uncovered_crash(name, levels)):
             cib.configuration.differ("two-nodes", f"Without a witness, {problem}", ("fence_devices", name))
     if is_pair and len(written) < PAIR_SIZE:
-        text = "Two nodes need a witness in store_members, or a fence device each; see docs/howto/two-machines.md"
+        text = "Two nodes need a witness in store_members, or a fence device each; see docs/two-machines.md"
         cib.configuration.differ("two-nodes", text, NODES_ENTRY)
 
 

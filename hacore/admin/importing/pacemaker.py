@@ -58,7 +58,7 @@ DIFFERENT_PROPERTIES = {
 """By a pattern of names: the values that hacore follows anyway, and what it does for the others."""
 FOREIGN_SECTIONS = {
     "alerts": ("hacore does not call alert agents", "use `hacore cluster notify`"),
-    "acls": ("hacore has no roles", "give readers a read-only configuration, as in docs/howto/production.md"),
+    "acls": ("hacore has no roles", "give readers a read-only configuration, as in docs/install.md#before-production"),
 }
 
 

@@ -30,7 +30,7 @@ PACKAGE_DATA_DIRECTORY = Path("/var/lib/etcd/default")
 """The data of the etcd that the package starts at its installation, on the loopback interface."""
 
 
-USE_EXISTING_ADVICE = 'to use an existing etcd, see "An existing etcd" in docs/howto/deploy.md'
+USE_EXISTING_ADVICE = 'to use an existing etcd, see "An existing etcd" in docs/install.md'
 
 
 def has_etcd_authority_of(directory: Path) -> bool:
@@ -45,7 +45,7 @@ def prepare_etcd(directory: Path) -> None:
     if settings.startswith(HEADING):
         raise RefusedError(
             f"etcd on this machine belongs to an earlier cluster; if you no longer need {DATA_DIRECTORY}, "
-            'remove that etcd as "Removal" in docs/howto/deploy.md shows, and install it again'
+            'remove that etcd as "Removal" in docs/install.md shows, and install it again'
         )
     if any(line.strip() and not line.lstrip().startswith("#") for line in settings.splitlines()):
         raise RefusedError(f"etcd is already configured in {SETTINGS_FILE}, and was not changed; {USE_EXISTING_ADVICE}")

@@ -19,19 +19,19 @@ TEMPLATE = """\
 
 node = {node}   # this machine's name in the cluster
 state = "/var/lib/hacore"   # sockets, locks and traces of its daemons, for root only
-{notify}   # gets all events; for mail and webhooks, write notify.urls: docs/howto/deploy.md
-# accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/howto/deploy.md
+{notify}   # gets all events; for mail and webhooks, write notify.urls: docs/install.md
+# accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/install.md
 
 [store]                     # the same on all nodes
 engine = {engine}
 {store}
-[watchdog]                  # resets this machine if hacore fails: docs/watchdog.md
+[watchdog]                  # resets this machine if hacore fails: docs/install.md#the-watchdog
 device = "auto"             # "auto", or a path such as "/dev/watchdog0": see `hacore node watchdog`
 """
 
 WITNESS_TEMPLATE = """\
 # This machine is a witness: it runs a member of etcd, but no node. It lacks the files named below.
-# Only `hacore cluster recover` needs them: docs/howto/lost-majority.md.
+# Only `hacore cluster recover` needs them: docs/disasters.md#most-machines-are-lost.
 
 [store]
 engine = "etcd"

@@ -52,7 +52,7 @@ def install_own_units() -> None:
     """
     prefix = Path(sys.prefix)
     if not (prefix / "lib/systemd/system/hacore.service").exists():
-        raise RefusedError(f"{prefix} has no units; install hacore as docs/howto/deploy.md shows")
+        raise RefusedError(f"{prefix} has no units; install hacore as docs/install.md shows")
     _link(prefix, "bin/hacore", "lib/sysusers.d/hacore.conf", "lib/tmpfiles.d/hacore.conf")
     _run("systemd-sysusers", "hacore.conf")
     _run("systemd-tmpfiles", "--create", "hacore.conf")

@@ -44,7 +44,7 @@ LEFT_BEHIND = "the cluster was recovered or restored without it"
 REJOIN_ADVICE = (
     "run `hacore node join root@NODE --replace` here, with a NODE that has continued; "
     "after `hacore cluster restore`, first empty "
-    "this machine as docs/howto/backup.md shows; if the newer store is lost for good, run `hacore cluster recover`"
+    "this machine as docs/disasters.md#backups shows; if the newer store is lost for good, run `hacore cluster recover`"
 )
 
 

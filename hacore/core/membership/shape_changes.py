@@ -130,7 +130,7 @@ def _refuse_endless_pair(name: str) -> RequestGenerator[None]:
     if snapshot[PAIR_KEY].value and not etcd_urls_of(snapshot) and name not in node_names_of(snapshot):
         raise RefusedError(
             f"this pair can get no third machine, because its document {ETCD_KEY} is missing or damaged, as after an "
-            "upgrade from 0.2.0; rebuild the cluster as docs/howto/backup.md shows"
+            "upgrade from 0.2.0; rebuild the cluster as docs/disasters.md#backups shows"
         )
 
 
@@ -199,7 +199,7 @@ def _begin_pair(endpoints: Sequence[str], snapshot: Snapshot) -> RequestGenerato
         return True
     is_written = yield from _write(snapshot, PAIR_KEY, True)
     if is_written:
-        yield from ReportStep("the two nodes are a pair, which relies on fence devices: docs/howto/two-machines.md")
+        yield from ReportStep("the two nodes are a pair, which relies on fence devices: docs/two-machines.md")
     return is_written
 
 

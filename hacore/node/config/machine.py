@@ -2,13 +2,13 @@
 
     node = "alpha"              # this machine's name in the cluster
     state = "/var/lib/hacore"   # sockets, locks and traces of its daemons; without it: DIR/nodes/NODE
-    notify = "/usr/local/bin/on-event"   # receives events as JSON lines: docs/howto/deploy.md
+    notify = "/usr/local/bin/on-event"   # receives events as JSON lines: docs/install.md
     accepted_risks = ["plain-http"]           # what `hacore doctor` must not report as a failure
 
     [store]                     # where the cluster's documents are
     engine = "sqlite"           # one file, DIR/store.db: for a cluster on one machine
 
-A cluster of several machines has its documents in etcd (docs/etcd.md); file names are relative to DIR:
+A cluster of several machines has its documents in etcd (docs/install.md#etcd); file names are relative to DIR:
 
     [store]
     engine = "etcd"
@@ -20,7 +20,7 @@ A cluster of several machines has its documents in etcd (docs/etcd.md); file nam
     password_file = "password"
     prefix = "/hacore/"         # all keys of this cluster begin with it (default: "/hacore/")
 
-A cluster of Proxmox hosts may have them in Proxmox's own cluster file system (docs/howto/proxmox.md):
+A cluster of Proxmox hosts may have them in Proxmox's own cluster file system (docs/proxmox.md):
 
     [store]
     engine = "pmxcfs"

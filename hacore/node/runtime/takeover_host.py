@@ -38,7 +38,7 @@ HISTORY_FILE = Path(CURRENT_FILE).with_name("power-history.json")
 def run_takeover(directory: Path) -> NoReturn:
     """Watch the other machine of a pair for ever. Raises RefusedError in any other cluster."""
     if not load_config(directory).is_pair:
-        raise RefusedError("this machine belongs to no pair; see docs/howto/two-machines.md")
+        raise RefusedError("this machine belongs to no pair; see docs/two-machines.md")
     systemd = SystemdNotifier()
 
     def report(text: str) -> None:

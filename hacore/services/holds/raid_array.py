@@ -39,7 +39,7 @@ def check_arrays_below(device: str) -> Starters:
 
 def _check_array(name: str, identities: Collection[str]) -> Starters:
     if advice := _advise(identities):
-        conclusion = 'and run `update-initramfs -u`, on every node; see "RAID and LVM" in docs/howto/production.md'
+        conclusion = 'and run `update-initramfs -u`, on every node; see "RAID and LVM" in docs/install.md'
         return Starters((f"udev assembles the array {name}",), advice=(f"{advice}, {conclusion}",))
     return Starters(())
 

@@ -2,7 +2,7 @@
 
 While faults happen, a statement may be wrong for a few monitor intervals. Afterwards, it must be right.
 
-Where a checker of this package lets something pass, a comment names the exemption, and docs/simulation.md explains it.
+Where a checker of this package lets something pass, a comment names the exemption, and hacore_lab/README.md explains it.
 """
 
 from __future__ import annotations

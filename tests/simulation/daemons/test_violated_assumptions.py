@@ -1,6 +1,6 @@
 """Assumptions of the proof, violated on purpose in simulation: a service then runs twice, which is detected.
 
-No daemon can prevent this. docs/assumptions.md says how hacore keeps each assumption from being violated.
+No daemon can prevent this. docs/reference/assumptions.md says how hacore keeps each assumption from being violated.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The package of docs/howto/service-type.md: installed by pip, checked by the contract, and run on a local cluster."""
+"""The package of docs/reference/api.md#add-a-type-of-service: installed by pip, checked by the contract, and run on a local cluster."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""Search for overlapping faults and commands that a real site does not survive. See docs/sites.md.
+"""Search for overlapping faults and commands that a real site does not survive. See docs/measurements.md#what-clients-see.
 
 Each sequence adds a line to the log, so the next run continues with new seeds.
 """

@@ -1,4 +1,4 @@
-"""The kernel's clients of NFS, SMB and iSCSI, on a machine with the mounts of docs/howto/file-server.md."""
+"""The kernel's clients of NFS, SMB and iSCSI, on a machine with the mounts of docs/recipes/files.md."""
 
 from __future__ import annotations
 

@@ -188,7 +188,7 @@ def _check_etcd(directory: Path, etcd_addresses: Mapping[str, str]) -> None:
     if run_steps(directory, has_etcd_data()):
         return
     if run_steps(directory, has_etcd_joined()):
-        raise RefusedError("this machine's etcd member has lost its data; see docs/howto/replace-node.md")
+        raise RefusedError("this machine's etcd member has lost its data; see docs/disasters.md#a-machine-has-died")
     for other, address in etcd_addresses.items():
         if is_listening(address):
             raise RefusedError(

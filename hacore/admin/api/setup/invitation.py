@@ -80,7 +80,7 @@ def require_authority(directory: Path) -> EtcdBackend:
     if not isinstance(store, EtcdBackend) or not has_authority(directory):
         raise RefusedError(
             f"{socket.gethostname()} has no certificate authority in {directory}; "
-            "use another node, or if none has it, see docs/howto/backup.md"
+            "use another node, or if none has it, see docs/disasters.md#backups"
         )
     return store
 

@@ -52,7 +52,7 @@ def recover_store(
     if is_keyless_witness(directory):
         raise RefusedError(
             f"a witness lacks the keys for this; run it on a node that has survived, or copy {directory} from a node, "
-            'as "On a witness" in docs/howto/lost-majority.md shows; otherwise see `hacore cluster restore --help`'
+            'as "On a witness" in docs/disasters.md shows; otherwise see `hacore cluster restore --help`'
         )
     if load_config(directory).is_pair:  # systemd makes the directory for the note that the member is current
         run_steps(directory, control_unit("start", "hacore-takeover"))

@@ -76,7 +76,7 @@ class StolenMachineRemoval:
         self._nodes = [node for node in read_node_names(directory) if node in self.remaining]
         self._hosts = [host for hosts in self.remaining.values() for host in hosts]
         if not self._hosts:
-            raise RefusedError(f"{name} has the only etcd member; see docs/howto/backup.md")
+            raise RefusedError(f"{name} has the only etcd member; see docs/disasters.md#backups")
 
     def run(self) -> Membership:
         """Raises RefusedError before anything is changed, and later OperationFailedError with what is left."""

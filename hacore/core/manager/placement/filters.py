@@ -1,7 +1,7 @@
 """Which nodes may get a service: the filters, and the :class:`Placement` of all services, which they examine.
 
 :data:`FILTERS` is the only list of the reasons against a node. The choice of a node, commands, plans, and the texts
-about a service without a node all use it. docs/contributing/new-setting.md shows how to add a filter.
+about a service without a node all use it. hacore/README.md#a-new-setting shows how to add a filter.
 
 :data:`MOVE_FILTERS` only keep a service from being moved into an outage. They never delay a recovery.
 """

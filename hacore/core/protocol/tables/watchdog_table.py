@@ -1,6 +1,6 @@
 """The watchdog multiplexer's table: when the hardware watchdog is fed, and when it must not be fed any more.
 
-See :data:`THEORY`, and docs/watchdog.md for what the hardware must do.
+See :data:`THEORY`, and docs/install.md#the-watchdog for what the hardware must do.
 """
 
 from __future__ import annotations

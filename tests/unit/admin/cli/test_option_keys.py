@@ -54,7 +54,7 @@ def test_each_option_has_a_case() -> None:
 
 
 def spell_both(option: str) -> tuple[str, str]:
-    """Return the arguments of ``add``, and the table that docs/howto/cluster-file.md derives from them."""
+    """Return the arguments of ``add``, and the table that docs/services.md#the-cluster-file derives from them."""
     values = BASE | {option: VALUES[option]}
     if option.startswith("--health") and option not in {"--health-command", "--health-http"}:
         values.setdefault("--health-tcp", "127.0.0.1:80")

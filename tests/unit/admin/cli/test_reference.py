@@ -7,7 +7,6 @@ from collections.abc import Iterator
 import pytest
 
 from hacore import Cluster
-from hacore.core.protocol.requests import EmitEvent
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.node.history.event_types import EVENTS
 from hacore_lab.sim.faults.fault_injection import FaultRun

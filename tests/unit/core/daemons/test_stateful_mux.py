@@ -50,7 +50,7 @@ class MuxMachine(FaultyHost):
             SaveDeadlines: self._save,
             OpenHardware: self._open,
             FeedHardware: self._feed,
-            ShortenTimeout: lambda _: None,  # a pause before it is the known gap of docs/watchdog.md
+            ShortenTimeout: lambda _: None,  # a pause before it is the known gap of docs/install.md#the-watchdog
             CloseHardware: self._close,
         }
 

@@ -2,7 +2,7 @@
 argument_specs:
   main:
     short_description: Set up a cluster of hacore, and apply its cluster file
-    description: The guide is docs/howto/ansible.md.
+    description: The guide is docs/install.md#ansible.
     options:
       hacore_package:
         description: The Debian package of hacore, as a file on the control node.

@@ -4,7 +4,7 @@
     that: hacore_others | length == 0
     fail_msg: >-
       hacore runs on no node that answers, but there may be a cluster on {{ hacore_others | join(', ') }}.
-      So no cluster was created. Run `systemctl start hacore` on its nodes, or see docs/howto/lost-majority.md.
+      So no cluster was created. Run `systemctl start hacore` on its nodes, or see docs/disasters.md#most-machines-are-lost.
     quiet: true
   vars:
     hacore_others: "{{ hacore_machines | reject('in', hacore_empty + [hacore_contact]) | list }}"
