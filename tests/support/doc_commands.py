@@ -6,6 +6,8 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
+DOCS = Path(__file__).parents[2] / "docs"
+
 
 def split_at_headings(text: str, marker: str) -> dict[str, str]:
     """Return the text below each heading of one level."""
@@ -13,9 +15,14 @@ def split_at_headings(text: str, marker: str) -> dict[str, str]:
     return {heading: body for heading, _, body in (section.partition("\n") for section in sections)}
 
 
-def read_sections(page: Path, chapter: str = "") -> Iterator[tuple[str, list[str]]]:
-    """Yield the headings of a page, or those below its heading ``chapter``, each with its blocks."""
-    sections = split_at_headings(page.read_text(), "##")
+def read_sections(guide: str | Path) -> Iterator[tuple[str, list[str]]]:
+    """Yield the headings of a guide, each with its blocks.
+
+    ``guide`` is a page in docs/, such as "recipes/files.md", or its chapter, such as "recipes/postgresql.md#On DRBD".
+    Steps that only a test needs lie beside that test, and ``guide`` is then their absolute path.
+    """
+    page, _, chapter = (guide, "", "") if isinstance(guide, Path) else guide.partition("#")
+    sections = split_at_headings((DOCS / page).read_text(), "##")
     if chapter:
         sections = split_at_headings(sections[chapter], "###")
     for heading, text in sections.items():
@@ -26,12 +33,9 @@ def read_sections(page: Path, chapter: str = "") -> Iterator[tuple[str, list[str
 def read_steps(guide: str | Path, names: Mapping[str, str], skipped: Collection[str] = ()) -> Iterator[tuple[str, str]]:
     """Yield the place, such as "on each machine", and the script of each numbered section, with ``names`` replaced.
 
-    ``guide`` is a page in docs/, such as "recipes/files.md", or its chapter, such as "recipes/postgresql.md#On DRBD".
-    Steps that only a test needs lie beside that test, and ``guide`` is then their absolute path.
     Sections whose heading has one of the words ``skipped`` are left out.
     """
-    page, _, chapter = (guide, "", "") if isinstance(guide, Path) else guide.partition("#")
-    for heading, blocks in read_sections(Path(__file__).parents[2] / "docs" / page, chapter):
+    for heading, blocks in read_sections(guide):
         if heading[0].isdigit() and not any(word in heading for word in skipped):
             script = "\n".join(blocks)
             for name, own in names.items():

@@ -24,7 +24,6 @@ from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import Machine, needs_machines
 from tests.support.needs import needs, require
 from tests.support.processes import run_command
-from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_for
 
 ROOTS = {release: BUILD_DIR.with_name(f"debian{release}") for release in (12, 13)}
@@ -36,8 +35,16 @@ DEPLOY_MARKS = [
 
 each_release = pytest.mark.parametrize("release", ROOTS)
 
-HOWTO = ROOT / "docs/howto"
-PAGE = HOWTO / "deploy.md"
+THREE_NODES = "install.md#Three nodes"
+VARIANTS = "install.md#Variants"
+PRODUCTION = "install.md#Before production"
+MONITORING = "operate.md#Monitoring"
+DEAD_MACHINE = "disasters.md#A machine has died"
+LOST_MAJORITY = "disasters.md#Most machines are lost"
+BACKUPS = "disasters.md#Backups"
+OLD_MACHINES = "disasters.md#Old machines"
+UPDATES = "upgrade.md"
+
 NAMES = ("alpha", "beta", "gamma", "delta")
 THREE = ["alpha", "beta", "gamma"]
 MAX_WAIT_S = 180.0
@@ -90,23 +97,23 @@ main()
 """Runs hacore, and ends it just after its Nth written file, program or request to etcd, or else before the doctor."""
 
 
-def read_steps(page: Path) -> list[tuple[str, list[str]]]:
+def read_steps(guide: str) -> list[tuple[str, list[str]]]:
     """Return the sections whose headings name machines."""
-    return [(title, blocks) for title, blocks in read_sections(page) if re.search(r", on [a-z ]+$", title)]
+    return [(title, blocks) for title, blocks in read_sections(guide) if re.search(r", on [a-z ]+$", title)]
 
 
-def read_blocks(page: Path, title: str) -> list[str]:
-    return dict(read_sections(page))[title]
+def read_blocks(guide: str | Path, title: str) -> list[str]:
+    return dict(read_sections(guide))[title]
 
 
-def read_block(page: Path, title: str) -> str:
+def read_block(guide: str | Path, title: str) -> str:
     """Return the first block of a section."""
-    return read_blocks(page, title)[0]
+    return read_blocks(guide, title)[0]
 
 
-STEPS = {title.partition(",")[0]: blocks for title, blocks in read_steps(PAGE)}
+STEPS = {title.partition(",")[0]: blocks for title, blocks in read_steps(THREE_NODES)}
 INSTALL, CREATE, ADD_SERVICE = (STEPS[title][0] for title in ("1. The software", "2. The cluster", "5. A service"))
-WITH_WITNESS = read_block(PAGE, "Two nodes and a witness")
+WITH_WITNESS = read_block(VARIANTS, "Two nodes and a witness")
 FETCH_METRICS = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
 
 
@@ -175,8 +182,8 @@ class DeployedCluster(SystemdCluster[Machine]):
         return wait_for("the service", self.find_web_service, MAX_WAIT_S)
 
     def deploy(self, last: str = "The result") -> None:
-        """Follow docs/howto/deploy.md up to this section."""
-        self.follow(iter(read_steps(PAGE)), last)
+        """Follow docs/install.md#three-nodes up to this section."""
+        self.follow(iter(read_steps(THREE_NODES)), last)
 
     def deploy_with_witness(self) -> None:
         self.run_on_all(INSTALL)

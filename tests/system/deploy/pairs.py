@@ -1,4 +1,4 @@
-"""The pair of docs/howto/two-machines.md, with a service on each machine, and the faults that it must survive."""
+"""The pair of docs/two-machines.md, with a service on each machine, and the faults that it must survive."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from hacore.core.membership.etcd_member import CURRENT_FILE
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
 from tests.support.cluster_operator import CommandError, quote
 from tests.support.waiting import wait_for, wait_until
-from tests.system.deploy.machines import HOWTO, MAX_WAIT_S, NAMES, DeployedCluster, read_steps
+from tests.system.deploy.machines import MAX_WAIT_S, NAMES, DeployedCluster, read_steps
 
-GUIDE = HOWTO / "two-machines.md"
+GUIDE = "two-machines.md#Set up a pair"
 ROUNDS = int(os.environ.get("HACORE_TEST_ROUNDS", "1"))
 MAX_FAILOVER_S = 300.0
 PEERS = {"alpha": "beta", "beta": "alpha"}

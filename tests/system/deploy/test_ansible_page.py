@@ -1,4 +1,4 @@
-"""docs/howto/ansible.md, with this computer as the control node."""
+"""docs/install.md#ansible, with this computer as the control node."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from tests.support.bmc import PASSWORD, point_guide_to_bmcs, serve_bmcs
 from tests.support.cluster_operator import quote
 from tests.support.needs import needs
 from tests.support.processes import try_command
-from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, NAMES, THREE, DeployedCluster, read_block, read_blocks
+from tests.system.deploy.machines import DEPLOY_MARKS, NAMES, THREE, DeployedCluster, read_block, read_blocks
 from tests.system.deploy.pairs import Site
 
 pytestmark = [*DEPLOY_MARKS, needs("ansible-playbook", "ssh"), pytest.mark.search]
 
-GUIDE = HOWTO / "ansible.md"
+GUIDE = "install.md#Ansible"
 RUN, FETCH_PAGE = read_blocks(GUIDE, "3. The run")
 CHECK = read_block(GUIDE, "Change the services")
 SECRETS = read_block(GUIDE, "Notifications and passwords")
@@ -171,7 +171,7 @@ def test_three_nodes(cluster: DeployedCluster, tmp_path: Path, package: Path) ->
 def test_two_nodes_and_a_witness(cluster: DeployedCluster, tmp_path: Path, package: Path) -> None:
     control = ControlNode(cluster, tmp_path, package)
     control.run_ok(SECRETS)
-    control.run_ok(read_block(GUIDE, "Two nodes and a witness"))
+    control.run_ok(read_block(GUIDE, "A witness"))
     control.expect_failure(f"{RUN} --limit alpha", "A new cluster needs all")
 
     # This run ends before the witness has its vote, so the next one must continue there.

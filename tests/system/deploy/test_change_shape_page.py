@@ -1,4 +1,7 @@
-"""Types docs/howto/change-shape.md, and the advice for each dead end. The cases share clusters, which are dear."""
+"""Types docs/two-machines.md#change-the-shape, and the advice for each dead end.
+
+The cases share clusters, which take long to set up.
+"""
 
 import json
 import re
@@ -12,10 +15,12 @@ from tests.support.cluster_operator import CommandError, expect_error, has_condi
 from tests.support.needs import needs
 from tests.system.deploy.machines import (
     ADD_SERVICE,
+    BACKUPS,
     DEPLOY_MARKS,
-    HOWTO,
     INSTALL,
+    LOST_MAJORITY,
     NAMES,
+    OLD_MACHINES,
     THREE,
     DeployedCluster,
     format_witness_command,
@@ -27,8 +32,7 @@ from tests.system.deploy.pairs import GUIDE, PEERS, Site, deploy_pair, is_online
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi"), pytest.mark.search]
 
-SHAPES = HOWTO / "change-shape.md"
-LOST_MAJORITY = HOWTO / "lost-majority.md"
+SHAPES = "two-machines.md#Change the shape"
 FILL_ETCD = """
 cd /etc/hacore
 export ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 ETCDCTL_USER=root:$(cat authority/root-password)
@@ -211,7 +215,7 @@ def restore_on_one_machine(cluster: DeployedCluster) -> None:
     """The service belongs to beta, which does not return. The backup is restored on an empty alpha."""
     assert [*cluster.find_web_service()] == ["beta"]
     cluster.operate("beta").back_up("/srv/shared/backup")
-    cluster.run_ok("beta", read_block(HOWTO / "backup.md", "An old machine"))
+    cluster.run_ok("beta", read_block(OLD_MACHINES, "An old machine"))
     assert not cluster.find_web_service()
     cluster.power_off("beta", "delta")
     cluster.add_empty_machine("alpha")
@@ -220,7 +224,7 @@ def restore_on_one_machine(cluster: DeployedCluster) -> None:
     assert "hacore node fence NODE --already-off" in cluster.run_ok("alpha", restore)
     alpha = cluster.operate("alpha")
     assert alpha.status().services["proc:web"].node == "beta"
-    (commands,) = read_blocks(HOWTO / "backup.md", "With fewer machines")
+    (commands,) = read_blocks(BACKUPS, "With fewer machines")
     confirm, remove = commands.replace("gamma", "beta").splitlines()
     cluster.run_ok("alpha", f"timeout 60 sh -c 'until {confirm} --yes; do sleep 2; done'; {remove}")
     alpha.remove_node("gamma")

@@ -1,8 +1,9 @@
-"""Types docs/howto/deploy.md on empty machines, and then operates the cluster."""
+"""Types docs/install.md#three-nodes on empty machines, and then operates the cluster."""
 
 import re
 import socket
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -16,9 +17,11 @@ from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     FETCH_METRICS,
     MAX_WAIT_S,
+    MONITORING,
     NAMES,
-    PAGE,
     THREE,
+    THREE_NODES,
+    UPDATES,
     DeployedCluster,
     each_release,
     read_block,
@@ -35,8 +38,8 @@ SHOWN_COMMANDS = ("hacore cluster create", "hacore node join", "hacore status")
 @each_release
 @pytest.mark.once
 def test_deployment_guide(cluster: DeployedCluster) -> None:
-    steps = iter(read_steps(PAGE))
-    building, copying = len(read_block(PAGE, "The package").splitlines()), len(cluster.machines)
+    steps = chain.from_iterable(read_steps(guide) for guide in (THREE_NODES, UPDATES, MONITORING, "install.md"))
+    building, copying = len(read_block(THREE_NODES, "The package").splitlines()), len(cluster.machines)
     assert building + copying + cluster.follow(steps, "The result") <= MAX_COMMANDS
     check_empty_cluster(cluster)
     cluster.follow(steps, "A service")

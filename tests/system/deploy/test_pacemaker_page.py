@@ -1,4 +1,4 @@
-"""Types docs/howto/move-from-pacemaker.md on three machines with the real Pacemaker, corosync, sbd and PostgreSQL."""
+"""Types docs/migrate.md#move-from-pacemaker on three machines with the real Pacemaker, corosync, sbd and PostgreSQL."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -15,16 +15,16 @@ from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
-    HOWTO,
     INSTALL,
     MAX_WAIT_S,
-    PAGE,
     PREPARE,
     ROOTS,
+    THREE_NODES,
     DeployedCluster,
     read_blocks,
     read_steps,
 )
+from tests.system.guides.guide_cluster import STEPS
 
 SWITCH_ROOT = ROOTS[13].with_name("switch")
 pytestmark = [*DEPLOY_MARKS, needs("cc", "losetup", "/dev/loop-control", str(SWITCH_ROOT)), pytest.mark.search]
@@ -72,7 +72,7 @@ class SwitchingCluster(DeployedCluster):
             self.run_ok(name, START_PACEMAKER.format(disk=disk, numbers=numbers, corosync=corosync))
 
     def create_database(self) -> None:
-        (commands,) = read_blocks(HOWTO / "postgresql.md", "2. The disk and the database, on alpha only")
+        (commands,) = read_blocks(STEPS / "postgresql.md", "2. The disk and the database, on alpha only")
         for old, new in {"/15/": "/17/", "shop shop": "all all", "scram-sha-256": "trust"}.items():
             commands = commands.replace(old, new)
         self.run_ok("beta", commands)
@@ -131,7 +131,7 @@ def cluster(tmp_path: Path, package: Path) -> Iterator[SwitchingCluster]:
 
 
 def test_move_to_hacore_and_back(cluster: SwitchingCluster) -> None:
-    move = iter(read_steps(HOWTO / "move-from-pacemaker.md"))
+    move = iter(read_steps("migrate.md#Move from Pacemaker"))
     cluster.start_pacemaker()
     cluster.create_database()
     started = cluster.check_database("beta")
@@ -158,7 +158,7 @@ def move_to_hacore(cluster: SwitchingCluster, move: Iterator[tuple[str, list[str
     assert (cluster.find_managers(), cluster.list_watchdog_states()) == (set(), {"inactive"})
     cluster.expect_error("beta", "systemctl start pacemaker", "masked")
     cluster.check_database("beta")
-    cluster.follow(((title, blocks[:1]) for title, blocks in read_steps(PAGE)[1:]), "The other nodes")
+    cluster.follow(((title, blocks[:1]) for title, blocks in read_steps(THREE_NODES)[1:]), "The other nodes")
     cluster.follow(move, "Adopt the services")
     cluster.settle()
     assert (cluster.find_managers(), cluster.machines["beta"].watchdog.state()) == ({"hacore"}, "active")

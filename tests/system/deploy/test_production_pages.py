@@ -1,4 +1,4 @@
-"""Types the guides for production on a cluster that was set up as in docs/howto/deploy.md."""
+"""Types the guides for production on a cluster that was set up as in docs/install.md#three-nodes."""
 
 import re
 import shlex
@@ -11,19 +11,19 @@ from hacore.admin.explain.codes import WarningCode
 from tests.support.cluster_operator import CommandError, Operator, expect_error, quote, select_subjects
 from tests.system.deploy.machines import (
     CREATE,
+    DEAD_MACHINE,
     DEPLOY_MARKS,
-    HOWTO,
     INSTALL,
-    PAGE,
+    MONITORING,
+    PRODUCTION,
     DeployedCluster,
     each_release,
     read_block,
+    read_blocks,
     read_steps,
 )
 
 pytestmark = DEPLOY_MARKS
-
-PRODUCTION = PAGE.with_name("production.md")
 
 
 @each_release
@@ -33,16 +33,16 @@ def test_production_guides(cluster: DeployedCluster) -> None:
     for step in read_steps(PRODUCTION):
         cluster.run_section(*step)
     cluster.settle()
-    cluster.run_ok("alpha", read_block(PAGE.with_name("status-page.md"), "Run it on a node"))
-    cluster.run_ok("alpha", read_block(PAGE, "Metrics, on each machine"))
+    cluster.run_ok("alpha", read_block("operate.md#The status page", "Run it on a node"))
+    cluster.run_ok("alpha", read_block(MONITORING, "Metrics, on each machine"))
     fetch = 'curl -s -u "me:$(cat /etc/hacore/web-password)" http://127.0.0.1:9652/api'
     for route in ("status", "history"):
         cluster.wait_for_output("alpha", f"{fetch}/{route}", "proc:web")
     check_firewall(cluster)
     check_privileges(cluster)
     web = cluster.find_web_service()
-    timing_page = (HOWTO / "change-timing.md").read_text()
-    preview, change = re.findall(r"^    (hacore cluster (?:timing|set) .*)", timing_page, re.MULTILINE)
+    timing_blocks = "\n".join(read_blocks("fencing.md#Timing", "Change the timing"))
+    preview, change = re.findall(r"^hacore cluster (?:timing|set) .*", timing_blocks, re.MULTILINE)
     for command in (preview, change):
         cluster.run_ok("alpha", command)
     check_renewal(cluster)
@@ -54,7 +54,7 @@ def test_production_guides(cluster: DeployedCluster) -> None:
 
 def check_firewall(cluster: DeployedCluster) -> None:
     """The rules cover every socket that other machines could reach, except that of ssh."""
-    rules = re.findall(r"(tcp|udp) dport \{ (.*) \} drop", PRODUCTION.read_text())
+    rules = re.findall(r"(tcp|udp) dport \{ (.*) \} drop", read_block(PRODUCTION, "A firewall, on each machine"))
     closed = {(protocol, port) for protocol, ports in rules for port in ports.split(", ")}
     sockets = [line.split() for line in cluster.run_ok("alpha", "ss -Hlntu").splitlines()]
     reachable = {(words[0], words[4].rpartition(":")[2]) for words in sockets if not words[4].startswith("127.")}
@@ -103,7 +103,7 @@ def replace_machine(cluster: DeployedCluster, name: str, authority: str) -> None
     with expect_error(ErrorKind.REFUSED, "--replace"):
         cluster.operate(name).join(f"root@{authority}")
     cluster.expect_error(name, CREATE, quote("already runs a member"))
-    ((_, (commands,)),) = read_steps(HOWTO / "replace-node.md")
+    ((_, (commands,)),) = read_steps(DEAD_MACHINE)
     cluster.run_ok(name, commands.replace("alpha", authority))
     cluster.settle()
     findings = cluster.operate(name).pass_doctor()

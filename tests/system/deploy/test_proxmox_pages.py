@@ -1,4 +1,4 @@
-"""Runs all commands of docs/howto/proxmox.md and of the guide for moving, on three stand-ins for Proxmox VE hosts."""
+"""Runs all commands of docs/proxmox.md and of the guide for moving, on three stand-ins for Proxmox VE hosts."""
 
 import time
 from collections.abc import Iterator
@@ -18,7 +18,6 @@ from tests.support.machine import HostMachine, needs_machines
 from tests.support.needs import needs
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
-from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_for
 
 pytestmark = [
@@ -80,9 +79,9 @@ class ProxmoxCluster(SystemdCluster[HostMachine]):
         return [host.run("pgrep -f '/sleep infinity$'").stdout.split() for host in self.machines.values()]
 
 
-def read_steps(page: str) -> Iterator[tuple[str, str]]:
-    """The sections of a page that have commands, each with all of them."""
-    return ((heading, "\n".join(blocks)) for heading, blocks in read_sections(ROOT / "docs" / page) if blocks)
+def read_steps(guide: str) -> Iterator[tuple[str, str]]:
+    """Return the sections of a guide that have commands, each with all of them."""
+    return ((heading, "\n".join(blocks)) for heading, blocks in read_sections(guide) if blocks)
 
 
 @pytest.fixture
@@ -92,7 +91,7 @@ def cluster(tmp_path: Path) -> Iterator[ProxmoxCluster]:
 
 
 def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
-    set_up, move = read_steps("howto/proxmox.md"), read_steps("howto/move-from-proxmox-ha.md")
+    set_up, move = read_steps("proxmox.md"), read_steps("migrate.md#Move from Proxmox VE HA")
     pve1, pids = cluster.machines["pve1"], cluster.guest_pids()
     assert list(map(len, pids)) == [1, 1, 0]
     cluster.follow(move, "Release the guests")

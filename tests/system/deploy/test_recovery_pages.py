@@ -9,9 +9,12 @@ from hacore.admin.explain.codes import WarningCode
 from tests.support.cluster_operator import expect_error, has_condition, quote
 from tests.system.deploy.machines import (
     ADD_SERVICE,
+    BACKUPS,
+    DEAD_MACHINE,
     DEPLOY_MARKS,
-    HOWTO,
     INSTALL,
+    LOST_MAJORITY,
+    OLD_MACHINES,
     THREE,
     DeployedCluster,
     each_release,
@@ -54,9 +57,9 @@ def test_witness_continues_and_another_survivor_joins_it(cluster: DeployedCluste
     gamma = cluster.operate("gamma")
     with expect_error(ErrorKind.REFUSED, quote("a witness lacks the keys")):
         gamma.recover()
-    lend_keys, remove_keys = read_blocks(HOWTO / "lost-majority.md", "On a witness")
+    lend_keys, remove_keys = read_blocks(LOST_MAJORITY, "On a witness")
     cluster.run_annotated(lend_keys)
-    for step in read_steps(HOWTO / "lost-majority.md"):
+    for step in read_steps(LOST_MAJORITY):
         cluster.run_section(*step)
     assert has_condition(gamma.doctor(), WarningCode.FILE_EXPOSED, "/etc/hacore", quote("has the keys of a node"))
     cluster.run_annotated(remove_keys)
@@ -70,7 +73,7 @@ def repair_a_member(cluster: DeployedCluster) -> None:
     (damaged,) = web
     cluster.run(damaged, "chmod 0 /var/lib/etcd/hacore/member/wal/*.wal; systemctl restart etcd")
     assert any("join --replace" in warning.remedy for warning in cluster.operate(damaged).list_warnings())
-    (command,) = read_blocks(HOWTO / "replace-node.md", "A damaged etcd member")
+    (command,) = read_blocks(DEAD_MACHINE, "A damaged etcd member")
     cluster.interrupt_at_each_step(damaged, command)
     cluster.run_ok(damaged, f"{command}\nls /var/lib/etcd/hacore.old1/member/wal/*.wal")
     assert (cluster.list_voters(damaged), cluster.find_web_service()) == (THREE, web)
@@ -79,7 +82,7 @@ def repair_a_member(cluster: DeployedCluster) -> None:
 
 def lose_the_majority(cluster: DeployedCluster) -> None:
     """The survivor has missed the last change."""
-    (_, (recover,)), join = read_steps(HOWTO / "lost-majority.md")
+    (_, (recover,)), join = read_steps(LOST_MAJORITY)
     assert "gamma" not in cluster.find_web_service()
     cluster.expect_error("gamma", recover, quote("has a quorum"))
     # With a partition, the shared kernel could deliver the change after its senders have gone.
@@ -103,7 +106,7 @@ def lose_the_majority(cluster: DeployedCluster) -> None:
 
 
 def restore_a_backup(cluster: DeployedCluster) -> None:
-    backup, (_, (restore,)), (_, (join,)) = read_steps(HOWTO / "backup.md")
+    backup, (_, (restore,)), (_, (join,)) = read_steps(BACKUPS)
     cluster.run_ok("beta", "umask 077; echo json://localhost > /etc/hacore/notify.urls")
     cluster.run_section(*backup)
     cluster.run_ok("beta", f"cp {BACKUP} /srv/shared")
@@ -122,7 +125,7 @@ def restore_a_backup(cluster: DeployedCluster) -> None:
     cluster.boot("gamma")
     cluster.expect_error("gamma", join, quote("belongs to another cluster"))
     assert (cluster.list_voters("alpha"), cluster.find_web_service()) == (["alpha", "beta"], {})
-    cluster.run_ok("gamma", read_block(HOWTO / "backup.md", "An old machine"))
+    cluster.run_ok("gamma", read_block(OLD_MACHINES, "An old machine"))
     cluster.run_ok("gamma", join)
     assert cluster.operate("gamma").export() == configuration
 

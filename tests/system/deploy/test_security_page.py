@@ -24,7 +24,6 @@ from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     FETCH_METRICS,
     INSTALL,
-    PAGE,
     WITH_WITNESS,
     DeployedCluster,
     each_release,
@@ -231,7 +230,7 @@ def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None
     cluster.run_ok("gamma", "cp -r /etc/hacore /etc/etcd /var/lib/hacore/peers.json /srv/shared")
     cluster.operate("alpha").start("proc:app", timeout=60)
     pid = cluster.run_ok("alpha", FIND_SERVICE)
-    remove = read_block(PAGE.parents[1] / "security.md", "A stolen machine").strip() + " --yes"
+    remove = read_block("security.md", "A stolen machine").strip() + " --yes"
     cluster.expect_error("beta", remove.replace("gamma", "gama"), quote("none of the machines"))
     cluster.expect_error("beta", remove + " --via 'env A={node} ssh root@gamma'", quote("nothing was changed"))
     via = 'echo $1 >> /run/reached; case $2 in *restart*) test -e /run/fixed || exit;; esac; exec ssh root@"$@"'

@@ -20,9 +20,9 @@ from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     FETCH_METRICS,
     INSTALL,
-    PAGE,
     STEPS,
     THREE,
+    VARIANTS,
     DeployedCluster,
     each_release,
     format_witness_command,
@@ -168,7 +168,7 @@ END"""
 
 def install_wheel(cluster: DeployedCluster) -> None:
     """Build the wheel and install it as the page shows. The machines reach no index, so they get the libraries, too."""
-    build, install, *_ = read_blocks(PAGE, "Installation with pip")
+    build, install, *_ = read_blocks(VARIANTS, "Installation with pip")
     sources = copy_sources(cluster.shared / "sources")
     run_command("sh", "-c", build.replace("python3", sys.executable), cwd=sources)
     [wheel] = sources.glob("*.whl")
@@ -184,7 +184,7 @@ def install_wheel(cluster: DeployedCluster) -> None:
 @pytest.mark.search
 def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
     install_wheel(cluster)
-    _, _, set_up, update = read_blocks(PAGE, "Installation with pip")
+    _, _, set_up, update = read_blocks(VARIANTS, "Installation with pip")
     create = set_up.partition("#")[0]
     cluster.expect_error("alpha", create, quote("etcd is not installed"))
     cluster.install_program(shutil.which(ETCD) or ETCD, "/usr/local/bin/etcd")
@@ -219,7 +219,7 @@ def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
 def test_wheel_and_an_existing_etcd(cluster: DeployedCluster) -> None:
     install_wheel(cluster)
     url = start_other_etcd(cluster)
-    commands, risks = read_blocks(PAGE, "An existing etcd")
+    commands, risks = read_blocks(VARIANTS, "An existing etcd")
     lines = commands.replace("https://10.0.0.9:2379", url).splitlines()
     create, join = (f"/opt/hacore/bin/{line.partition('#')[0]}" for line in lines)
     for name, command in (("alpha", create), ("beta", join), ("gamma", join)):

@@ -1,4 +1,4 @@
-"""Types docs/howto/two-machines.md, and injects its faults HACORE_TEST_ROUNDS times. With -s, it prints the times."""
+"""Types docs/two-machines.md, and injects its faults HACORE_TEST_ROUNDS times. With -s, it prints the times."""
 
 import re
 import time
@@ -20,7 +20,7 @@ from tests.system.deploy.machines import (
     read_block,
     read_blocks,
 )
-from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site, deploy_pair
+from tests.system.deploy.pairs import PEERS, ROUNDS, Site, deploy_pair
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi"), pytest.mark.once]
 
@@ -69,7 +69,7 @@ def test_machine_that_is_lost_with_its_bmc_needs_a_confirmation(pair: Site) -> N
         pair.power_off("alpha")
         pair.wait_for_message("beta", quote("its devices fail"))
         assert pair.list_starts("alpha")[-1] == "alpha"
-        pair.cluster.run_ok("beta", read_block(GUIDE, "Take over by hand"))
+        pair.cluster.run_ok("beta", read_block("two-machines.md", "Take over by hand"))
     (takeover,) = pair.cluster.operate("beta").history("alpha", event=TAKEOVER_EVENT)[-1:]
     assert quote("confirmed with `hacore cluster recover` that") + " alpha" in takeover.text
 
@@ -109,7 +109,7 @@ def test_outdated_password_is_reported(pair: Site) -> None:
 
 @pytest.mark.search
 def test_fencing_by_hand_needs_no_store(pair: Site) -> None:
-    (command,) = read_blocks(GUIDE, "Fence by hand")
+    (command,) = read_blocks("two-machines.md", "Fence by hand")
     with pair.expect_failover("beta"):
         pair.cluster.run_ok("beta", "systemctl kill --signal=STOP etcd")
         pair.cluster.expect_error("beta", command, quote("can fence only") + " alpha")

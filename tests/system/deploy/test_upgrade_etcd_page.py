@@ -1,4 +1,4 @@
-"""Runs the commands of docs/howto/upgrade-etcd.md under a cluster that was set up as in docs/howto/deploy.md."""
+"""Runs the commands of docs/upgrade.md#upgrade-etcd under a cluster that was set up as in docs/install.md."""
 
 import json
 from functools import partial
@@ -9,7 +9,7 @@ from tests.support.doc_commands import read_sections
 from tests.support.etcd.releases import PROGRAMS, SERIES
 from tests.support.needs import needs
 from tests.support.waiting import wait_for
-from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, MAX_WAIT_S, DeployedCluster
+from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, DeployedCluster
 
 pytestmark = [*DEPLOY_MARKS, needs(*(PROGRAMS[series] for series in SERIES)), pytest.mark.search]
 
@@ -30,7 +30,7 @@ def find_service_pids(cluster: DeployedCluster) -> list[str]:
 
 def run_step(cluster: DeployedCluster, name: str, number: int) -> str:
     """Run a step of the page on a machine, with the functions of step 1, and return the output."""
-    steps = [block for _, (block,) in read_sections(HOWTO / "upgrade-etcd.md")]
+    steps = [block for _, (block,) in read_sections("upgrade.md#Upgrade etcd")]
     return cluster.run_ok(name, f"{steps[0]}\n{steps[number - 1]}")
 
 

@@ -1,4 +1,4 @@
-"""Updates machines with the package of 0.3.0 node by node, as docs/howto/deploy.md describes, and goes back."""
+"""Updates machines with the package of 0.3.0 node by node, as docs/upgrade.md describes, and goes back."""
 
 import json
 import shutil
@@ -15,7 +15,7 @@ from tests.support.packages import RELEASE_0_3, provide_release_package
 from tests.support.systemd_machine import ROOT
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
-    PAGE,
+    UPDATES,
     DeployedCluster,
     read_steps,
 )
@@ -68,7 +68,7 @@ def test_way_from_the_last_release_and_back(cluster: DeployedCluster, old_packag
     check_documents(cluster)
 
     cluster.set_version("99.1")
-    cluster.run_section(*next(step for step in read_steps(PAGE) if step[0].startswith("Update all")))
+    cluster.run_section(*next(step for step in read_steps(UPDATES) if step[0].startswith("Update all")))
     assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, "99.1"), processes)
 
     cluster.operate("alpha").move("proc:web", "alpha")

@@ -1,4 +1,4 @@
-"""What docs/howto/virtual-ip.md states about network managers, with those of Debian 13, behind the guide's firewall."""
+"""What docs/recipes/haproxy.md states about network managers, with those of Debian 13, behind the guide's firewall."""
 
 import time
 from collections.abc import Iterator
@@ -13,9 +13,9 @@ from tests.support.cluster_operator import select_subjects
 from tests.support.needs import needs
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
-    HOWTO,
     NAMES,
     PREPARE,
+    PRODUCTION,
     ROOTS,
     DeployedCluster,
     read_block,
@@ -38,7 +38,7 @@ CARRIER_LOSS_S = 2.0
 """The kernel reports a change of the carrier up to a second late."""
 RESTART_NETWORKD = "systemctl restart systemd-networkd"
 DROP_IN = "/etc/systemd/network/eth0.network.d/hacore.conf"
-FIREWALL = read_block(HOWTO / "production.md", "A firewall, on each machine")
+FIREWALL = read_block(PRODUCTION, "A firewall, on each machine")
 
 PREPARE_MANAGERS = """
 own=$(awk "/ $name\\$/ { print \\$1 }" etc/hosts)
@@ -138,7 +138,7 @@ def test_networkd(cluster: ManagedCluster) -> None:
     check_firewall(cluster)
     assert cluster.list_removed("alpha", RESTART_NETWORKD) == ["IPv4", "IPv6"]
 
-    (settings,) = read_blocks(HOWTO / "virtual-ip.md", "With systemd-networkd or NetworkManager")
+    (settings,) = read_blocks("recipes/haproxy.md", "With systemd-networkd or NetworkManager")
     cluster.machines["alpha"].write(DROP_IN, settings)
     assert cluster.list_removed("alpha", RESTART_NETWORKD) == ["IPv6"]
     assert not lose_carrier()

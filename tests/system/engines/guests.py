@@ -17,7 +17,6 @@ from typing import NamedTuple
 from tests.support.doc_commands import read_sections
 from tests.support.needs import needs, require
 from tests.support.processes import attach_loop, run_command, run_in_background
-from tests.support.systemd_machine import ROOT
 from tests.system.engines.guide import follow
 from tests.system.engines.lab import ENGINE_ROOT, LAB_MARKS, EngineCluster, EngineMachine
 
@@ -63,7 +62,7 @@ class Disk:
 
 def write_guest(machine: EngineMachine) -> None:
     """Write the XML file of the guide."""
-    (script,) = dict(read_sections(ROOT / "docs/recipes/guest.md"))["2. The guest, on each machine"]
+    (script,) = dict(read_sections("recipes/guest.md"))["2. The guest, on each machine"]
     for name, own in LAB_NAMES.items():
         script = script.replace(name, own)
     machine.run_ok(script)

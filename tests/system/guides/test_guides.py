@@ -18,7 +18,6 @@ from tests.support.doc_commands import read_sections
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_control_groups
-from tests.support.repository import ROOT
 from tests.system.guides.guide_cluster import STEPS, GuideCluster
 from tests.system.guides.postgresql_workload import GROUP, PSQL, Workload
 
@@ -33,7 +32,7 @@ POSTGRESQL = STEPS / "postgresql.md"
 
 def read_backup_and_restore() -> list[str]:
     """Return the recipe's blocks, with the changes that it names for a shared disk."""
-    blocks = dict(read_sections(ROOT / "docs/recipes/postgresql.md"))["Back up and restore"]
+    blocks = dict(read_sections("recipes/postgresql.md"))["Back up and restore"]
     return [re.sub(r"drbdadm .*\n", "", block).replace("/dev/drbd0", "/dev/disk/by-id/SHARED") for block in blocks]
 
 

@@ -8,7 +8,6 @@ from pathlib import Path
 
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
 from tests.support.doc_commands import read_sections
-from tests.support.repository import ROOT
 from tests.system.sites.clients import Client, HttpClient, SqlClient
 from tests.system.sites.namespace_site import NamespaceSite
 from tests.system.sites.site import Change, Part, hang_unit
@@ -99,7 +98,7 @@ class PairSite(PostgresqlSite):
             PowerSwitch(power.switch_off, power.is_switched_on, power.switch_on) for power in self.power.values()
         ]
         self.cleanup.enter_context(serve_bmcs(*switches))
-        for title, (block,) in read_sections(ROOT / "docs/two-machines.md", "Set up a pair"):
+        for title, (block,) in read_sections("two-machines.md#Set up a pair"):
             self.cluster.run_section(title, [point_guide_to_bmcs(block, self.cluster.net.outside, switches)])
 
 

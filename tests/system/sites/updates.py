@@ -1,4 +1,4 @@
-"""The event ``update``: a released site gets the new package node by node, as docs/howto/upgrade.md says."""
+"""The event ``update``: a released site gets the new package node by node, as docs/upgrade.md says."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hacore import __version__
 from hacore.admin.explain.vocabulary import NodeState
 from hacore.linux.clock import now_s
 from tests.support.processes import run_in_background
-from tests.system.deploy.machines import HOWTO, STEPS, read_block
+from tests.system.deploy.machines import BACKUPS, UPDATES, read_block
 from tests.system.sites.events import SHOW_SERVERS, power_loss
 from tests.system.sites.manager import shows_running
 from tests.system.sites.results import Failure
@@ -24,8 +24,8 @@ from tests.system.sites.watch import SAMPLE_INTERVAL_S, STATUS_INTERVAL_S, Watch
 MIXED_S = 30.0
 """How long the site is watched after each node's update. A lock that is no longer renewed would expire in that time."""
 
-BACK_UP = read_block(HOWTO / "backup.md", "Back up, on beta for example")
-INSTALL_UPDATE = STEPS["Update one node"][0]
+BACK_UP = read_block(BACKUPS, "Back up, on beta for example")
+INSTALL_UPDATE = read_block(UPDATES, "Update one node, on alpha for example")
 
 
 def update(package: Path, nodes: Sequence[str], site: Site, watch: Watch, _: ExitStack) -> None:

@@ -35,8 +35,7 @@ from tests.support.uml import KERNEL
 from tests.support.uml_machine import UmlMachine
 
 DEBIAN = BUILD_DIR.with_name("drbd")
-GUIDE = ROOT / "docs/recipes/postgresql.md"
-CHAPTER = "On DRBD"
+GUIDE = "recipes/postgresql.md#On DRBD"
 LAB_MARKS = [
     *(pytest.mark.vm, pytest.mark.timeout(7200), needs_etcd, needs_namespaces),
     needs(str(DEBIAN / KERNEL), "mkfs.ext4", "psql", "/dev/net/tun"),
@@ -245,7 +244,7 @@ class Lab(ExitStack):
 
     def type_step(self, number: int, only: Sequence[Server] = ()) -> str:
         """Type a numbered section of the guide, on its servers or ``only`` on these; return its output."""
-        sections = read_sections(GUIDE, CHAPTER)
+        sections = read_sections(GUIDE)
         heading, blocks = next(section for section in sections if section[0].startswith(f"{number}. "))
         script, place = "\n".join(blocks), heading.rpartition(", ")[2]
         if place == "on a client":
@@ -255,7 +254,7 @@ class Lab(ExitStack):
 
     def type_section(self, heading: str) -> None:
         """Type the lines of another section, each on the server that its comment names."""
-        (block,) = dict(read_sections(GUIDE, CHAPTER))[heading]
+        (block,) = dict(read_sections(GUIDE))[heading]
         for line in block.splitlines():
             getattr(self, line.rpartition("# on ")[2]).run_ok(line)
 
@@ -269,7 +268,7 @@ class PairLab(Lab):
         switches = [PowerSwitch(server.power_off, partial(getattr, server, "has_power")) for server in self.servers]
         self.enter_context(serve_bmcs(*switches))
         self._boot_servers()
-        steps = dict(read_sections(ROOT / "docs/two-machines.md", "Set up a pair"))
+        steps = dict(read_sections("two-machines.md#Set up a pair"))
         (create,) = steps["2. The cluster, on alpha only"]
         self.alpha.run_ok(f"{point_guide_to_bmcs(create, self.net.outside, switches).strip()} {TIMING}")
         invitation = self.alpha.run_ok("hacore node invite beta 10.0.0.2")
