@@ -271,10 +271,10 @@ CHANGES = (
     JsonAnswer(
         ["node add", "node remove"], f"{CLI}.setup_commands:MembershipChange", "and `cluster create` without addresses"
     ),
-    JsonAnswer(["node update --rolling"], f"{CLI}.setup_commands:NodeUpdate"),
+    JsonAnswer(["node update --rolling"], f"{CLI}.update_commands:NodeUpdate"),
     JsonAnswer(["node dismiss"], f"{CLI}.service_commands:Dismissal"),
     JsonAnswer(["cluster backup"], f"{CLI}.recovery_commands:BackupChange"),
-    JsonAnswer(["cluster certificates"], f"{CLI}.setup_commands:Certificates"),
+    JsonAnswer(["cluster certificates"], f"{CLI}.certificate_commands:Certificates"),
     JsonAnswer(["protocol diagram"], f"{LAB}.protocol_commands:DiagramChange", "for which `--check` is the dry run"),
     JsonAnswer(["protocol tables --tla"], f"{LAB}.protocol_commands:ExportChange"),
 )
@@ -293,7 +293,7 @@ REPORTS = (
     JsonAnswer(["doctor"], f"{CLI}.status_commands:Finding", "in each entry of its list"),
     JsonAnswer(["drill"], "hacore.admin.api.drill:DrillReport", "in each entry of its list"),
     JsonAnswer(["node device NODE"], "hacore.admin.api.node_queries:DeviceStatus", "in each entry of its list"),
-    JsonAnswer(["node watchdog"], f"{CLI}.setup_commands:Watchdogs"),
+    JsonAnswer(["node watchdog"], f"{CLI}.watchdog_commands:Watchdogs"),
     JsonAnswer(["cluster timing"], f"{CLI}.timing_commands:TimingReport"),
     JsonAnswer(["cluster timing --synthesise"], f"{LAB}.shortest_timeouts:ShortestTimeouts"),
     JsonAnswer(["cluster document"], f"{CLI}.configuration_commands:DocumentList"),
