@@ -32,7 +32,10 @@ class Irrelevant:
 
 @dataclass(frozen=True)
 class Safeguard:
-    """Facts and actions that uphold an assumption: a heading of docs/reference/assumptions.md. They may be modelled in part."""
+    """Facts and actions that uphold an assumption: a heading of docs/reference/assumptions.md.
+
+    They may be modelled in part.
+    """
 
     assumption: str
     reason: str

@@ -1,4 +1,4 @@
-"""Takes the screenshots of docs/operate.md#the-status-page during a failover of a local cluster: ``make screenshots``."""
+"""Take the screenshots of docs/operate.md#the-status-page during a local failover: ``make screenshots``."""
 
 from __future__ import annotations
 

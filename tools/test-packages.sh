@@ -35,7 +35,7 @@ dbus-daemon     # queries to systemd by other users than root
 strace          # a slow disk for etcd and the multiplexer
 "
 system="$basic
-curl            # docs/howto/upgrade-etcd.md
+curl            # docs/upgrade.md#upgrade-etcd
 corosync        # its timeouts, and docs/proxmox.md
 python3-venv    # the Debian package
 debhelper       # builds it

@@ -67,7 +67,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: wheel
-          path: | # docs/install.md installs the wheel with the pinned versions
+          path: | # docs/install.md#installation-with-pip installs the wheel with the pinned versions
             dist/*.whl
             dist/constraints.txt
           if-no-files-found: error

@@ -1,7 +1,8 @@
-"""Compare hacore with its rivals at the client, on the sites of `make sites`. docs/measurements.md#when-to-take-another-system has the results.
+"""Compare hacore with its rivals at the client, on the sites of `make sites`.
 
 The PostgreSQL site runs under hacore and Pacemaker, and the HAProxy site under hacore and keepalived. Release 0.3.0
-meets only the reboot of the HAProxy site. All get the same machines, clients and events, which docs/measurements.md#what-clients-see describes.
+meets only the reboot of the HAProxy site. All get the same machines, clients and events, which
+tests/README.md#the-sites describes. docs/measurements.md#against-pacemaker-and-keepalived has the results.
 
 Run it as root from the repository, on an idle machine: ``make comparison``. The logs go to build/comparison.log.
 Exit code: 1 if a target is missed, an event has done harm under hacore, or a measurement has failed; otherwise 0.

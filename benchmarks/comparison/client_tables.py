@@ -1,4 +1,7 @@
-"""The tables of docs/measurements.md#when-to-take-another-system, and their targets. Nothing here does input or output."""
+"""The tables of docs/measurements.md#against-pacemaker-and-keepalived, and their targets.
+
+Nothing here does input or output.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 Both get the same three machines in namespaces, with an emulated watchdog and a service that detects a double run.
 hacore has the default fencing, and the TLS and users of `hacore cluster create`. A further column has hacore with
-an emulated BMC for each node. docs/measurements.md describes the targets.
+an emulated BMC for each node. table.py has the rows and their targets.
 
 Exit code: 0 if no target is missed, 1 if one is or a trial of this build fails, 3 if a service ran twice, which ends
 the run. Run it as root from the repository, with TMPDIR on a disk: ``make benchmark``.

@@ -1,7 +1,8 @@
 """Compare this build with the last release: failovers, commands, and what an idle node costs.
 
 Both builds are exported from git and compiled alike, so only committed changes count. They have the default timing and
-fencing, and the TLS and users of `hacore cluster create`. docs/measurements.md describes the rows and their targets.
+fencing, and the TLS and users of `hacore cluster create`. docs/measurements.md#speed-and-idle-cost has the results.
+table.py has the rows and their targets. A target above 1 means "no worse", with an allowance for noise.
 
 Exit code: 1 if a target is missed or a trial fails. Run it as root on an idle machine: ``make benchmark-speed``.
 """

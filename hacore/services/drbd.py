@@ -175,7 +175,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
 
         def promote() -> None:
             if disks := set(_read_state(sid)["device disk"]) - {"UpToDate", "Consistent"}:
-                advice = "connect it to its peer, or see 'DRBD refuses the disk' in docs/recipes/postgresql.md#on-drbd"
+                advice = "connect it to its peer, or see 'DRBD refuses the disk' in docs/recipes/postgresql.md"
                 raise ServiceError(f"its disk on {self.node} is {min(disks)}", sid, advice=advice)
             _run(sid, "drbdadm", "primary", _name(sid))
 

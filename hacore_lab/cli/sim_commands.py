@@ -103,7 +103,7 @@ def faults(
       hacore sim faults --seed 1234           repeat one, with its log if it fails
       hacore sim faults --seed 1234 --shrink  find a minimal set of its faults
       hacore sim faults --seeds 50 --nodes 5 --services 12 --minutes 1440
-      hacore sim faults --kind hung --kind power   see hacore_lab/README.md
+      hacore sim faults --kind hung --kind power   only these kinds of faults
       hacore sim faults --kind all            also lasting faults, rules, checks
       hacore sim faults --tables mine.json    test a changed row
 
@@ -112,7 +112,7 @@ def faults(
     nodes have fence devices, which may fail, hang or answer late. The seed determines all faults, and which kinds
     occur. Every safety property is checked after every event, and once the faults stop the cluster must converge. The
     status must be true, services must run if they could, and no running service may be stopped without a reason.
-    hacore_lab/README.md lists the exemptions from these checks.
+    hacore_lab/README.md lists the kinds of faults, and the main exemptions from these checks.
 
     Longer runs alternate between one minute of faults and up to two hours without. Idle time, in which only heartbeats
     and renewals change, is skipped; the last line reports how much.
@@ -208,7 +208,7 @@ def run(
 
     Clocks drift and every operation takes time; --seed determines how much. Every safety property is checked after
     every event, and after the last command the cluster must converge: services that are requested started run where
-    they may, and no others run. See hacore_lab/README.md.
+    they may, and no others run. See hacore_lab/README.md#a-scenario.
 
     Exit codes: 0 success; 2 invalid scenario or usage; 12 a safety property was violated; 13 the cluster did not
     converge.

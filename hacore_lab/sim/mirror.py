@@ -1,4 +1,6 @@
-"""A simulated device with a replica on each of two nodes, which behaves as docs/reference/assumptions.md requires of DRBD.
+"""A simulated device with a replica on each of two nodes.
+
+It behaves as docs/reference/assumptions.md requires of DRBD:
 
 1. Without the link, the device confirms no write and allows no promotion, until a claim is granted that it has
    requested since the link broke. Each node notices the loss of the link late.

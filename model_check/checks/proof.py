@@ -85,7 +85,7 @@ def search_violation(
     return replace(
         failed,
         problem=f"{failed.problem}\nNo run with a violation was found in {len(configs)} small configurations. If the "
-        "tables are safe, the proof needs another invariant: see model_check/README.md#variants.",
+        "tables are safe, the proof needs another invariant: see model_check/README.md#invariants.",
     )
 
 

@@ -24,7 +24,10 @@ from model_check.proof.lint import guard_to_z3
 from model_check.report.outcome import Check, Verdict
 from model_check.variant import Variant, as_variant, list_new_names
 
-ADVICE = "The proof takes these assumptions for granted, so it would pass whatever the rows do (docs/reference/assumptions.md)."
+ADVICE = (
+    "The proof takes these assumptions for granted, so it would pass whatever the rows do "
+    "(docs/reference/assumptions.md)."
+)
 VARIANT_ADVICE = "To make a row wait for something of your own, add a new fact to its guard, and leave the rest."
 OWN_ADVICE = "Test the change with `hacore sim faults`; accept it with `python -m model_check.checks.reviewed_rows`."
 FALLBACK_ASSUMPTION = "Facts and actions"

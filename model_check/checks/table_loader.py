@@ -100,9 +100,10 @@ def _find_variant_problems(variant: Variant) -> Iterator[str]:
         try:
             require_truths(invariant.formula(ClusterModel(QUICK_CONFIGS[0], variant)))
         except KeyError as error:
-            yield f"invariant {invariant.name}: no parameter begins with {error}; use n, s and m: see model_check/README.md#variants"
+            advice = "use n, s and m: see model_check/README.md#invariants"
+            yield f"invariant {invariant.name}: no parameter begins with {error}; {advice}"
         except (LangError, TypeError, AttributeError) as error:
-            yield f"invariant {invariant.name}: {error}; see model_check/README.md#variants"
+            yield f"invariant {invariant.name}: {error}; see model_check/README.md#invariants"
     taken = {config.name for config in LONG_CONFIGS}
     for config in variant.configs:
         if config.name in taken:

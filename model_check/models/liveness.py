@@ -5,8 +5,8 @@ precondition of the property ends, for example when a failed node returns or a c
 
 By itself, no step of the model ever has to happen. So each property lists its assumptions, each as a sentence and as
 groups of steps that are taken fairly (:class:`Fairness`). The pace of connected nodes is part of the model
-(:mod:`model_check.models.fault_episodes`). No property relies on faults or on operators' requests. docs/protocol.md#what-is-proved
-lists the results.
+(:mod:`model_check.models.fault_episodes`). No property relies on faults or on operators' requests.
+``hacore protocol check`` reports the result of each property, with its assumptions.
 """
 
 from __future__ import annotations

@@ -73,8 +73,8 @@ ASSUMPTIONS = {
         "in between. In a chain of steps of one record, each step is decided on documents that are read again."
     ),
 }
-"""What the proof assumes; docs/reference/assumptions.md explains how each condition fails, and what guards it. Everything else
-may happen: any number of pauses, lost calls and crashes."""
+"""What the proof assumes; docs/reference/assumptions.md explains how each condition fails, and what guards it.
+Everything else may happen: any number of pauses, lost calls and crashes."""
 
 
 def build_model(tables: Mapping[str, Table] = TABLES, versions: Sequence[Mapping[str, Table]] = ()) -> ClusterModel:

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus; see docs/install.md#before-production. Each cluster is one job.
+# Alert rules for Prometheus; see docs/operate.md#monitoring. Each cluster is one job.
 # Every node reports the whole cluster, so the rules combine the reports into one alert.
 groups:
   - name: hacore

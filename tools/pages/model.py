@@ -16,7 +16,7 @@ MAX_VALUES_SHOWN = 12
 
 
 def model_page() -> Iterator[str]:
-    yield "The invariants and configurations of [a variant](../variants.md) are made of these."
+    yield "The invariants and configurations of [a variant](../../model_check/README.md#variants) are made of these."
     yield from ("", "## Events", "")
     yield from markdown_table(("event", "what may happen"), ((f"`{name}`", text) for name, text in EVENTS.items()))
     yield from ("## What a configuration can reach", "")
@@ -34,7 +34,7 @@ def model_page() -> Iterator[str]:
 
 
 def declarations_page() -> Iterator[str]:
-    yield "[Verification](../verification.md#what-a-check-covers) explains the three kinds."
+    yield "There are [three kinds](../../model_check/README.md#what-a-check-covers) of facts and actions."
     yield "`hacore protocol tables NAME` defines the facts and actions of a table."
     for table, declarations in DECLARATIONS.items():
         yield from ("", f"## {table}", "")
@@ -45,5 +45,5 @@ def declarations_page() -> Iterator[str]:
 def _format_kind(declaration: Declaration) -> str:
     if isinstance(declaration, Safeguard):
         anchor = declaration.assumption.lower().replace(" ", "-")
-        return f"safeguard of [{declaration.assumption}](../assumptions.md#{anchor})"
+        return f"safeguard of [{declaration.assumption}](assumptions.md#{anchor})"
     return "irrelevant" if isinstance(declaration, Irrelevant) else "modelled"

@@ -147,7 +147,7 @@ def _describe_values(field: SettingField) -> str:
 
 def _settings_page() -> Iterator[str]:
     yield from ("## Services", "")
-    yield "These are the keys of a service in the cluster file, besides its [rules](../howto/cluster-file.md#rules)."
+    yield "These are the keys of a service in the cluster file, besides its [rules](../services.md#rules)."
     yield "`hacore add` and `hacore set` have an option for each: `max_restart` is `--max-restart`."
     yield ""
     state = SERVICE_SETTINGS["state"]
@@ -158,7 +158,7 @@ def _settings_page() -> Iterator[str]:
     yield ""
     yield from _declared_table({name: field for name, field in SETTINGS.items() if not name.startswith(TIMING)})
     yield from ("", "## Timing", "")
-    yield "These settings can be [changed on a running cluster](../howto/change-timing.md)."
+    yield "These settings can be [changed on a running cluster](../fencing.md#change-the-timing)."
     yield "The defaults depend on the store. hacore derives all other timeouts: see `hacore cluster timing --verbose`."
     yield ""
     timings = [Timing(**backend.timing).settings() for backend in BACKENDS.values()]
@@ -237,7 +237,7 @@ whole cluster. `hacore why` and `start` give the obstacles as reasons. `hacore d
 An operation that adds or changes a service returns the warnings about that service.
 
 One fault may cause many warnings. The field `problems` and the metric `hacore_problem` have one entry per cause, with
-its [level](../howto/troubleshoot.md#problems-and-their-levels) and the code of the warning nearest to the cause.
+its [level](../troubleshoot.md#problems-and-their-levels) and the code of the warning nearest to the cause.
 """
 MACHINE_INTRODUCTION = """\
 ## Problems of one machine

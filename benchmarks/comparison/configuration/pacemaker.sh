@@ -1,5 +1,6 @@
 # The services of docs/examples/sites/postgresql.toml for Pacemaker. This replaces `hacore apply postgresql.toml`.
-# docs/measurements.md#when-to-take-another-system links the manuals. pcs adds the timeouts that each agent advises, unless they are given here.
+# docs/measurements.md#against-pacemaker-and-keepalived links the manuals.
+# pcs adds the timeouts that each agent advises, unless they are given here.
 set -e
 pcs cluster cib /tmp/site.xml
 configure() { pcs -f /tmp/site.xml "$@"; }

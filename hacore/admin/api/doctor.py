@@ -194,7 +194,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield WarningCode.SERVICE_UNCHECKED(sid, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
         if risk:
-            fix = 'use shared storage as in docs/install.md#before-production; for Proxmox, see "Disks" in docs/proxmox.md'
+            fix = 'use shared storage as in docs/install.md#storage; for Proxmox, see "Disks" in docs/proxmox.md'
             yield WarningCode.LOCAL_DATA(sid, risk, fix)
         if refusal := search.explain(sid, node_names_of(snapshot)):
             remedy = join_texts("; ", refusal.advice, "do that on every node")

@@ -110,12 +110,12 @@ def _check_state_directory(state: Path, config: Config) -> Iterator[Condition]:
 def _check_watchdog(directory: Path, node: str) -> Iterator[Condition]:
     report = read_watchdog_status(directory)
     if report.problem or not report.uses:
-        fix = "see `hacore node watchdog`, and docs/install.md#the-watchdog"
+        fix = "see `hacore node watchdog`, and docs/install.md#choose-a-watchdog"
         yield WarningCode.WATCHDOG_UNUSABLE("", report.problem or report.why, fix)
         return
     if report.warning:
         others = [module for module in report.modules if module != "softdog"]
-        fix = "give this machine a hardware watchdog; see docs/install.md#the-watchdog"
+        fix = "give this machine a hardware watchdog; see docs/install.md#choose-a-watchdog"
         if others:
             fix = f"modprobe {' or '.join(others)}, and restart the node"
         yield WarningCode.WATCHDOG_SOFTDOG(report.uses, f"{report.uses}: {report.warning}", fix)
@@ -183,7 +183,7 @@ def _check_other_units(config: Config) -> Iterator[Condition]:
         yield WarningCode.UNIT_INACTIVE("hacore-takeover", text, fix)
     if is_active("pacemaker") or is_enabled("pacemaker"):  # its configuration is not read, so this only warns
         text = "pacemaker.service is active or enabled, so a service that both manage can run twice"
-        fix = "follow steps 2 to 4 of docs/migrate.md#move-from-pacemaker, which leave its services running"
+        fix = 'follow steps 2 to 4 of "Move from Pacemaker" in docs/migrate.md, which leave its services running'
         yield WarningCode.AUTOSTART_FOUND("", text, fix)
 
 

@@ -59,7 +59,7 @@ def check_encryption(directory: Path) -> Iterator[Condition]:
     store = config.store
     if not isinstance(store, EtcdBackend):
         return
-    advice = "docs/install.md#etcd shows how; or accept the risk at the top of hacore.toml: accepted_risks"
+    advice = "docs/install.md#an-existing-etcd shows how; or accept the risk at the top of hacore.toml: accepted_risks"
     if not store.ca and "plain-http" not in config.accepted_risks:
         text = "etcd is used without TLS, so passwords and commands cross the network in plain text"
         yield WarningCode.ETCD_UNPROTECTED("plain-http", text, f'set up TLS: {advice} = ["plain-http"]')
@@ -85,7 +85,7 @@ def check_endpoints(directory: Path, health: EtcdHealth | None) -> Iterator[Cond
                 fix = "see `systemctl status etcd` there; if it has no member, let it join, or correct hacore.toml"
                 yield WarningCode.ETCD_MEMBER_DOWN(url, answer.reason, fix)
             elif isinstance(store, EtcdStore) and (risk := find_version_risk(read_version(store.gateway))):
-                fix = "upgrade this member: docs/install.md#etcd has the versions"
+                fix = "upgrade this member: see docs/install.md#versions"
                 yield WarningCode.ETCD_UNSAFE_VERSION(url, f"{url}: {risk}", fix)
 
 

@@ -1,4 +1,4 @@
-"""``hacore node update``: the package update of one node, run on that node (docs/howto/upgrade.md).
+"""``hacore node update``: the package update of one node, run on that node (docs/upgrade.md).
 
 1. The document ``update`` is written, if no other update is in progress, the node is healthy and there is a live
    master. If there is a command, the services that need an entry of ``every_node`` then move to other nodes.

@@ -106,7 +106,7 @@ def certificates(
         *(f"  ssh root@{node} tar -xC / < {shlex.quote(str(made.home / node))}.tar" for node in made.names),
     ]
     if not rotation:
-        lines.append("then give etcd these certificates and its users: docs/install.md#etcd")
+        lines.append("then give etcd its certificates and users: docs/install.md#an-existing-etcd")
     elif rotation != "certificates":
         lines.append("then restart etcd, one node at a time, so that it reads the new ca.pem:")
         script = f"systemctl restart etcd && hacore -C {shlex.quote(str(made.home.parent))} doctor"

@@ -218,8 +218,8 @@ def accept_loss(name: str, node: str, yes: Yes) -> None:
     becomes current again by itself, once it is resynchronised.
 
     Use this only if the current replica is lost for good, or the record is damaged. The service then starts on NODE,
-    unless the device refuses its disk: see docs/recipes/postgresql.md#on-drbd. If the other node returns after all, its
-    replica stays outdated until you discard its data, and it is resynchronised.
+    unless the device refuses its disk: see docs/recipes/postgresql.md#drbd-refuses-the-disk. If the other node returns
+    after all, its replica stays outdated until you discard its data, and it is resynchronised.
     """
     from hacore.admin.cli.api_calls import open_cluster
     from hacore.admin.cli.output import confirm, format_paragraph, print_answer

@@ -231,7 +231,7 @@ def metrics(
     name all nodes and services. Without ADDRESS, only this machine can connect.
 
     If the store does not answer, hacore_store_up is 0 and the metrics of the cluster are missing. Each metric is
-    explained in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/install.md#before-production.
+    explained in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/operate.md#monitoring.
     """
     with needs_extra("metrics"):
         from prometheus_client import generate_latest

@@ -310,7 +310,7 @@ def _read_drbd(primitive: Primitive) -> None:
     if meta.read_score("promoted-max", meta.read_score("master-max", 1)) != 1:
         reason = "two primaries serve cluster file systems, which are out of scope"
         raise UntranslatableError("cluster-storage", reason, "use one primary with ext4 or XFS")
-    advice = "let DRBD 9 promote on mounting, with its quorum (docs/install.md#before-production), and import a CIB without it"
+    advice = "let DRBD 9 promote on mounting, with its quorum (docs/install.md#storage), and import a CIB without it"
     if meta.read_score("clone-max", DRBD_REPLICAS) != DRBD_REPLICAS:
         raise UntranslatableError("drbd", "the type drbd needs exactly two replicas", advice)
     if MODULE_STATUS.exists() and not MODULE_STATUS.read_text().startswith("version: 8.4."):

@@ -53,7 +53,7 @@ HARDWARE_FENCING = (
 GENERAL_DIFFERENCES = (
     "Proxmox's own commands and web interface do not reach hacore: start, stop and move these guests with hacore.",
     "hacore never gives up on a guest that fails to start, whereas Proxmox VE HA does after max_relocate nodes.",
-    "A guest with local disks waits for its failed node, even if they are replicated; see docs/proxmox.md.",
+    "A guest with local disks waits for its failed node, even if they are replicated; see docs/proxmox.md#disks.",
     "Guests that were stopped for a reboot start elsewhere if their node is not back within timing.reboot_timeout.",
     "The maintenance of a node, and a disarmed Proxmox VE HA, are not part of the configuration, and are not imported.",
 )

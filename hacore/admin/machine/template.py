@@ -19,8 +19,8 @@ TEMPLATE = """\
 
 node = {node}   # this machine's name in the cluster
 state = "/var/lib/hacore"   # sockets, locks and traces of its daemons, for root only
-{notify}   # gets all events; for mail and webhooks, write notify.urls: docs/install.md
-# accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/install.md
+{notify}   # gets all events; for mail and webhooks, write notify.urls: docs/operate.md#notifications
+# accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/install.md#variants
 
 [store]                     # the same on all nodes
 engine = {engine}
@@ -31,7 +31,7 @@ device = "auto"             # "auto", or a path such as "/dev/watchdog0": see `h
 
 WITNESS_TEMPLATE = """\
 # This machine is a witness: it runs a member of etcd, but no node. It lacks the files named below.
-# Only `hacore cluster recover` needs them: docs/disasters.md#most-machines-are-lost.
+# Only `hacore cluster recover` needs them: docs/disasters.md#on-a-witness.
 
 [store]
 engine = "etcd"

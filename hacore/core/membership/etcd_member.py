@@ -1,7 +1,7 @@
 """This machine's etcd member: its settings and its data, how it joins, and how it is forced to continue alone.
 
-The unit etcd.service runs it; docs/install.md#etcd explains the settings. Each step can be repeated after an
-interruption. Steps raise OperationFailedError, StoreError and OSError.
+The unit etcd.service runs it; docs/install.md#etcd-on-each-node explains the settings. Each step can be repeated after
+an interruption. Steps raise OperationFailedError, StoreError and OSError.
 """
 
 from __future__ import annotations

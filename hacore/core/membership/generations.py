@@ -43,8 +43,8 @@ CREDIBLE_FILE = f"{etcd_member.ETCD_DIRECTORY}/peer-devices.json"
 LEFT_BEHIND = "the cluster was recovered or restored without it"
 REJOIN_ADVICE = (
     "run `hacore node join root@NODE --replace` here, with a NODE that has continued; "
-    "after `hacore cluster restore`, first empty "
-    "this machine as docs/disasters.md#backups shows; if the newer store is lost for good, run `hacore cluster recover`"
+    "after `hacore cluster restore`, first empty this machine as docs/disasters.md#an-old-machine shows; "
+    "if the newer store is lost for good, run `hacore cluster recover`"
 )
 
 

@@ -2,7 +2,7 @@
 
     node = "alpha"              # this machine's name in the cluster
     state = "/var/lib/hacore"   # sockets, locks and traces of its daemons; without it: DIR/nodes/NODE
-    notify = "/usr/local/bin/on-event"   # receives events as JSON lines: docs/install.md
+    notify = "/usr/local/bin/on-event"   # receives events as JSON lines: docs/operate.md#notifications
     accepted_risks = ["plain-http"]           # what `hacore doctor` must not report as a failure
 
     [store]                     # where the cluster's documents are

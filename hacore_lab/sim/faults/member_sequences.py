@@ -8,7 +8,8 @@ confirmation is true until the command has recorded its decision. Besides the si
 - after the last fault, all machines converge. An operator is needed only for a machine that was given up, or was
   without its vote when its pair ended.
 
-The operator keeps to docs/reference/assumptions.md in one respect: in a larger cluster, no majority of old machines boots.
+The operator keeps to docs/reference/assumptions.md in one respect: in a larger cluster, no majority of old machines
+boots.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 While faults happen, a statement may be wrong for a few monitor intervals. Afterwards, it must be right.
 
-Where a checker of this package lets something pass, a comment names the exemption, and hacore_lab/README.md explains it.
+Where a checker of this package lets something pass, a comment names the exemption.
+tests/simulation/simulator/test_exemptions.py lists and explains all of them.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ EXPORTER = "ct:exporter"
 def test_sick_exporter_delays_no_restart_of_its_database(
     operation: Operation, symptom: Symptom, where: str, moves: int, resets: int
 ) -> None:
-    """The advice in docs/service-types.md, for a minor part."""
+    """The advice in docs/service-types.md#groups, for a minor part."""
     cluster = GroupCluster()
     cluster.configure(EXPORTER, Resource("n2"))
     cluster.set_rules(with_database=together(EXPORTER, GROUP))

@@ -152,7 +152,7 @@ class NamespaceCluster(HacoreNodes, NamespaceMachines):
         slow_disk = ["strace", "-f", "--seccomp-bpf", "-o", os.devnull, "--trace=fsync,fdatasync", delay]
         return [
             *("env", *(f"{name}={value}" for name, value in self._make_etcd_settings(node).items())),
-            *("nice", "-n", "-20"),  # as docs/install.md#before-production asks
+            *("nice", "-n", "-20"),  # as docs/install.md#busy-services asks
             *(slow_disk if self.fsync_delay_s else ()),
             *(ETCD, "--logger", "zap", "--log-outputs", str(self.config_dir(node) / "etcd.log")),
         ]

@@ -37,7 +37,7 @@ LIMIT_S = 120
 """Truth and Availability must hold within this time after a fault or a command, even on a busy machine."""
 MAX_PARALLEL_COMMANDS = 32
 EXPIRY_S = 30
-"""For how long a service that is down may be shown as running: the 19 s of troubleshoot.md, and time to report it."""
+"""For how long a service that is down may be shown as running: the 19 s of docs/troubleshoot.md, and time to report."""
 TIMING = {
     "outage_s": 5,
     "pause_s": 3,

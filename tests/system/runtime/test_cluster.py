@@ -121,7 +121,7 @@ def test_change_waits_for_a_restart_after_a_service_was_left_running(cluster: Pr
 
 @pytest.mark.slow
 def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: ProcessCluster, tmp_path: Path) -> None:
-    """The advice in docs/service-types.md, for a part that an operator must be able to stop."""
+    """The advice in docs/service-types.md#groups, for a part that an operator must be able to stop."""
 
     def count_starts() -> list[int]:
         return [len((tmp_path / name).read_text().split()) for name in ("sql", "extra")]

@@ -1,4 +1,61 @@
-"""The rows of "Evidence, and who can make it" in docs/security.md: an unprivileged user makes harmless look-alikes.
+"""An unprivileged user makes harmless look-alikes of what hacore observes: docs/security.md#untrusted-local-users.
+
+Each observation is listed with its effect, with what hacore compares, and with who can make it appear. A service
+*holds* the containers, guests, mounts and addresses that are declared for it. A node is *isolated* if it reaches
+neither the store nor the other nodes.
+
+A process of a service, or of a guest
+    effect:   blocks a start or a stop
+    compares: its control group, a secret mark, or root's pid file
+    made by:  root, and the service
+A start in progress, a task of Proxmox VE, Docker's daemon
+    effect:   delays a stop; starts Docker
+    compares: its command line, and that root has started it
+    made by:  root
+A unit or a container
+    effect:   blocks a stop; keeps a service on its node
+    compares: its control group, outside ``user.slice``
+    made by:  root
+A guest that a service ``holds``
+    effect:   blocks a stop
+    compares: that the process in libvirt's pid file exists
+    made by:  root; any user whose process gets that pid, if the guest has ended while libvirt was down
+A unit or a container of a user, or a user's FUSE mount
+    effect:   an isolated node is reset, instead of killing its services
+    compares: that it is newer than the service, or may be shared storage
+    made by:  any user. This matters only with ``if_isolated = "kill"``
+A FUSE mount that does not answer root
+    effect:   delays or blocks a stop
+    compares: only that it may have writes
+    made by:  root; any user, if ``/etc/fuse.conf`` has ``user_allow_other``
+A disk in use
+    effect:   blocks a start or a stop
+    compares: the device
+    made by:  root, and users who may open its files
+A mount, in any namespace
+    effect:   blocks a start or a stop
+    compares: its source, and that only root can mount its type; for FUSE, its owner
+    made by:  root, and users whom ``/etc/fstab`` or udisks lets mount. Any user can keep a copy of root's mount
+An address
+    effect:   blocks a start or a stop
+    compares: that it is in the node's network namespace
+    made by:  root
+A connection to a Unix socket
+    effect:   an isolated node is reset
+    compares: that a process of the service has it open
+    made by:  the service
+Unsent data of a closed connection, or requests of io_uring
+    effect:   delays a stop
+    compares: only that the kernel has them
+    made by:  any user, because they are real writes
+A listening port
+    effect:   excuses unsent answers
+    compares: its address and its number
+    made by:  any user, but not for the connections of others
+hacore's locks, records and sockets
+    effect:   all of these
+    compares: that they are in a directory of root
+    made by:  root
 
 Other processes are in test_service_identity.py, and in the tests of the drivers. Files are in test_other_users.py.
 """

@@ -1,4 +1,7 @@
-"""The package of docs/reference/api.md#add-a-type-of-service: installed by pip, checked by the contract, and run on a local cluster."""
+"""The package of docs/reference/api.md#add-a-type-of-service.
+
+It is installed by pip, checked by the contract, and run on a local cluster.
+"""
 
 import os
 import shutil

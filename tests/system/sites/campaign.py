@@ -1,6 +1,7 @@
-"""Search for overlapping faults and commands that a real site does not survive. See docs/measurements.md#what-clients-see.
+"""Search for overlapping faults and commands that a real site does not survive.
 
 Each sequence adds a line to the log, so the next run continues with new seeds.
+docs/measurements.md#overlapping-faults has the results.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Real sites meet the events of an ordinary year, and are judged at their clients. docs/measurements.md#what-clients-see explains the table."""
+"""Real sites meet the events of an ordinary year, and are judged at their clients.
+
+tests/README.md#the-sites explains the table.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Type docs/recipes/postgresql.md#on-drbd on two machines without a witness, while a client writes. ``make test-vm``."""
+"""Type docs/recipes/postgresql.md#on-drbd on a pair without a witness, while a client writes. ``make test-vm``."""
 
 from collections.abc import Iterator
 

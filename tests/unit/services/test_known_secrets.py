@@ -136,7 +136,7 @@ def test_helper_that_cuts_a_secret() -> None:
         ("unit:db", "postgres@15-main.service has failed.", "see `journalctl -u postgres@15-main.service`"),
         ("unit:shop1", "shop1.service has failed", "run `hacore start unit:shop1`"),
         ("proc:db", "its data is on /srv/postgres, which is not mounted", "run `mount /srv/postgres`"),
-        ("drbd:postgres", "drbd:postgres is outdated", "run `drbdadm adjust postgres`; see postgresql-drbd.md"),
+        ("drbd:postgres", "drbd:postgres is outdated", "run `drbdadm adjust postgres`; see docs/recipes/postgresql.md"),
     ],
 )
 def test_password_that_is_part_of_a_name(subject: str, text: str, advice: str) -> None:

@@ -193,7 +193,9 @@ def restore_backup(
     origin = f"restore {backup.made_at.isoformat()}"
     is_repeated = read_origin(directory) == origin
     if not is_repeated and (has_authority(directory) or (directory / CONFIG_NAME).exists()):
-        raise RefusedError(f"{directory} belongs to a cluster; to empty this machine, see docs/disasters.md#backups")
+        raise RefusedError(
+            f"{directory} belongs to a cluster; to empty this machine, see docs/disasters.md#an-old-machine"
+        )
     witnesses = dict.fromkeys(backup.addresses.keys() - {*backup.nodes}, "")
     planned = {**backup.addresses, **addresses, **witnesses}
     handlers: Handlers = {

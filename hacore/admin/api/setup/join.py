@@ -158,7 +158,7 @@ def _check_invitation(directory: Path, invitation: Invitation) -> None:
     if not (path := directory / CONFIG_NAME).exists():
         return
     if not is_same_cluster(directory, invitation.archive):
-        raise RefusedError(f"{path} belongs to another cluster; see Removal in docs/install.md")
+        raise RefusedError(f'{path} belongs to another cluster; see "Removal" in docs/install.md')
     node = load_config(directory).node
     if node not in {"", invitation.name}:
         raise RefusedError(f"this machine has joined as {node}; use --name {node}, or stop hacore and delete {path}")

@@ -57,15 +57,6 @@ def stop_clock(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StatusReader, "read_view", lambda _: ClusterView(cluster.snapshot(), NOW_S, votes=votes))
 
 
-def test_change_shape(create: ClusterFactory) -> None:
-    cluster = create(MACHINES)
-    with compare_with_golden("guide change-shape", cluster.directory) as shell:
-        cluster.put(STATUS, {"nodes": ONLINE})
-        shell.run_refused("node remove", "gamma")
-        cluster.put_record(WEB, make_record("started", "gamma"), nodes=ONLINE)
-        shell.run_refused("node remove", "gamma")
-
-
 def test_cluster_file(create: ClusterFactory) -> None:
     cluster = create(NODES)
     services = read_example("services.md", r"```toml\n(.*?)\[\[fence_devices")

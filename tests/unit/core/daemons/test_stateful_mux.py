@@ -50,7 +50,8 @@ class MuxMachine(FaultyHost):
             SaveDeadlines: self._save,
             OpenHardware: self._open,
             FeedHardware: self._feed,
-            ShortenTimeout: lambda _: None,  # a pause before it is the known gap of docs/install.md#the-watchdog
+            # A pause before this request is a known gap: docs/risks.md#a-watchdog-that-resets-late-or-never
+            ShortenTimeout: lambda _: None,
             CloseHardware: self._close,
         }
 
