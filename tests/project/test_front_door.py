@@ -3,6 +3,7 @@
 import re
 import subprocess
 
+from tests.project.doc_pages import CODE_READMES
 from tests.support.repository import ROOT
 
 
@@ -23,6 +24,7 @@ def test_index_lists_each_page_once() -> None:
     index = ROOT / "docs/README.md"
     listed = [(index.parent / link).resolve() for link in re.findall(r"]\(([^):]+\.md)\)", index.read_text())]
     pages = {*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "diagrams/README.md", ROOT / "spec/README.md"}
+    pages |= set(CODE_READMES)
     assert sorted(listed) == sorted(pages - {ROOT / "README.md", index})
 
 
