@@ -1,4 +1,4 @@
-"""All links between pages, to their sections and to files lead somewhere."""
+"""Sphinx reads all pages without a warning. tests/project/test_docs_links.py checks their links without Sphinx."""
 
 import sys
 from pathlib import Path
@@ -10,7 +10,7 @@ from tests.support.processes import try_command
 ROOT = Path(__file__).parents[2]
 
 
-def test_links_in_the_documentation_are_valid(tmp_path: Path) -> None:
+def test_website_is_built_without_warnings(tmp_path: Path) -> None:
     pytest.importorskip("furo", reason="the documentation is built with hacore[docs]")
     sphinx = [sys.executable, "-m", "sphinx", "-q", "-b", "dummy", "-c", "docs", ".", str(tmp_path)]
     committed_only = ["-D", "exclude_patterns=docs/generated,.*,build"]  # as readers of the repository see it

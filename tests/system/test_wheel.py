@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import sys
 import sysconfig
 from collections.abc import Callable, Iterator
@@ -14,6 +13,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from hacore.admin.cli import main
+from tests.project.doc_pages import find_named_pages
 from tests.support.processes import run_command, try_command
 from tests.support.repository import ROOT
 from tests.support.variant_tutorial import follow_commands, save_files
@@ -73,8 +73,7 @@ def run_installed(home: Path, installed: Path) -> Run:
 
 
 def test_pages_that_the_code_names_are_installed(installed: Path) -> None:
-    sources = "".join(file.read_text() for file in installed.glob("lib/*/site-packages/**/*.py"))
-    named = set(re.findall(r"\b(?:docs|hacore|hacore_lab|model_check)/[\w/-]+\.md", sources))
+    named = find_named_pages(installed)
     assert "model_check/README.md" in named
     assert [page for page in named if not (installed / "share/hacore" / page).exists()] == []
 

@@ -7,6 +7,7 @@ import pytest
 
 from hacore import __version__
 from hacore.admin.cli import SECTIONS
+from tests.project.doc_pages import find_named_pages
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT
 
@@ -33,6 +34,9 @@ def test_unpacked_package_runs(package: Path, tmp_path: Path) -> None:
         assert list(tmp_path.glob(f"usr/lib/hacore/lib/python3/site-packages/msgspec/*.cpython-{tag}-*.so"))
     units = {path.name for path in tmp_path.glob("lib/systemd/system/*")}
     assert units == {path.name for path in ROOT.glob("packaging/systemd/*")}
+    named = find_named_pages(tmp_path / "usr/lib/hacore")
+    assert "model_check/README.md" in named
+    assert [page for page in named if not (tmp_path / "usr/share/doc/hacore" / page).exists()] == []
     manual = run("man", "--warnings=mac", "--local-file", "usr/share/man/man1/hacore.1.gz")
     assert [
         name for title in filter(None, SECTIONS) for name in SECTIONS[title] if f"Usage: hacore {name} " not in manual

@@ -9,7 +9,6 @@ from hacore.admin.cli import main
 from hacore.admin.cli.suggestions import EQUIVALENTS, FOREIGN_SETTINGS, OPTIONS
 from hacore.spelling import suggest_type
 from tests.support.command_tree import list_commands
-from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 GUESSES = {
@@ -169,7 +168,7 @@ def test_class_in_a_file_leads_to_the_type(cluster: FakeCluster, sid: str) -> No
     assert suggest_type(sid) in cluster.apply_refused(f'[services."{sid}"]\ncomment = "from Pacemaker"')
 
 
-def test_suggested_commands_options_and_pages_exist() -> None:
+def test_suggested_commands_and_options_exist() -> None:
     advice = " ".join((*EQUIVALENTS.values(), *OPTIONS.values(), *FOREIGN_SETTINGS.values()))
     for line in re.findall(r"`hacore (.*?)`", advice):
         command: click.Command | None = main
@@ -181,5 +180,4 @@ def test_suggested_commands_options_and_pages_exist() -> None:
             elif isinstance(command, click.Group) and word.islower():
                 command = command.get_command(ctx, word)
                 assert command is not None, line
-    assert all((ROOT / page).exists() for page in re.findall(r"docs/\S+\.md", advice))
     assert not EQUIVALENTS.keys() & set(map(" ".join, list_commands(main))), "errors of that command would get the hint"
