@@ -1,7 +1,8 @@
-"""Compare hacore with its rivals at the client, on the sites of `make sites`. docs/comparison.md has the results.
+"""Compare hacore with its rivals at the client, on the sites of `make sites`.
 
-The PostgreSQL site runs under hacore and Pacemaker, and the HAProxy site under hacore and keepalived.
-All get the same machines, clients and events, which docs/sites.md describes.
+The PostgreSQL site runs under hacore and Pacemaker, and the HAProxy site under hacore and keepalived. All get the same
+machines, clients and events, which tests/README.md#the-sites describes. The results are in
+docs/measurements.md#against-pacemaker-and-keepalived.
 
 Run it as root from the repository, on an idle machine: ``make comparison``. The logs go to build/comparison.log.
 Exit code: 1 if a target is missed, an event has done harm under hacore, or a measurement has failed; otherwise 0.

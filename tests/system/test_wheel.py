@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import sys
 import sysconfig
 from collections.abc import Callable, Iterator
@@ -14,6 +13,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from hacore.admin.cli import main
+from tests.project.doc_pages import find_named_pages
 from tests.support.processes import run_command, try_command
 from tests.support.repository import ROOT
 from tests.support.variant_tutorial import follow_commands, save_files
@@ -73,9 +73,8 @@ def run_installed(home: Path, installed: Path) -> Run:
 
 
 def test_pages_that_the_code_names_are_installed(installed: Path) -> None:
-    sources = "".join(file.read_text() for file in installed.glob("lib/*/site-packages/**/*.py"))
-    named = set(re.findall(r"\bdocs/[\w/-]+\.md", sources))
-    assert "docs/variants.md" in named
+    named = find_named_pages(installed)
+    assert "model_check/README.md" in named
     assert [page for page in named if not (installed / "share/hacore" / page).exists()] == []
 
 
@@ -92,7 +91,7 @@ def test_command(run_installed: Run, name: str) -> None:
 
 
 def test_example_that_breaks_a_rule(run_installed: Run) -> None:
-    """The command of docs/verification.md."""
+    """The command of docs/protocol.md."""
     output = run_installed("protocol check --quick --tables docs/examples/no_fencing.py --svg run.svg", exit_code=12)
     assert "so it runs twice" in " ".join(output.split())
     assert "drawn in run.svg" in output

@@ -1,4 +1,4 @@
-"""Updates machines from the last release node by node, as docs/howto/deploy.md describes, and goes back."""
+"""Updates machines from the last release node by node, as docs/upgrade.md describes, and goes back."""
 
 import json
 import shutil
@@ -19,7 +19,7 @@ from tests.support.packages import provide_release_package
 from tests.support.systemd_machine import ROOT
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
-    PAGE,
+    UPDATES,
     DeployedCluster,
     read_steps,
 )
@@ -78,7 +78,7 @@ def test_way_from_the_last_release_and_back(cluster: DeployedCluster, old_packag
     check_late_downgrade(cluster)
 
     cluster.set_version("99.1")
-    cluster.run_section(*next(step for step in read_steps(PAGE) if step[0].startswith("Update all")))
+    cluster.run_section(*next(step for step in read_steps(UPDATES) if step[0].startswith("Update all")))
     assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, "99.1"), processes)
 
     cluster.operate("alpha").move("proc:web", "alpha")
