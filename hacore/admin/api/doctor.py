@@ -196,8 +196,8 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
         if risk:
             fix = 'use shared storage as in docs/install.md#storage; for Proxmox, see "Disks" in docs/proxmox.md'
             yield WarningCode.LOCAL_DATA(sid, risk, fix)
-        if refusal := search.explain(sid, node_names_of(snapshot)):
-            remedy = join_texts("; ", refusal.advice, "do that on every node")
+        if refusal := search.explain(sid, [node]):  # the advice may stop a unit, which another node may be running
+            remedy = join_texts("; ", refusal.advice, "run `hacore doctor` on the other nodes, too")
             yield WarningCode.SERVICE_OTHER_STARTER(sid, refusal.describe(), remedy)
     for conflict in change_checks.find_disk_conflicts(resources, resources):
         yield WarningCode.SERVICE_DISK_CONFLICT("", conflict, change_checks.DISK_ADVICE)

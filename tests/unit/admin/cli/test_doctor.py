@@ -48,6 +48,13 @@ def test_healthy_machine_passes(host: HealthyHost) -> None:
     assert not host.cluster.value("doctor/node1"), "the latency measurement must remove its key"
 
 
+def test_enabled_unit_is_to_be_stopped_only_on_this_machine(host: HealthyHost) -> None:
+    """Another node may be running the service."""
+    host.cluster.put(MEMBERS, ["node1", "node2", "node3"])
+    host.enable_service()
+    assert "on node1, run `systemctl stop web.service" in host.cluster.run_expecting(1, "doctor").stdout
+
+
 def add_guests_with_one_disk(host: HealthyHost) -> None:
     files = {name: write_guest(host.path, name, RBD) for name in ("one", "two")}
     guests = {f"libvirt:{name}": {"node": "node1", "config": {"file": file}} for name, file in files.items()}
