@@ -1,6 +1,7 @@
 """``hacore doctor`` on a healthy machine, and on machines with one problem each."""
 
 import json
+import re
 import time
 from collections.abc import Callable
 from functools import partial
@@ -52,7 +53,8 @@ def test_enabled_unit_is_to_be_stopped_only_on_this_machine(host: HealthyHost) -
     """Another node may be running the service."""
     host.cluster.put(MEMBERS, ["node1", "node2", "node3"])
     host.enable_service()
-    assert "on node1, run `systemctl stop web.service" in host.cluster.run_expecting(1, "doctor").stdout
+    output = host.cluster.run_expecting(1, "doctor").stdout
+    assert set(re.findall(r"on ([\w, ]+), run `systemctl stop", output)) == {"node1"}
 
 
 def add_guests_with_one_disk(host: HealthyHost) -> None:
