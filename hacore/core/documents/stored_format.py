@@ -103,6 +103,11 @@ def has_reported_format(snapshot: Snapshot, node: str) -> bool:
     return all(number is not None and number >= FORMAT for number in _read_reports(snapshot, node))
 
 
+def has_run_previous_release(snapshot: Snapshot, node: str) -> bool:
+    """Whether a daemon of the node had the previous release when it last ran."""
+    return previous_release.FORMAT in _read_reports(snapshot, node)
+
+
 def list_unsupported_nodes(snapshot: Snapshot) -> list[str]:
     """Return the nodes that have last run a version before the previous release."""
     return [

@@ -18,6 +18,12 @@ MISSING_FEATURES = frozenset({"the setting local_data"})
 """What a configuration can use, but 0.4.0 lacks. Commands refuse that until all nodes are updated."""
 MIGRATION_DELAY_S = 30.0
 """How long the master waits after the last update. The command of 0.4.0 that has performed it still reads the store."""
+OTHER_UNITS = ("hacore-takeover", "hacore-relay", "hacore-metrics", "hacore-web")
+"""The units that the update of 0.4.0 with pip leaves running. The node restarts them when it starts with this version.
+
+Their old processes cannot read the migrated store. The takeover would miss a pause of the cluster, and new fence
+devices.
+"""
 DEADLINE_FIELD = "deadline_s"
 """In the messages between LRM and multiplexer: the deadline on CLOCK_BOOTTIME, which is the only one that 0.4.0 knows.
 

@@ -19,7 +19,12 @@ from functools import cached_property
 from pathlib import Path
 
 from hacore.core.documents.document_keys import FORMAT_KEY, machine_key
-from hacore.core.documents.stored_format import explain_newer_store, explain_unsupported_nodes, has_present_format
+from hacore.core.documents.stored_format import (
+    explain_newer_store,
+    explain_unsupported_nodes,
+    has_present_format,
+    has_run_previous_release,
+)
 from hacore.core.errors import IncompatibleVersionError
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import (
@@ -35,9 +40,18 @@ from hacore.core.protocol.durations import TimingError
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Transact, Unavailable
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
+from hacore.linux.external_programs import try_program
 from hacore.linux.file_locks import ProcessLock
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_documents, require_readable_timing
-from hacore.node.config.machine import TIMING_VARIABLE, ConfigError, load_config, load_watchdog, open_store, state_path
+from hacore.node.config.machine import (
+    SYSTEM_DIRECTORY,
+    TIMING_VARIABLE,
+    ConfigError,
+    load_config,
+    load_watchdog,
+    open_store,
+    state_path,
+)
 from hacore.node.reports.softdog_fallback import provide_watchdog
 from hacore.node.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
 from hacore.node.stores import Store, StoreError
@@ -90,6 +104,13 @@ def _commit(directory: Path, request: Transact) -> bool:
     if isinstance(answer, Unavailable):
         raise StoreError(f"cannot write {', '.join(request.writes)}: {answer.reason}")
     return isinstance(answer, Committed)
+
+
+def _restart_other_units() -> None:
+    """Have hacore's other running units use the installed version. A failure does not keep the daemons down."""
+    command = ("systemctl", "try-restart", "--no-block", *previous_release.OTHER_UNITS)
+    if not try_program(*command, timeout_s=OPERATOR_TIMEOUT_S):
+        print(f"some units may still run the previous version; run `{' '.join(command)}`", file=sys.stderr)
 
 
 class NodeStore:
@@ -192,4 +213,6 @@ class JoiningSupervisor(NodeSupervisor):
         self.environment[TIMING_VARIABLE] = json.dumps(timing.settings())
         self.environment[INSTANCE_VARIABLE] = self._registration.machine.instance
         provide_watchdog(load_watchdog(self.directory), self.home)
+        if has_run_previous_release(snapshot, self.node) and self.directory.resolve() == SYSTEM_DIRECTORY.resolve():
+            _restart_other_units()
         self._execute(lock, "--joined", str(lock.fd), str(self.home))

@@ -28,6 +28,9 @@ MIXED_S = 30.0
 
 BACK_UP = read_block(HOWTO / "backup.md", "Back up, on beta for example")
 INSTALL_UPDATE = STEPS["Update one node"][0]
+POLICY_PROGRAM = "/usr/sbin/policy-rc.d"
+FORBID_RESTARTS = f"printf '#!/bin/sh\\nexit 101\\n' > {POLICY_PROGRAM}; chmod +x {POLICY_PROGRAM}"
+"""The package then restarts none of its units, as in an update with pip."""
 
 
 def update(package: Path, nodes: Sequence[str], site: Site, watch: Watch, _: ExitStack) -> None:
@@ -70,7 +73,10 @@ def _update_node(site: Site, node: str) -> None:
     assert versions[node] != __version__
     old_daemons = _list_daemons(site, node)
     # The installation succeeds even if the old daemons keep running.
+    if node == ACTIVE:
+        site.cluster.run_ok(node, FORBID_RESTARTS)
     output = site.cluster.run_ok(node, INSTALL_UPDATE)
+    site.cluster.run_ok(node, f"rm -f {POLICY_PROGRAM}")
     assert site.cluster.running_versions() == versions | {node: __version__}, output
     assert not old_daemons & _list_daemons(site, node), output
 

@@ -19,12 +19,14 @@ from hacore.core.manager.node_lifecycle import (
     Registration,
     machine_of,
 )
+from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
+from hacore.node.runtime import joining
 from hacore.node.runtime.joining import JoiningSupervisor, NodeStore, identify_machine, try_to_register
 from hacore.node.stores import Store
 from hacore.node.trace.recorder import Trace
@@ -202,3 +204,29 @@ def test_node_changes_nothing_in_a_newer_store_or_beside_0_3(
 def test_registration_cannot_be_deleted(store: Store, tmp_path: Path) -> None:
     register(store, ORIGINAL)
     Transcript(tmp_path).run_refused("cluster document machine/alpha --delete", "")
+
+
+@pytest.mark.parametrize(
+    ("last_format", "is_system", "is_restarted"),
+    [(previous_release.FORMAT, True, True), (previous_release.FORMAT, False, False), (FORMAT, True, False)],
+)
+def test_first_start_after_an_update_restarts_the_other_units(
+    store: Store,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    last_format: int,
+    is_system: bool,
+    is_restarted: bool,
+) -> None:
+    log = tmp_path / "calls"
+    (tmp_path / "systemctl").write_text(f'#!/bin/sh\necho "$@" >> {log}\n')
+    (tmp_path / "systemctl").chmod(0o755)
+    log.touch()
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(joining, "SYSTEM_DIRECTORY", tmp_path if is_system else tmp_path / "other")
+    monkeypatch.setattr(JoiningSupervisor, "_execute", lambda *_: None)
+    store.transact({}, {FORMAT_KEY: None, "heartbeat/alpha/crm": {"at_s": 1, "schema_level": last_format}})
+    with ProcessLock(tmp_path / "node.lock") as lock:
+        JoiningSupervisor(tmp_path, "alpha", is_reload=True)._start_daemons(lock)
+    assert ({"try-restart", "hacore-takeover"} <= {*log.read_text().split()}) == is_restarted
