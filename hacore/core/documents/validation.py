@@ -217,6 +217,8 @@ def keep_unread_parts(key: str, raw: JSON, valid: JSON, new: JSON) -> JSON:
     document_type = type_of(key)
     if document_type is None or raw is None or valid is None:
         return new
+    if key == STATUS:
+        raw = previous_release.convert_status(raw)
     return _merge(raw, dump(msgspec.convert(valid, document_type.type)), new)
 
 

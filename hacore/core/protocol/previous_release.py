@@ -40,7 +40,7 @@ def lock_out(status: JSON) -> JSON:
     would advise to delete it. Masters keep the fields that they do not know.
     """
     text = "this store needs hacore 0.5.0 or later"
-    return status | {"outdated_usage": text, "awaited_nodes": text}
+    return convert_status(status) | {"outdated_usage": text, "awaited_nodes": text}
 
 
 def mark_registration(node: str, instance: str) -> dict[str, JSON]:
@@ -48,8 +48,18 @@ def mark_registration(node: str, instance: str) -> dict[str, JSON]:
     return {f"upgraded/{node}": instance}
 
 
+def convert_status(status: JSON) -> JSON:
+    """Return a manager status with the nodes that 0.4.0 awaits under this version's name: see :func:`lock_out`."""
+    match status:
+        case {"awaited_nodes": list(nodes), **others} if all(isinstance(node, str) for node in nodes):
+            return others | {"booting_nodes": nodes}
+    return status
+
+
 def convert_for_reading(key: str, value: JSON) -> JSON:
     """Return a document that 0.4.0 has written or kept, as this version reads it."""
+    if key == "manager/status":
+        return convert_status(value)
     if key == "resources" and isinstance(value, dict):
         # Without this field, the node could kill a service for which an operator has demanded a reset.
         reset = [sid for sid, entry in value.items() if isinstance(entry, dict) and entry.get("reset_if_fenced")]
@@ -62,7 +72,10 @@ def convert_for_reading(key: str, value: JSON) -> JSON:
 
 
 def convert_for_writing(key: str, value: JSON) -> JSON:
-    """Return a node's document as 0.4.0 reads it. Its master would drop each failure and lack without a text."""
+    """Return a daemon's document as 0.4.0 reads it. Its master would drop each failure and lack without a text."""
+    match key, value:
+        case "manager/status", {"booting_nodes": nodes, **others} if "awaited_nodes" not in others:  # not locked out
+            return others | {"awaited_nodes": nodes}
     texts = {}
     for sid, entry in _get_failures(key, value).items():
         texts[sid] = entry | {"reason": str(msgspec.convert(entry["detail"], Reason))}

@@ -10,9 +10,11 @@ from msgspec.structs import replace
 
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import FORMAT_KEY
+from hacore.core.documents.document_keys import FORMAT_KEY, STATUS
+from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_reports import Lack
+from hacore.core.documents.validation import keep_unread_parts, leave_out_invalid
 from hacore.core.manager.node_lifecycle import (
     MachineBoot,
     MachineRefusedError,
@@ -31,6 +33,7 @@ from hacore.node.runtime.joining import JoiningSupervisor, NodeStore, identify_m
 from hacore.node.stores import Store
 from hacore.node.trace.recorder import Trace
 from hacore_lab.trace_check.checker import check
+from tests.support.old_formats import read_all, take_steps
 from tests.support.reasons import make_reason
 from tests.unit.admin.cli.transcript import Transcript
 
@@ -230,3 +233,21 @@ def test_first_start_after_an_update_restarts_the_other_units(
     with ProcessLock(tmp_path / "node.lock") as lock:
         JoiningSupervisor(tmp_path, "alpha", is_reload=True)._start_daemons(lock)
     assert ({"try-restart", "hacore-takeover"} <= {*log.read_text().split()}) == is_restarted
+
+
+@pytest.mark.parametrize("awaited", [[], ["beta"], ["beta", "gamma"]])
+def test_masters_of_both_versions_share_the_awaited_nodes(store: Store, awaited: list[str]) -> None:
+    store.transact({}, {FORMAT_KEY: None, STATUS: {"awaited_nodes": ["beta", "gamma"]}})
+    seen = read_all(store)
+    valid = leave_out_invalid(seen)
+    assert status_of(valid).awaited_nodes == ["beta", "gamma"]
+    new = keep_unread_parts(STATUS, seen[STATUS].value, valid[STATUS].value, dump(Status(awaited_nodes=awaited)))
+    NodeStore(store, "alpha", "boot").transact({}, {STATUS: new})
+    assert read_all(store)[STATUS].value == ({"awaited_nodes": awaited} if awaited else {})
+
+
+def test_migration_keeps_the_awaited_nodes(store: Store) -> None:
+    store.transact({}, {FORMAT_KEY: None, STATUS: {"awaited_nodes": ["beta"]}})
+    list(take_steps(NodeStore(store, "alpha", "boot")))
+    assert status_of(leave_out_invalid(read_all(store))).awaited_nodes == ["beta"]
+    assert read_all(store)[STATUS].value.items() >= previous_release.lock_out({}).items()
