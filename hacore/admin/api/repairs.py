@@ -30,9 +30,11 @@ from hacore.core.documents.document_keys import DYNAMIC_STATS, RESOURCES, SETTIN
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, status_of
 from hacore.core.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.core.documents.redaction import mask_document, refuse_masks
+from hacore.core.documents.stored_format import has_present_format
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
 from hacore.core.manager.dry_run import with_documents
+from hacore.core.protocol import previous_release
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
@@ -94,6 +96,8 @@ class Documents:
         invalid_before = check_document(key, document)
         if found := [part for part in check_document(key, new) if part not in invalid_before]:
             raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
+        if key == STATUS and isinstance(new, dict) and has_present_format(seen):
+            new = previous_release.lock_out(new)
         draft = Draft(DocumentFilter().apply(seen), DocumentFilter().apply(with_documents(seen, {key: new})))
         _add_repaired_services(seen[RESOURCES].value, draft)
         refuse_disk_removals(draft)

@@ -130,6 +130,34 @@ def test_old_cluster_file_is_applied_to_a_new_cluster(tmp_path: Path, name: str)
     assert tables["services"]["proc:web"]["needs"] == ["gateway"]
 
 
+@pytest.mark.parametrize("edit", ["--set {}", "awaited_nodes --delete", "outdated_usage --set 0"])
+@pytest.mark.parametrize("is_migrated", [False, True])
+def test_repair_of_the_status_keeps_the_lock_out(cluster: FakeCluster, edit: str, is_migrated: bool) -> None:
+    cluster.put(STATUS, {"awaited_nodes": ["node1"], "outdated_usage": 7})
+    if is_migrated:
+        list(take_steps(cluster.store))
+    cluster.run_ok(f"cluster document {STATUS} {edit}")
+    assert (cluster.value(STATUS).items() >= make_format_documents()[STATUS].items()) == is_migrated
+
+
+@pytest.mark.parametrize("damaged", ["text", {}, {"number": 0}, {"number": FORMAT, "migrating_from": "text"}])
+def test_damaged_format_is_deleted_and_written_again(cluster: FakeCluster, damaged: object) -> None:
+    load_store(cluster.store, "0.4.0")
+    list(take_steps(cluster.store))
+    migrated = cluster.value(STATUS), cluster.resources
+    cluster.put(FORMAT_KEY, damaged)
+    assert f"hacore cluster document {FORMAT_KEY}" in str(cluster.read_json("status")["warnings"])
+    cluster.run_ok(f"cluster document {FORMAT_KEY} --delete")
+    list(take_steps(cluster.store))
+    assert_is_converted(cluster)
+    assert (cluster.value(STATUS), cluster.resources) == migrated
+
+
+def test_edit_cannot_make_the_store_newer(cluster: FakeCluster) -> None:
+    list(take_steps(cluster.store))
+    cluster.run_refused(f"cluster document {FORMAT_KEY} number --set {FORMAT + 1}")
+
+
 def test_new_cluster_has_the_present_format(tmp_path: Path) -> None:
     run_hacore(tmp_path, "cluster create --node=a --node=b")
     assert f'"number": {FORMAT}' in run_hacore(tmp_path, "cluster document format").stdout
