@@ -129,9 +129,11 @@ def check_rollback(cluster: DeployedCluster) -> None:
 
 
 def check_late_downgrade(cluster: DeployedCluster) -> None:
-    """After the migration, the old package restarts no daemon, so the new one can simply be installed again."""
+    """After the migration, apt refuses the old package. With dpkg, that restarts no daemon, and can be undone."""
     processes = find_processes(cluster)
-    cluster.run_ok("beta", DOWNGRADE)
+    assert "cannot use this cluster's store" in cluster.run("beta", DOWNGRADE).stderr
+    assert __version__ in cluster.run_ok("beta", "hacore --version")
+    cluster.run_ok("beta", "dpkg -i /srv/shared/old.deb")
     assert cluster.running_versions()["beta"] == __version__
     cluster.run_ok("beta", UPDATE)
     cluster.settle()
