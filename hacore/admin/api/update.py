@@ -21,6 +21,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from subprocess import CompletedProcess
 
 from hacore.admin.api.etcd_view import find_quorum_warnings
 from hacore.admin.api.store_access import Report, connect_store, describe_service, read
@@ -30,7 +31,7 @@ from hacore.core.documents.document_keys import STATUS, UPDATE
 from hacore.core.documents.lrm_status import CheckReport
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.operator_documents import Update, update_of
-from hacore.core.documents.stored_format import explain_unsupported_nodes
+from hacore.core.documents.stored_format import explain_unsupported_nodes, has_present_format
 from hacore.core.errors import (
     OUTAGE_ADVICE,
     IncompatibleVersionError,
@@ -42,6 +43,7 @@ from hacore.core.errors import (
 from hacore.core.manager.dry_run import settle, with_documents
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
+from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.store_requests import Committed, Document, Snapshot, Unavailable
@@ -172,7 +174,7 @@ class _NodeUpdate:
                 self._wait_until_down()
                 self.report("its services keep running, but are not monitored or recovered for now")
                 exit_code = self._run_command(command)
-                broken_types = self._restart_daemons(node_pid)
+                broken_types = self._restart_daemons(node_pid, is_migrated=has_present_format(before))
             # Without a command, the caller may be a package's script, for which dpkg waits.
             self._wait_until_restored(before, daemons, awaits_dpkg=bool(command))
             if exit_code:
@@ -250,27 +252,39 @@ class _NodeUpdate:
         self.report(f"the command exited with {exit_code}; restarting hacore")
         return exit_code
 
-    def _restart_daemons(self, init: int) -> list[str]:
-        """Have the node's process and its other daemons run what is installed now, unless that does not run at all.
+    def _restart_daemons(self, init: int, *, is_migrated: bool) -> list[str]:
+        """Have the node's process and its other daemons run what is installed now, unless that cannot run here.
 
         Returns the errors of the service types that the installed version cannot load.
         """
-        # The node may run another installation than this command, so its interpreter and its variables are used.
-        python, *_ = (procfs.read_file(f"/proc/{init}/cmdline") or os.fsencode(sys.executable)).split(b"\0")
-        entries = (procfs.read_file(f"/proc/{init}/environ") or b"").split(b"\0")
-        variables = dict(entry.split(b"=", 1) for entry in entries if b"=" in entry)
-        _, *arguments = own_command(self.directory.absolute(), "daemon", "node", self.node, "--check")
-        checked = run_program(
-            os.fsdecode(python), *arguments, timeout_s=RESTART_TIMEOUT_S, env=variables, cwd=f"/proc/{init}/cwd"
-        )
+        checked = self._run_installed(init, "daemon", "node", self.node, "--check")
         if checked.returncode:
             why = (checked.stderr.strip() or f"exit code {checked.returncode}").splitlines()[-1]
             raise UpdateIncompleteError(
                 f"the installed version of hacore does not run ({why}), so the services keep running, but are not "
                 f"monitored or recovered; fix the installation, then run `systemctl reload hacore`"
             )
+        version = self._run_installed(init, "--version").stdout.strip()
+        # No daemon would start again. The master would count the node as lost, and might switch it off.
+        if is_migrated and previous_release.is_locked_out(version):
+            raise UpdateIncompleteError(
+                f"the installed {version} cannot use the store, which has a newer format, so the services keep "
+                f"running, but are not monitored or recovered; install the newer version again, then run "
+                f"`systemctl reload hacore`"
+            )
         os.kill(init, signal.SIGUSR2)
         return checked.stdout.splitlines()
+
+    def _run_installed(self, init: int, *words: str) -> CompletedProcess[str]:
+        """Run a command of the hacore that the node's process would execute."""
+        # The node may run another installation than this command, so its interpreter and its variables are used.
+        python, *_ = (procfs.read_file(f"/proc/{init}/cmdline") or os.fsencode(sys.executable)).split(b"\0")
+        entries = (procfs.read_file(f"/proc/{init}/environ") or b"").split(b"\0")
+        variables = dict(entry.split(b"=", 1) for entry in entries if b"=" in entry)
+        _, *arguments = own_command(self.directory.absolute(), *words)
+        return run_program(
+            os.fsdecode(python), *arguments, timeout_s=RESTART_TIMEOUT_S, env=variables, cwd=f"/proc/{init}/cwd"
+        )
 
     def _daemon_pids(self) -> dict[str, int | None]:
         return {daemon: lock_holder_pid(self.home / f"{daemon}.lock") for daemon in DAEMONS}

@@ -43,6 +43,11 @@ def lock_out(status: JSON) -> JSON:
     return convert_status(status) | {"outdated_usage": text, "awaited_nodes": text}
 
 
+def is_locked_out(version: str) -> bool:
+    """Whether :func:`lock_out` affects the version for which `hacore --version` prints this text."""
+    return version.startswith(("hacore 0.3.", "hacore 0.4."))
+
+
 def mark_registration(node: str, instance: str) -> dict[str, JSON]:
     """Return the document that belongs to a registration. Without it, no node with 0.4.0 would start its daemons."""
     return {f"upgraded/{node}": instance}

@@ -2,8 +2,10 @@
 
 import json
 import os
+import signal
 import subprocess
 import sys
+import time
 from contextlib import closing
 from pathlib import Path
 
@@ -19,7 +21,8 @@ from hacore.core.protocol import previous_release
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
 from hacore.core.protocol.service_results import Problem
 from hacore.linux.external_programs import try_program
-from tests.support.clusters.process_cluster import ProcessCluster
+from tests.support.cluster_operator import CommandError
+from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 from tests.support.needs import require
 from tests.support.old_formats import read_all
 from tests.support.reasons import make_reason
@@ -122,3 +125,27 @@ def test_it_takes_no_lock_in_the_present_format(
 
         cluster.store.transact({}, {STATUS: {}})
         cluster.wait_for("the locks, without the lockout", lambda: locks <= read_all(cluster.store).documents.keys())
+
+
+def test_update_does_not_switch_to_it_in_the_present_format(
+    old_build: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    installed = tmp_path / "installed"
+    installed.symlink_to(ROOT)
+    monkeypatch.setenv("PYTHONPATH", str(installed))
+    with closing(OldCluster(tmp_path, timing=PATIENT_TIMING | {"offline_s": 10.0})) as cluster:
+        cluster.settle()
+        cluster.operator.set_settings({"hang_limit": "10s"})
+        services = cluster.running_services()
+        crm = cluster.daemon_pid("node1", "crm")
+        with pytest.raises(CommandError, match="install the newer version again"):
+            cluster.operator.update_node("node1", "ln", "-sfn", str(old_build), str(installed))
+        time.sleep(45)  # longer than a stalled daemon is tolerated
+        assert (cluster.status().nodes["node1"], cluster.daemon_pid("node1", "crm")) == ("online", crm)
+
+        installed.unlink()
+        installed.symlink_to(ROOT)
+        os.kill(cluster.host_status()["node1"]["pid"], signal.SIGUSR2)  # as `systemctl reload hacore` does
+        cluster.wait_for("the reload", lambda: crm not in cluster.daemon_pids("node1", "crm"))
+        cluster.settle()
+        assert (cluster.running_services(), cluster.list_resets()) == (services, [])
