@@ -19,7 +19,7 @@ def read_sections(guide: str | Path) -> Iterator[tuple[str, list[str]]]:
     """Yield the headings of a guide, each with its blocks.
 
     ``guide`` is a page in docs/, such as "recipes/files.md", or its chapter, such as "recipes/postgresql.md#On DRBD".
-    Steps that only a test needs lie beside that test, and ``guide`` is then their absolute path.
+    Steps that only a test needs are in its directory, and ``guide`` is then their absolute path.
     """
     page, _, chapter = (guide, "", "") if isinstance(guide, Path) else guide.partition("#")
     sections = split_at_headings((DOCS / page).read_text(), "##")

@@ -22,7 +22,7 @@ HEADER = """\
 
 [The proof](../protocol.md#what-is-proved) rests on assumptions, which can fail on real machines. This page quotes each
 assumption as `hacore protocol prove` prints it, and lists the known ways in which it fails. hacore has a *guard* where
-it detects or prevents such a failure. [Risks](../risks.md) tells operators what to do about the cases without one.
+it detects or prevents such a failure. [Risks](../risks.md) explains what to do about the cases without one.
 
 To run one of the tests, use `pytest -m "" -k NAME`. `hacore cluster timing --verbose` explains the names that end in
 `_s`, and the [glossary](../concepts.md#glossary) has the other terms.
