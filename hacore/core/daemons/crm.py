@@ -11,11 +11,12 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.defects import LrmWatch, StallWatch, Stopwatch
+from hacore.core.daemons.migration_pace import MigrationPace
 from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.shutdown import Departure
 from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import FORMAT_KEY, SETTINGS, STATUS
+from hacore.core.documents.document_keys import SETTINGS, STATUS
 from hacore.core.documents.manager_status import PowerRecord, Status, status_summary_of
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_list import node_names_of
@@ -24,7 +25,6 @@ from hacore.core.documents.power_cuts import PowerCut, find_cut_level, power_cut
 from hacore.core.documents.progress import LastRound, progress_key, read_lrm_heartbeat_s
 from hacore.core.documents.service_facts import get_facts_basis
 from hacore.core.documents.settings_document import FenceDevice, settings_of
-from hacore.core.documents.stored_format import StoredFormat, can_migrate, plan_migration_step
 from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.evidence.reset import find_power_off_limit_s
 from hacore.core.manager.decision_cache import DecisionCache
@@ -34,7 +34,6 @@ from hacore.core.manager.remedies import (
 )
 from hacore.core.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.core.manager.round_state import Event, NodeObservations
-from hacore.core.protocol import previous_release
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.description_requests import DescribeServices, ServiceFacts
 from hacore.core.protocol.durations import Timing
@@ -174,28 +173,6 @@ class PowerOns:
                 yield EmitEvent("power_on_failed", {"node": outcome.target, "reason": outcome.reason})
             else:
                 yield EmitEvent("powered_on", {"node": outcome.target})
-
-
-class MigrationPace:
-    """Decides when the master takes the next step of a migration: see :mod:`hacore.core.documents.stored_format`."""
-
-    def __init__(self, timing: Timing) -> None:
-        self._possible = Stopwatch(timing)
-        self._step_round_s = -inf
-        """The last round that has taken a step. Each takes only one, so that the master keeps renewing its lock."""
-
-    def observe(self, valid: Snapshot, now_s: float, *, is_master: bool) -> None:
-        self._possible.observe(now_s, holds=is_master and can_migrate(valid))
-
-    def is_step_due(self, round_start_s: float) -> bool:
-        return self._possible.elapsed_s >= previous_release.MIGRATION_DELAY_S and self._step_round_s != round_start_s
-
-    def choose_step(self, unchecked: Snapshot, round_start_s: float) -> Decision:
-        self._step_round_s = round_start_s
-        step = plan_migration_step(unchecked)
-        is_last = step.writes.get(FORMAT_KEY) == dump(StoredFormat(FORMAT))
-        events = (Event("store_migrated", {"format": FORMAT}),) if is_last else ()
-        return replace(NO_DECISION, writes=step.writes, basis=step.checks, events=events, is_migration=True)
 
 
 class Crm(Daemon):

@@ -1,6 +1,5 @@
 """A cache of parsed documents."""
 
-# No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
 from collections.abc import Callable
 from typing import Any, cast
 

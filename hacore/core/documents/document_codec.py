@@ -1,6 +1,5 @@
 """Conversion between the JSON of a document and its typed value."""
 
-# No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
 from collections.abc import Callable
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """The keys of the documents in the store. :mod:`hacore.core.documents.document_catalog` describes each document."""
 
-# No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
-
 FORMAT_KEY = "format"
 RESOURCES = "resources"
 SETTINGS = "settings"

@@ -1,6 +1,5 @@
 """Amounts of memory, as operators write them."""
 
-# No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
 import re
 from functools import lru_cache
 

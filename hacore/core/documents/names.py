@@ -1,6 +1,5 @@
 """The names of services and nodes."""
 
-# No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
 import re
 from collections.abc import Collection
 
