@@ -264,16 +264,21 @@ class _NodeUpdate:
                 f"the installed version of hacore does not run ({why}), so the services keep running, but are not "
                 f"monitored or recovered; fix the installation, then run `systemctl reload hacore`"
             )
+        if is_migrated:
+            self._refuse_locked_out(init)
+        os.kill(init, signal.SIGUSR2)
+        return checked.stdout.splitlines()
+
+    def _refuse_locked_out(self, init: int) -> None:
+        """Raise UpdateIncompleteError if the installed version cannot use a migrated store."""
         version = self._run_installed(init, "--version").stdout.strip()
         # No daemon would start again. The master would count the node as lost, and might switch it off.
-        if is_migrated and previous_release.is_locked_out(version):
+        if previous_release.is_locked_out(version):
             raise UpdateIncompleteError(
                 f"the installed {version} cannot use the store, which has a newer format, so the services keep "
                 f"running, but are not monitored or recovered; install the newer version again, then run "
                 f"`systemctl reload hacore`"
             )
-        os.kill(init, signal.SIGUSR2)
-        return checked.stdout.splitlines()
 
     def _run_installed(self, init: int, *words: str) -> CompletedProcess[str]:
         """Run a command of the hacore that the node's process would execute."""
