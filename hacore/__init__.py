@@ -5,7 +5,7 @@
     services  one module or folder per service type
     node      the runtime: processes, stores, watchdogs, fence agents, and the recording of traces and history
     proxmox   a plug-in for Proxmox VE hosts: the types vm and ct, and the store in pmxcfs
-    admin     API, command line, conditions, status page and import
+    admin     API, command line, findings, status page and import
 
 Each part imports only those above it. The simulator, the local cluster and the diagrams are in ``hacore_lab``, and the
 model checker is in ``model_check``. A node loads neither.

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore_lab.local.demo import TIMING
 from tests.support.cluster_operator import select_subjects
 from tests.support.clusters.process_cluster import ProcessCluster

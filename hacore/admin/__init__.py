@@ -1,4 +1,4 @@
-"""Everything that serves operators: API, command line, conditions, status page and import. No node loads it."""
+"""Everything that serves operators: API, command line, findings, status page and import. No node loads it."""
 
 import gc
 import sys

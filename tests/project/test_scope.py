@@ -10,8 +10,8 @@ import click
 
 from hacore.admin.api.cluster_settings import SETTINGS
 from hacore.admin.cli import SECTIONS, main
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.resources import SERVICE_SETTINGS
+from hacore.core.findings.codes import WarningCode
 from hacore.core.operations import driver
 from hacore.core.operations.driver import ServiceDriver
 

@@ -28,12 +28,12 @@ from hacore.admin.cli.json_output import ErrorAnswer, ErrorKind, ErrorReport
 from hacore.admin.cli.plan_commands import Preview
 from hacore.admin.cli.results import Change
 from hacore.admin.cli.setup_commands import MembershipChange, SetupChange
-from hacore.admin.cli.status_commands import Finding
+from hacore.admin.cli.status_commands import DoctorFinding
 from hacore.admin.cli.timing_commands import TimingReport
 from hacore.admin.cli.update_commands import NodeUpdate
 from hacore.admin.cli.watchdog_commands import Watchdogs
-from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.why import Answer
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.manager.dry_run import Plan
 from hacore.core.protocol.requests import JSON
 
@@ -87,7 +87,7 @@ class Outage(msgspec.Struct, frozen=True):
     """The answer of `status` while the store does not answer."""
 
     peers: dict[str, PeerStatus] = {}
-    warnings: list[Condition] = []
+    warnings: list[Finding] = []
 
 
 class Waiting(TypedDict, total=False):
@@ -193,12 +193,12 @@ def _decode_plan(plan: dict[str, Any]) -> Plan:
     return msgspec.convert(plan, Plan)
 
 
-def select_subjects(conditions: Sequence[Condition], code: WarningCode) -> list[str]:
+def select_subjects(conditions: Sequence[Finding], code: WarningCode) -> list[str]:
     """Return the subjects of the conditions that have this code."""
     return [condition.subject for condition in conditions if condition.code is code]
 
 
-def has_condition(conditions: Sequence[Condition], code: WarningCode, subject: str, *names: str) -> bool:
+def has_condition(conditions: Sequence[Finding], code: WarningCode, subject: str, *names: str) -> bool:
     """Whether one of the conditions has this code and subject, and all these names in its text."""
     texts = [condition.text for condition in conditions if (condition.code, condition.subject) == (code, subject)]
     return any(all(name in text for name in names) for text in texts)
@@ -257,7 +257,7 @@ class Operator:
         done = self._run(["status", "--json"])
         return msgspec.json.decode(done.stdout or "{}", type=Outage) if done.returncode else None
 
-    def warnings(self, code: WarningCode) -> dict[str, Condition]:
+    def warnings(self, code: WarningCode) -> dict[str, Finding]:
         """Return the warnings of `status` that have this code, by subject."""
         return {warning.subject: warning for warning in self.status().warnings if warning.code is code}
 
@@ -267,7 +267,7 @@ class Operator:
             with suppress(CommandError):
                 self.dismiss(*nodes)
 
-    def list_warnings(self) -> list[Condition]:
+    def list_warnings(self) -> list[Finding]:
         """Return all warnings of `status`, whether or not the store answers."""
         done = self._run(["status", "--json"])
         return msgspec.json.decode(done.stdout or "{}", type=Outage).warnings
@@ -281,13 +281,13 @@ class Operator:
         report = self._ask(HistoryReport, "history", *subject, limit=WHOLE_HISTORY, verbose=verbose)
         return [entry for entry in report.entries if event in {None, entry.event}]
 
-    def doctor(self) -> list[Finding]:
+    def doctor(self) -> list[DoctorFinding]:
         """Return the findings, also if one of them is a failure."""
-        return self._ask(list[Finding], "doctor", is_check=True)
+        return self._ask(list[DoctorFinding], "doctor", is_check=True)
 
-    def pass_doctor(self) -> list[Finding]:
+    def pass_doctor(self) -> list[DoctorFinding]:
         """Return the findings. Raises CommandError if one of them is a failure."""
-        return self._ask(list[Finding], "doctor")
+        return self._ask(list[DoctorFinding], "doctor")
 
     def export(self, *sid: str, secrets: bool = False) -> dict[str, Any]:
         """Return the tables of the cluster file."""

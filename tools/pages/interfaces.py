@@ -290,7 +290,7 @@ REPORTS = (
     JsonAnswer(["history"], "hacore.admin.api.history:HistoryReport"),
     JsonAnswer(["plan node-down"], "hacore.core.manager.dry_run:Plan"),
     JsonAnswer(["plan failures"], "hacore.admin.api.redundancy:Redundancy", added=["is_met", "protected"]),
-    JsonAnswer(["doctor"], f"{CLI}.status_commands:Finding", "in each entry of its list"),
+    JsonAnswer(["doctor"], f"{CLI}.status_commands:DoctorFinding", "in each entry of its list"),
     JsonAnswer(["drill"], "hacore.admin.api.drill:DrillReport", "in each entry of its list"),
     JsonAnswer(["node device NODE"], "hacore.admin.api.node_queries:DeviceStatus", "in each entry of its list"),
     JsonAnswer(["node watchdog"], f"{CLI}.watchdog_commands:Watchdogs"),

@@ -18,13 +18,13 @@ from hacore.admin.api.file_words import STATE_MEANINGS
 from hacore.admin.api.metrics import METRICS
 from hacore.admin.cli import main
 from hacore.admin.cli.output import field_docs
-from hacore.admin.explain.codes import Severity, Subject, WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.core.documents.document_catalog import DOCUMENT_TYPES
 from hacore.core.documents.node_reports import Lifetime
 from hacore.core.documents.resources import SERVICE_SETTINGS
 from hacore.core.documents.setting_fields import Setting, SettingField
 from hacore.core.documents.time_units import format_duration
+from hacore.core.findings.codes import Severity, Subject, WarningCode
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.node.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice

@@ -30,8 +30,7 @@ from hacore.admin.api.pool_checks import refuse_unprotected_pools
 from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import StoreConnection, describe_service
 from hacore.admin.api.update_checks import refuse_unsupported
-from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
-from hacore.admin.explain.node_conditions import check_crash_coverage
+from hacore.admin.explain.node_findings import check_crash_coverage
 from hacore.admin.machine.fence_devices import identify_target
 from hacore.core.documents.checks import validate_checks
 from hacore.core.documents.compiled_rules import find_newly_ignored
@@ -45,6 +44,7 @@ from hacore.core.documents.rule_edits import drop_services, keep_nodes
 from hacore.core.documents.rules import NodeCheck, Rule
 from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.errors import InvalidInputError, RefusedError
+from hacore.core.findings.codes import Finding, WarningCode, refuse_failures
 from hacore.core.manager.dry_run import (
     check_change,
 )
@@ -186,7 +186,7 @@ class ChangeChecks:
         self._directory = cluster.directory
         self._mistakes = mistakes or Refusals()
         self._find_home = cache(partial(state_path, cluster.directory))
-        self._warnings: dict[str, tuple[Condition, ...]] = {}
+        self._warnings: dict[str, tuple[Finding, ...]] = {}
         self._searched: set[str] = set()
         """The new services in which no local data was found."""
         self._metadata: dict[str, AgentMetadata] = {}
@@ -209,7 +209,7 @@ class ChangeChecks:
                 raise InvalidInputError(str(problem)) from None
         refuse_lasting_stops(self._directory, draft)
 
-    def _check_on_machine(self, draft: Draft) -> Iterator[Condition]:
+    def _check_on_machine(self, draft: Draft) -> Iterator[Finding]:
         from hacore.admin.api.store_checks import check_corosync
 
         old = draft.old
@@ -239,7 +239,7 @@ class ChangeChecks:
                 timing_of(draft.settings)
                 yield from refuse_failures(check_corosync(self._directory, draft.settings))
 
-    def _check_service(self, draft: Draft, sid: str) -> Iterator[Condition]:
+    def _check_service(self, draft: Draft, sid: str) -> Iterator[Finding]:
         from hacore.admin.api.reserved_addresses import ADVICE, list_cluster_addresses, list_new_addresses
 
         old, new, is_new = draft.old.services.get(sid), draft.services[sid], sid in draft.newly_managed
@@ -345,7 +345,7 @@ def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> N
 
 def check_new_service(
     home: Path, node: str, sid: str, resource: Resource, nodes: Collection[str]
-) -> tuple[Condition, ...]:
+) -> tuple[Finding, ...]:
     """Return the warnings of this machine's node. Raises RefusedError if it would refuse the service."""
     from hacore.core.operations.driver import NoSuchServiceError, Starters, StartRefusedError
     from hacore.node.reports.prerequisites import find_lack
@@ -366,7 +366,7 @@ def check_new_service(
     lack = find_lack(home, node, sid, resource.config)
     doubt = f"the start on {node} may fail: {lack}" if lack else ""
     texts = {WarningCode.LOCAL_DATA: risk, WarningCode.START_MAY_FAIL: doubt}
-    return tuple(Condition(code, sid, text) for code, text in texts.items() if text)
+    return tuple(Finding(code, sid, text) for code, text in texts.items() if text)
 
 
 def check_recovery(service: Service) -> str:
@@ -400,7 +400,7 @@ def _find_couplings(configured: Mapping[str, Resource], home: Path, node: str) -
     return reasons
 
 
-def _warn_of_old_instance(home: Path, sid: str, resource: Resource) -> Iterator[Condition]:
+def _warn_of_old_instance(home: Path, sid: str, resource: Resource) -> Iterator[Finding]:
     """Yield a warning if the service was left running with other settings. Only its own node has that record."""
     from hacore.services.local_host import StartedConfigs
 
@@ -408,7 +408,7 @@ def _warn_of_old_instance(home: Path, sid: str, resource: Resource) -> Iterator[
         started = StartedConfigs(home).read(sid)
         if started and (changed := changed_start_settings(started, resource.config)):
             advice = f"for the change of {', '.join(changed)} to take effect, run `hacore restart {sid}`"
-            yield Condition(WarningCode.RESTART_NEEDED, sid, f"{sid} was left running on {resource.node}; {advice}")
+            yield Finding(WarningCode.RESTART_NEEDED, sid, f"{sid} was left running on {resource.node}; {advice}")
 
 
 def find_disk_conflicts(resources: Mapping[str, Resource], sids: Collection[str]) -> Iterator[str]:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.services.registry import describe_service
 
 
-def advise_health_checks(view: ClusterView, sids: Iterable[str]) -> Iterator[Condition]:
+def advise_health_checks(view: ClusterView, sids: Iterable[str]) -> Iterator[Finding]:
     """Yield the advice for each of these services that has an address, and no check."""
     for sid in sids:
         resource = view.resources.get(sid)

@@ -23,7 +23,6 @@ from hacore.admin.api.file_words import (
 )
 from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition
 from hacore.core.documents.disk_records import IDENTITIES, identities_of
 from hacore.core.documents.document_catalog import list_report_keys
 from hacore.core.documents.document_codec import dump
@@ -53,6 +52,7 @@ from hacore.core.documents.rules import rules_of
 from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.core.errors import RefusedError
+from hacore.core.findings.codes import Finding
 from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import (
     Plan,
@@ -181,7 +181,7 @@ class Draft(Configuration):
         """``snapshot`` has the documents before the change, and ``edited`` those after it, if they are known."""
         super().__init__(edited or snapshot)
         self.snapshot, self.old = snapshot, Configuration(snapshot)
-        self.warnings: tuple[Condition, ...] = ()
+        self.warnings: tuple[Finding, ...] = ()
         self.placed: set[str] = set()
         """The new services whose node the operator has left open."""
         self._cleanup: dict[str, JSON] = {}

@@ -18,10 +18,9 @@ from hacore.admin.api.data_checks import list_drained, refuse_late_mounts, refus
 from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, format_age
-from hacore.admin.explain.node_conditions import check_mounts
-from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
-from hacore.admin.explain.stop_conditions import describe_kills
+from hacore.admin.explain.reported_findings import check_mounts
+from hacore.admin.explain.request_findings import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
+from hacore.admin.explain.stop_findings import describe_kills
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import COMMANDS
 from hacore.core.documents.instructions import (
@@ -45,6 +44,7 @@ from hacore.core.documents.operator_documents import Command, Commands, commands
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
+from hacore.core.findings.codes import Finding, format_age
 from hacore.core.manager import commands
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.queries import choose_move_target, find_move_rejection, read_state
@@ -83,7 +83,7 @@ class Operation(Struct, frozen=True):
 
     _cluster: StoreConnection
     _goal: Goal
-    warnings: tuple[Condition, ...] = ()
+    warnings: tuple[Finding, ...] = ()
     command: Command | None = None
     """The entry in the master's queue; None if the request has changed the configuration directly."""
     _outcome: Outcome = ""

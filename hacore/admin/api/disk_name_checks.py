@@ -7,7 +7,7 @@ from pathlib import Path
 
 from hacore.admin.api.configuration import Draft
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.service_conditions import STABLE_NAMES
+from hacore.admin.explain.reported_findings import STABLE_NAMES
 from hacore.core.documents.disk_names import (
     UnstableName,
     apply_corrections,

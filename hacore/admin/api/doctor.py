@@ -1,4 +1,4 @@
-"""``hacore doctor``: the warnings of ``hacore status``, and the conditions that only this machine can find."""
+"""``hacore doctor``: the warnings of ``hacore status``, and the findings that only this machine can find."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import connect_store, is_keyless_witness
 from hacore.admin.api.store_outage import diagnose_outage
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode, join_texts
-from hacore.admin.explain.conditions import find_conditions
-from hacore.admin.explain.node_conditions import check_crash_coverage
+from hacore.admin.explain.findings import list_findings
+from hacore.admin.explain.node_findings import check_crash_coverage
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, DEVICES_REPORT, PREREQUISITES_REPORT
 from hacore.core.documents.resources import resources_of
 from hacore.core.documents.settings_document import Settings, settings_of
+from hacore.core.findings.codes import Finding, WarningCode, join_texts
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.core.operations.driver import ServiceError
@@ -43,7 +43,7 @@ WRITE_PROBES = 5
 FENCE_STATUS_TIMEOUT_S = 10.0
 
 
-def run_checks(directory: Path) -> Iterator[Condition]:
+def run_checks(directory: Path) -> Iterator[Finding]:
     """Yield what is wrong with the cluster, and with this machine as its node or witness.
 
     Nothing is changed, except for a temporary document that measures the store's latency.
@@ -55,7 +55,7 @@ def run_checks(directory: Path) -> Iterator[Condition]:
         yield WarningCode.CONFIG_INVALID("", text, "run this as root")
 
 
-def _run_checks(directory: Path) -> Iterator[Condition]:
+def _run_checks(directory: Path) -> Iterator[Finding]:
     if exposure := find_exposure(directory):
         yield WarningCode.FILE_EXPOSED("", *exposure)
         return
@@ -85,8 +85,8 @@ def _run_checks(directory: Path) -> Iterator[Condition]:
         yield from machine_checks.check_node(directory, node)
 
 
-def check_store(directory: Path, node: str) -> Iterator[Condition]:
-    """Yield the conditions that need the store. ``node`` is "" on a witness, and for a local cluster."""
+def check_store(directory: Path, node: str) -> Iterator[Finding]:
+    """Yield the findings that need the store. ``node`` is "" on a witness, and for a local cluster."""
     try:
         with connect_store(directory) as store:
             took_s = max(_measure_write_s(store, node) for _ in range(WRITE_PROBES))
@@ -119,9 +119,9 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
         yield from _check_fencing(directory, settings_of(view.snapshot))
 
 
-def select_warnings(view: ClusterView) -> list[Condition]:
+def select_warnings(view: ClusterView) -> list[Finding]:
     """Return the warnings of ``hacore status``, and what the nodes lack for the start of services."""
-    return [it for it in find_conditions(view) if it.code.is_warning or it.code is WarningCode.START_MAY_FAIL]
+    return [it for it in list_findings(view) if it.code.is_warning or it.code is WarningCode.START_MAY_FAIL]
 
 
 def _refresh_own_reports(directory: Path, node: str, view: ClusterView) -> ClusterView:
@@ -136,7 +136,7 @@ def _refresh_own_reports(directory: Path, node: str, view: ClusterView) -> Clust
     return replace(view, unchecked=with_documents(view.unchecked, reports))
 
 
-def check_registration(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Condition]:
+def check_registration(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
     """Check that the cluster has the node, and that the node does not belong to another machine."""
     if node not in node_names_of(snapshot):
         problem = f"the store has no cluster with the node {node}"
@@ -155,7 +155,7 @@ def _measure_write_s(store: Store, node: str) -> float:
     return (now_s() - begin_s) / 2
 
 
-def _check_latency(directory: Path, took_s: float, timing: Timing) -> Iterator[Condition]:
+def _check_latency(directory: Path, took_s: float, timing: Timing) -> Iterator[Finding]:
     is_adaptive = isinstance(load_config(directory).store, EtcdBackend)
     limit_s = max(timing.call_timeout_s, timing.max_call_s / 2 if is_adaptive else 0.0)  # a read tries two members
     if took_s >= limit_s:
@@ -164,7 +164,7 @@ def _check_latency(directory: Path, took_s: float, timing: Timing) -> Iterator[C
         yield WarningCode.STORE_TOO_SLOW("", text, fix)
 
 
-def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Condition]:
+def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Finding]:
     """Check that this machine reaches every CRM: without one that is online, its lease cannot be extended."""
     config = load_config(directory)
     for node, peer in ask_peers(directory, snapshot).items():
@@ -183,7 +183,7 @@ def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Conditi
             yield WarningCode.PEER_UNREACHABLE(node, problem, fix)
 
 
-def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Condition]:
+def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
     """Search for anything else that would start a service here, so that it could run twice, and for local data."""
     resources = resources_of(snapshot)
     for sid, resource in resources.items():
@@ -207,7 +207,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
         yield WarningCode.AUTOSTART_FOUND("", starter, fix)
 
 
-def _check_fencing(directory: Path, settings: Settings) -> Iterator[Condition]:
+def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:
     """Check all fence devices: each node can become master, and must then reach them."""
     for node in sorted(settings.fencing):
         with connect_store(directory) as store:

@@ -21,7 +21,6 @@ from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
 from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import join_texts
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_ready
 from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.resources import resources_of
@@ -33,6 +32,7 @@ from hacore.core.errors import (
     StoreError,
     StoreUnavailableError,
 )
+from hacore.core.findings.codes import join_texts
 from hacore.core.manager.dry_run import plan
 from hacore.core.manager.placement.filters import APART, LATE_MOUNT_OF_COMMAND, ROOM, STRICT_RULE
 from hacore.core.manager.queries import find_move_rejection

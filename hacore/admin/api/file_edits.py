@@ -36,7 +36,7 @@ from hacore.admin.api.write_path import (
     withdraw_lacking,
     write_configuration,
 )
-from hacore.admin.explain.request_conditions import warn_of_other_nodes
+from hacore.admin.explain.request_findings import warn_of_other_nodes
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import sizes_of

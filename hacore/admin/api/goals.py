@@ -1,7 +1,7 @@
 """What a request waits for: its goal is reached, or it has a first obstacle.
 
 A goal yields its obstacles, and only the first one is computed. It raises OperationFailedError once it cannot be
-reached any more. A goal only selects the services that are not ready; why they are not is taken from the conditions.
+reached any more. A goal only selects the services that are not ready; why they are not is taken from the findings.
 """
 
 from __future__ import annotations
@@ -13,9 +13,8 @@ from typing import TypeAlias
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView, describe_failure
-from hacore.admin.explain.codes import Condition, WarningCode, join_texts
-from hacore.admin.explain.conditions import find_obstacles
-from hacore.admin.explain.stop_conditions import check_stop_waits, check_stops
+from hacore.admin.explain.findings import find_obstacles
+from hacore.admin.explain.stop_findings import check_stop_waits, check_stops
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY, UNKNOWN
 from hacore.core.documents.document_keys import RULES, lrm_key
@@ -26,6 +25,7 @@ from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import OperationFailedError
+from hacore.core.findings.codes import Finding, WarningCode, join_texts
 from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
@@ -49,7 +49,7 @@ BLOCKING_CODES = frozenset(
         WarningCode.WAITS_FOR_NODE,
     }
 )
-"""The conditions that end within seconds, or else not without an operator."""
+"""The findings that end within seconds, or else not without an operator."""
 OLD_ATTEMPT_S = 5.0
 """For how long after a change a failure is put down to the former configuration. Reports do not name their version."""
 MAX_NAMED = 5
@@ -108,10 +108,10 @@ def describe_wait(view: ClusterView, sid: str) -> str:
     is_working = is_unfinished and service.state in JOB_STATES and view.can_work(service.node)
     if service.target and is_working:  # a move that has begun needs no further node
         return Work(text)
-    # Of the conditions with one cause, only the one with a remedy is stated.
+    # Of the findings with one cause, only the one with a remedy is stated.
     advised = {it.cause: it for it in obstacles if it.cause and it.remedy}
     if blocking := dict.fromkeys(advised.get(it.cause, it) for it in obstacles if it.code in BLOCKING_CODES):
-        return Blockage(explain_conditions(blocking))
+        return Blockage(explain_findings(blocking))
     if "unknown" in service.found.values():
         return Blockage(_explain_obstacles(view, sid))
     is_awaiting_work = sid in view.manager.services and any(check_stop_waits(view, sid))
@@ -121,12 +121,12 @@ def describe_wait(view: ClusterView, sid: str) -> str:
 def _explain_obstacles(view: ClusterView, sid: str) -> str:
     obstacles = find_obstacles(view, sid)
     causes = [it for it in obstacles if it.code is not WarningCode.IN_TRANSITION] or obstacles
-    return explain_conditions(causes)
+    return explain_findings(causes)
 
 
-def explain_conditions(conditions: Iterable[Condition]) -> str:
+def explain_findings(findings: Iterable[Finding]) -> str:
     """Return the reasons and remedies in one line, without the countdowns."""
-    return "; ".join(text for it in conditions for text in (it.reason, it.remedy) if text)
+    return "; ".join(text for it in findings for text in (it.reason, it.remedy) if text)
 
 
 def _make_failure(view: ClusterView, sid: str) -> OperationFailedError:
@@ -559,7 +559,7 @@ def stop_all_services(view: ClusterView) -> Obstacles:
         is_left_alone = record.state == UNREADABLE or (record.state == "new" and record.blocked_reported)
         return record.stop_tried or is_left_alone or (is_away and record.state in {"new", "freeze"})
 
-    # The conditions compare a service with its requested state, which a shutdown does not change.
+    # The findings compare a service with its requested state, which a shutdown does not change.
     left = {sid: record for sid, record in sorted(status.services.items()) if record.state != "stopped"}
     if text := ", ".join(f"{sid} on {record.node}" for sid, record in left.items()):
         if all(map(is_beyond_reach, left.values())):

@@ -7,12 +7,12 @@ from math import inf
 from typing import TypeAlias
 
 from hacore.admin.api.configuration import Draft
-from hacore.admin.api.goals import Goal, Obstacles, explain_conditions
+from hacore.admin.api.goals import Goal, Obstacles, explain_findings
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
-from hacore.admin.explain.service_conditions import check_side_effects
+from hacore.admin.explain.service_findings import check_side_effects
 from hacore.core.documents.resources import NOTHING
 from hacore.core.errors import OperationFailedError
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.service_results import NO_HOLDS, HoldsReport
 
 LATE_HOLD_S = 30.0
@@ -72,12 +72,12 @@ def match_declarations(sids: Collection[str]) -> Goal:
     def check(view: ClusterView) -> Obstacles:
         nonlocal began_s
         began_s = min(began_s, view.time_of_day_s)
-        conditions = [condition for condition in check_side_effects(view) if condition.subject in sids]
+        findings = [finding for finding in check_side_effects(view) if finding.subject in sids]
         is_late = view.time_of_day_s - began_s >= LATE_HOLD_S
-        if conditions and (is_late or any(condition.code is WarningCode.SIDE_EFFECT for condition in conditions)):
+        if findings and (is_late or any(finding.code is WarningCode.SIDE_EFFECT for finding in findings)):
             # Nothing is stopped or removed, because a side effect may belong to no service.
-            raise OperationFailedError(f"{explain_conditions(conditions)}. The service stays configured.")
-        for condition in conditions:
-            yield f"waiting for {' and '.join(_read_report(view, condition.subject).missing)} of {condition.subject}"
+            raise OperationFailedError(f"{explain_findings(findings)}. The service stays configured.")
+        for finding in findings:
+            yield f"waiting for {' and '.join(_read_report(view, finding.subject).missing)} of {finding.subject}"
 
     return check

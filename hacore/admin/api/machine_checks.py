@@ -12,11 +12,11 @@ from pathlib import Path
 
 from hacore import __version__
 from hacore.admin.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
-from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pid
 from hacore.admin.machine.unit_files import NEEDRESTART_DIRECTORY, NEEDRESTART_SOURCE, lacks_needrestart_exception
 from hacore.core.documents.document_keys import RESOURCES, SETTINGS
 from hacore.core.documents.rules import NodeCheck
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
@@ -34,13 +34,13 @@ MOUNT_COMMAND = "mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2 /sy
 SYSTEMD_DIR = Path("/run/systemd/system")
 
 
-def check_service_types() -> Iterator[Condition]:
+def check_service_types() -> Iterator[Finding]:
     """Load every installed type of service. The checks of the services report the types that are not installed."""
     for problem in SERVICE_TYPES.load_all()[1]:
         yield WarningCode.SERVICE_UNCHECKED("", problem)
 
 
-def check_node(directory: Path, node: str) -> Iterator[Condition]:
+def check_node(directory: Path, node: str) -> Iterator[Finding]:
     """Check all that a node needs from its machine."""
     config, state = load_config(directory), state_path(directory, node)
     node_pid = lock_holder_pid(state / "node.lock")
@@ -59,7 +59,7 @@ def check_node(directory: Path, node: str) -> Iterator[Condition]:
         yield WarningCode.UNIT_INACTIVE("hacore", "systemd is not running", fix)
 
 
-def _check_secrets(directory: Path, config: Config) -> Iterator[Condition]:
+def _check_secrets(directory: Path, config: Config) -> Iterator[Finding]:
     secrets = [directory / URLS_FILE] if (directory / URLS_FILE).exists() else []
     if isinstance(config.store, EtcdBackend):
         names = (config.store.password_file, config.store.metrics_password_file, config.store.key)
@@ -71,7 +71,7 @@ def _check_secrets(directory: Path, config: Config) -> Iterator[Condition]:
     yield from check_secret_modes(config, [*secrets, directory / "authority"])
 
 
-def check_secret_modes(config: Config, paths: Iterable[Path]) -> Iterator[Condition]:
+def check_secret_modes(config: Config, paths: Iterable[Path]) -> Iterator[Finding]:
     """Check that these files are closed to other users, as far as they exist."""
     for path in filter(Path.exists, paths):
         if path.stat().st_mode & 0o007 and "readable-files" not in config.accepted_risks:
@@ -99,7 +99,7 @@ def list_secret_files(snapshot: Snapshot, *, only_certain: bool = False) -> list
     return sorted({*find([snapshot[RESOURCES].value, snapshot[SETTINGS].value], not only_certain)})
 
 
-def _check_state_directory(state: Path, config: Config) -> Iterator[Condition]:
+def _check_state_directory(state: Path, config: Config) -> Iterator[Finding]:
     # A user who can write there can impersonate the daemons, so that risk cannot be accepted.
     forbidden = 0o022 if "readable-files" in config.accepted_risks else 0o077
     if state.exists() and (mode := state.stat().st_mode) & forbidden:
@@ -107,7 +107,7 @@ def _check_state_directory(state: Path, config: Config) -> Iterator[Condition]:
         yield WarningCode.FILE_EXPOSED(str(state), problem, f"run `chmod 700 {shlex.quote(str(state))}`")
 
 
-def _check_watchdog(directory: Path, node: str) -> Iterator[Condition]:
+def _check_watchdog(directory: Path, node: str) -> Iterator[Finding]:
     report = read_watchdog_status(directory)
     if report.problem or not report.uses:
         fix = "see `hacore node watchdog`, and docs/install.md#choose-a-watchdog"
@@ -125,7 +125,7 @@ def _check_watchdog(directory: Path, node: str) -> Iterator[Condition]:
         yield WarningCode.WATCHDOG_UNTESTED(node, text, fix)
 
 
-def _check_pauses(directory: Path, config: Config) -> Iterator[Condition]:
+def _check_pauses(directory: Path, config: Config) -> Iterator[Finding]:
     # A fence device does not help: a lock also expires if the device is slow, or fails.
     if "paused-vm" not in config.accepted_risks and try_program("systemd-detect-virt", "--vm"):
         text = "this is a virtual machine: its watchdog pauses with it, so after a pause services may run twice"
@@ -136,7 +136,7 @@ def _check_pauses(directory: Path, config: Config) -> Iterator[Condition]:
         yield WarningCode.WATCHDOG_PAUSES("", text, fix)
 
 
-def _check_kernel(node_pid: int | None) -> Iterator[Condition]:
+def _check_kernel(node_pid: int | None) -> Iterator[Finding]:
     """Check the clock source, the control groups of the node or else of this process, and the abort of connections."""
     source = CLOCKSOURCE_FILE.read_text().strip() if CLOCKSOURCE_FILE.exists() else "unknown"
     if source in COARSE_CLOCKS:
@@ -155,7 +155,7 @@ def _check_kernel(node_pid: int | None) -> Iterator[Condition]:
             yield WarningCode.KERNEL_NO_TCP_ABORT("", text, fix)
 
 
-def _check_own_unit() -> Iterator[Condition]:
+def _check_own_unit() -> Iterator[Finding]:
     asked = run_program("systemctl", "show", "hacore", "--property", "UnitFileState,StatusText,Delegate")
     properties = dict(line.split("=", 1) for line in asked.stdout.splitlines())
     if (state := properties.get("UnitFileState")) != "enabled":
@@ -176,7 +176,7 @@ def _check_own_unit() -> Iterator[Condition]:
             yield WarningCode.VERSION_DIFFERS("", text, "run `hacore node update --installed`")
 
 
-def _check_other_units(config: Config) -> Iterator[Condition]:
+def _check_other_units(config: Config) -> Iterator[Finding]:
     if config.is_pair and not is_active("hacore-takeover"):
         text = "hacore-takeover.service is not active, so this machine neither takes over nor rejoins by itself"
         fix = "run `systemctl enable --now hacore-takeover`"
@@ -187,7 +187,7 @@ def _check_other_units(config: Config) -> Iterator[Condition]:
         yield WarningCode.AUTOSTART_FOUND("", text, fix)
 
 
-def check_watched_units(node: str, entries: Mapping[str, NodeCheck]) -> Iterator[Condition]:
+def check_watched_units(node: str, entries: Mapping[str, NodeCheck]) -> Iterator[Finding]:
     """Check that systemd starts the units of every_node at boot, because hacore does not."""
     for name, entry in entries.items():
         unit = entry.check.unit

@@ -13,7 +13,6 @@ from hacore.admin.api.arguments import check_node_names, require_node
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import write_configuration
-from hacore.admin.explain.codes import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.generation import generation_of, is_missing
 from hacore.core.documents.node_list import node_names_of
@@ -22,6 +21,7 @@ from hacore.core.documents.rule_text import describe_rule
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.errors import OperationFailedError, RefusedError
+from hacore.core.findings.codes import Finding, refuse_failures
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration, machine_of
 from hacore.core.membership.machine_requests import RemoveEtcdMember
 from hacore.core.membership.shape_changes import remove_voter
@@ -40,7 +40,7 @@ class Membership(Struct, frozen=True):
     """The nodes of a cluster after a change, and the warnings about that change."""
 
     nodes: list[str]
-    warnings: Sequence[Condition] = ()
+    warnings: Sequence[Finding] = ()
     is_changed: bool = True
 
 

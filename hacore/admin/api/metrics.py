@@ -14,11 +14,11 @@ from hacore.admin.api.node_queries import ask_peers
 from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, build_status
 from hacore.admin.api.store_access import Report
 from hacore.admin.api.store_outage import diagnose_outage, find_failing_devices
-from hacore.admin.explain.codes import Condition
 from hacore.admin.explain.problems import ClusterProblem
 from hacore.admin.explain.state_metrics import Samples, list_state_samples
 from hacore.admin.machine.etcd_health import SpaceReport
 from hacore.admin.machine.relay import read_etcd_space
+from hacore.core.findings.codes import Finding
 from hacore.node.config.machine import load_config
 from hacore.node.stores import StoreError
 from hacore.node.watchdogs.watchdog_info import describe
@@ -150,7 +150,7 @@ def _machine_samples(directory: Path) -> Samples:
         yield "hacore_lease_extenders", [node], len(peer.extended_by)
 
 
-def _warning_samples(warnings: list[Condition]) -> Samples:
+def _warning_samples(warnings: list[Finding]) -> Samples:
     for code, subject in sorted({(warning.code, warning.subject) for warning in warnings}):
         yield "hacore_warning", [code, subject], 1
 

@@ -43,9 +43,8 @@ from hacore.admin.api.write_path import (
     write_configuration,
 )
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode
-from hacore.admin.explain.conditions import find_conditions, list_dismissible
-from hacore.admin.explain.request_conditions import find_request_warnings
+from hacore.admin.explain.findings import list_dismissible, list_findings
+from hacore.admin.explain.request_findings import find_request_warnings
 from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS
 from hacore.core.documents.document_keys import DISMISSED
 from hacore.core.documents.late_mounts import read_late_mounts
@@ -57,6 +56,7 @@ from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.resources import Resource, ServiceConfig, resources_of
 from hacore.core.documents.unowned import add_dismissals, dismiss_autostarts, list_unowned_autostarts, unowned_of
 from hacore.core.errors import NotFoundError, OperationFailedError, RefusedError, WaitTimeoutError
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.manager.dry_run import (
     UNSTABLE_STATES,
     check_stable,
@@ -72,7 +72,7 @@ ADMISSION_TIMEOUT_S = 30.0
 """How long ``change`` waits for the master to admit a configuration that the other nodes must search for."""
 OVERRIDE_ADVICE = "if you are sure that it runs on no other node, add --no-check"
 START_REFUSALS = frozenset({WarningCode.SERVICE_ERROR, WarningCode.SHUT_DOWN})
-"""The conditions under which the requested state started would not start a service."""
+"""The findings under which the requested state started would not start a service."""
 
 
 class Addition(Applied, frozen=True, kw_only=True):
@@ -192,9 +192,9 @@ class ServiceEditor(StoreConnection):
 
     def start(self, sid: str, *, dry_run: bool = False) -> Applied:
         """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
-        for condition in find_conditions(read_view(self)):
-            if condition.code in START_REFUSALS and condition.subject in {"", sid}:
-                raise RefusedError(goals.explain_conditions([condition]))
+        for finding in list_findings(read_view(self)):
+            if finding.code in START_REFUSALS and finding.subject in {"", sid}:
+                raise RefusedError(goals.explain_findings([finding]))
         return self.change(sid, state="started", dry_run=dry_run)
 
     def restart(self, sid: str, *, dry_run: bool = False) -> Applied:
@@ -278,7 +278,7 @@ class ServiceEditor(StoreConnection):
         Returns these services, and the other names. Raises NotFoundError for a name that is in no such warning.
         """
 
-        def list_events(snapshot: Snapshot) -> list[Condition]:
+        def list_events(snapshot: Snapshot) -> list[Finding]:
             return list_dismissible(ClusterView(snapshot, time_of_day_s()))
 
         def add_events(snapshot: Snapshot) -> list[str]:

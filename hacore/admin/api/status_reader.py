@@ -32,9 +32,8 @@ from hacore.admin.explain.cluster_view import (
     SecondCopy,
     ServiceStatus,
 )
-from hacore.admin.explain.codes import Condition, Severity
-from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.every_node_status import EveryNodeStatus, list_every_node
+from hacore.admin.explain.findings import list_findings
 from hacore.admin.explain.problems import ClusterProblem, check_redundancy, find_problems
 from hacore.admin.explain.summary import Summary, summarize
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
@@ -48,6 +47,7 @@ from hacore.core.documents.operator_documents import Command
 from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.findings.codes import Finding, Severity
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.core.protocol.store_requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s
@@ -85,13 +85,13 @@ class ClusterStatus(Struct, frozen=True):
     replicas: list[ReplicaStatus] = []
     timers: list[TimerStatus] = []
     every_node: dict[str, EveryNodeStatus] = {}
-    warnings: list[Condition] = []
+    warnings: list[Finding] = []
     """Each single finding. One fault may cause many."""
     problems: list[ClusterProblem] = []
     """One entry per cause, the worst first."""
 
     @property
-    def outdated(self) -> list[Condition]:
+    def outdated(self) -> list[Finding]:
         """Why the states of nodes and services are only the last known ones; empty if they are current."""
         return [warning for warning in self.warnings if warning.code.severity is Severity.OUTDATED]
 
@@ -107,11 +107,11 @@ class ClusterStatus(Struct, frozen=True):
 
 
 def build_status(view: ClusterView) -> ClusterStatus:
-    """Return the status, with its problems, and with those conditions that are warnings."""
+    """Return the status, with its problems, and with those findings that are warnings."""
     states = {sid: find_service_state(view, sid) for sid in view.services}
     summary = summarize(view, states)
-    conditions = list(find_conditions(view))
-    conditions += check_redundancy(conditions, summary)
+    findings = list(list_findings(view))
+    findings += check_redundancy(findings, summary)
     return ClusterStatus(
         summary=summary,
         service_states=states,
@@ -130,8 +130,8 @@ def build_status(view: ClusterView) -> ClusterStatus:
         replicas=view.replicas,
         timers=list(list_timers(view)),
         every_node=list_every_node(view),
-        warnings=[condition for condition in conditions if condition.code.is_warning],
-        problems=find_problems(view, conditions, states),
+        warnings=[finding for finding in findings if finding.code.is_warning],
+        problems=find_problems(view, findings, states),
     )
 
 

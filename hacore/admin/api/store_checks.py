@@ -13,11 +13,11 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.admin.api.store_access import connect_store
-from hacore.admin.explain.codes import Condition, WarningCode
-from hacore.admin.explain.etcd_conditions import CLOCK_OR_RENEWAL_ADVICE, MAKE_ROOM_ADVICE
+from hacore.admin.explain.etcd_findings import CLOCK_OR_RENEWAL_ADVICE, MAKE_ROOM_ADVICE
 from hacore.admin.machine.etcd_health import find_version_risk, read_expiry_s, read_space, read_version
 from hacore.core.documents.settings_document import Settings
 from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.membership.etcd_member import find_member, read_own_address
 from hacore.core.membership.machine_requests import AskEtcdMembers
 from hacore.core.protocol.durations import TimingError
@@ -42,7 +42,7 @@ def is_witness(directory: Path) -> bool:
     return not config.node and any(urlsplit(url).hostname in find_addresses() for url in endpoints)
 
 
-def check_own_etcd_member(directory: Path) -> Iterator[Condition]:
+def check_own_etcd_member(directory: Path) -> Iterator[Finding]:
     """Check what a witness can without a password: that its etcd member answers, and lists itself as a voter."""
     address = run_steps(directory, read_own_address())
     if not (own := find_member(run_steps(directory, iter(AskEtcdMembers(address))), address)):
@@ -53,7 +53,7 @@ def check_own_etcd_member(directory: Path) -> Iterator[Condition]:
         yield WarningCode.NODE_WITHOUT_VOTE(own.name, "this witness has no vote yet", fix)
 
 
-def check_encryption(directory: Path) -> Iterator[Condition]:
+def check_encryption(directory: Path) -> Iterator[Finding]:
     """Check how hacore connects to etcd, where every writer is root on all nodes."""
     config = load_config(directory)
     store = config.store
@@ -74,7 +74,7 @@ def check_encryption(directory: Path) -> Iterator[Condition]:
             yield WarningCode.CERTIFICATE_INVALID("", str(problem), CLOCK_OR_RENEWAL_ADVICE)
 
 
-def check_endpoints(directory: Path, health: EtcdHealth | None) -> Iterator[Condition]:
+def check_endpoints(directory: Path, health: EtcdHealth | None) -> Iterator[Finding]:
     """Check the version of each endpoint in hacore.toml, unless ``health`` shows that its member is down."""
     engine = load_config(directory).store
     if not (health and isinstance(engine, EtcdBackend)):
@@ -89,7 +89,7 @@ def check_endpoints(directory: Path, health: EtcdHealth | None) -> Iterator[Cond
                 yield WarningCode.ETCD_UNSAFE_VERSION(url, f"{url}: {risk}", fix)
 
 
-def check_document_sizes(directory: Path, snapshot: Snapshot) -> Iterator[Condition]:
+def check_document_sizes(directory: Path, snapshot: Snapshot) -> Iterator[Finding]:
     """Warn before a document outgrows a request to etcd. Members do not report their limit, so the default counts."""
     if not isinstance(load_config(directory).store, EtcdBackend):
         return
@@ -101,7 +101,7 @@ def check_document_sizes(directory: Path, snapshot: Snapshot) -> Iterator[Condit
             yield WarningCode.STORE_FILLING(key, text, fix)
 
 
-def check_etcd_space(directory: Path) -> Iterator[Condition]:
+def check_etcd_space(directory: Path) -> Iterator[Finding]:
     """Check etcd's quota and compaction, also if the store has failed its check: the quota may be the reason."""
     try:
         with connect_store(directory) as store:
@@ -125,7 +125,7 @@ def check_etcd_space(directory: Path) -> Iterator[Condition]:
         yield WarningCode.STORE_FILLING("", text, f"set {settings}; restart one member at a time")
 
 
-def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: bool = False) -> Iterator[Condition]:
+def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: bool = False) -> Iterator[Finding]:
     """On pmxcfs, check the timing against corosync's timeouts: that in the store, or that of ``planned`` settings."""
     if not isinstance(load_config(directory).store, PmxcfsBackend):
         return
@@ -156,7 +156,7 @@ def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: 
         yield WarningCode.STORE_FRAGILE("", text, fix)
 
 
-def check_pmxcfs_group(directory: Path) -> Iterator[Condition]:
+def check_pmxcfs_group(directory: Path) -> Iterator[Finding]:
     """On pmxcfs, check that the store keeps its majority if any one node is lost."""
     backend = load_config(directory).store
     if not isinstance(backend, PmxcfsBackend):

@@ -16,14 +16,14 @@ from hacore.admin.api.node_queries import (
     find_peers,
 )
 from hacore.admin.api.store_access import open_as_operator
-from hacore.admin.explain.codes import Condition, WarningCode
-from hacore.admin.explain.etcd_conditions import find_etcd_conditions
-from hacore.admin.explain.node_conditions import describe_failing_device
+from hacore.admin.explain.etcd_findings import list_etcd_findings
+from hacore.admin.explain.node_findings import describe_failing_device
 from hacore.admin.explain.outage import explain_outage
 from hacore.admin.explain.problems import ClusterProblem
 from hacore.admin.machine.etcd_health import probe_endpoints
 from hacore.core.documents.node_list import index_addresses
 from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import Config, load_config, state_path
 from hacore.node.reports.device_problems import read_problems
@@ -37,7 +37,7 @@ class StoreOutage(Struct, frozen=True):
     """What this machine finds out while the store does not answer."""
 
     peers: dict[str, PeerStatus]
-    warnings: list[Condition]
+    warnings: list[Finding]
     """What is wrong with etcd's members and with the fence devices."""
     problem: ClusterProblem
 
@@ -59,7 +59,7 @@ def diagnose_outage(directory: Path, reduce_error: Callable[[str], str] = str) -
                 health = probe_endpoints(store.gateway, partial(_name_machine, config, find_peers(directory, config)))
         running = [config.node or THIS_MACHINE, *answering]
         devices = find_failing_devices(directory, reduce_error)
-        found = [*find_etcd_conditions(health, (), running, is_pair=config.is_pair), *devices]
+        found = [*list_etcd_findings(health, (), running, is_pair=config.is_pair), *devices]
     return StoreOutage(peers, found, explain_outage(found, health.members, answering, is_pair=config.is_pair))
 
 
@@ -78,7 +78,7 @@ def _name_machine(config: Config, peers: PeerDirectory, url: str) -> str:
     return index_addresses(peers.listeners).get(host, place.netloc)
 
 
-def find_failing_devices(directory: Path, reduce_error: Callable[[str], str] = str) -> list[Condition]:
+def find_failing_devices(directory: Path, reduce_error: Callable[[str], str] = str) -> list[Finding]:
     """Return the fence devices that have failed the last query of this machine's daemons. This needs no store."""
     config = load_config(directory)
     problems = read_problems(state_path(directory, config.node)) if config.node else {}

@@ -35,11 +35,11 @@ from hacore.admin.api.file_text import Mistakes
 from hacore.admin.api.hold_confirmation import Proposals
 from hacore.admin.api.store_access import StoreConnection, describe_service, update_all
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.document_repair import check_document
-from hacore.admin.explain.request_conditions import find_request_warnings
+from hacore.admin.explain.request_findings import find_request_warnings
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import ArgumentError, RefusedError
+from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.dry_run import (
     Plan,
@@ -202,7 +202,7 @@ def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
 
 
 def warn_of_services(draft: Draft, sids: Iterable[str]) -> None:
-    """Add the conditions of these services that matter after the change to its warnings."""
+    """Add the findings of these services that matter after the change to its warnings."""
     searched = {sid for sid in draft.redefined if is_search_needed(draft.before, sid, draft.services[sid])}
     searched |= draft.newly_managed
     advice = {sid: [WarningCode.NODES_UNCHECKED] if sid in searched else [] for sid in sids}

@@ -22,8 +22,8 @@ from hacore.admin.cli.json_output import is_json, set_answer
 from hacore.admin.cli.terminal import get_unfiltered, style, trust
 
 if TYPE_CHECKING:
-    from hacore.admin.explain.codes import Condition
     from hacore.admin.explain.problems import ClusterProblem
+    from hacore.core.findings.codes import Finding
 
 ERASE_LINE = trust("\033[G\033[K")
 
@@ -104,10 +104,10 @@ def format_fields(fields: Iterable[tuple[str, str]], indent: str = "  ", min_wid
     return [wrap(text, f"{indent}{label:{width}}  ") for label, text in shown]
 
 
-def format_condition(condition: Condition, label: str) -> list[str]:
+def format_finding(finding: Finding, label: str) -> list[str]:
     """Format a headline after its label, with its cause, what hacore does next, and what to do."""
-    fields = [("Cause", condition.cause), ("Next", condition.outlook), ("Do", condition.remedy)]
-    return _format_block(label, condition.problem, fields)
+    fields = [("Cause", finding.cause), ("Next", finding.outlook), ("Do", finding.remedy)]
+    return _format_block(label, finding.problem, fields)
 
 
 def format_problems(problems: Iterable[ClusterProblem]) -> list[str]:
@@ -175,9 +175,9 @@ def print_answer(answer: object, lines: Iterable[str]) -> None:
         print_lines(lines)
 
 
-def print_warnings(conditions: Iterable[Condition]) -> None:
-    for condition in conditions:
-        print_warning(condition.text)
+def print_warnings(findings: Iterable[Finding]) -> None:
+    for finding in findings:
+        print_warning(finding.text)
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from hacore.admin.explain.codes import Condition
+from hacore.core.findings.codes import Finding
 
 
 class Change(Struct, frozen=True, kw_only=True):
@@ -17,4 +17,4 @@ class Change(Struct, frozen=True, kw_only=True):
 
     changed: bool
     """False if everything was as requested already. After --dry-run: whether the command would change anything."""
-    warnings: Sequence[Condition] = ()
+    warnings: Sequence[Finding] = ()

@@ -17,7 +17,7 @@ from hacore.admin.api.status_reader import StatusReader, build_status, connect_r
 from hacore.admin.cli.completion import OptionalService
 from hacore.admin.cli.json_output import is_json, set_answer, without_json
 from hacore.admin.cli.options import EXISTING_FILE, Directory, as_type, needs_extra, open_listener
-from hacore.admin.cli.output import format_condition, get_width, print_answer, wrap
+from hacore.admin.cli.output import format_finding, get_width, print_answer, wrap
 from hacore.admin.cli.parameters import command, option
 from hacore.admin.cli.status_text import (
     PLUGIN_LEVELS,
@@ -29,8 +29,8 @@ from hacore.admin.cli.status_text import (
 )
 from hacore.admin.cli.terminal import clear_screen
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, Severity, Subject
 from hacore.core.errors import HacoreError, NotFoundError
+from hacore.core.findings.codes import Finding, Severity, Subject
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history
 from hacore.node.stores import StoreError
@@ -170,14 +170,14 @@ def _watch(directory: Path, reader: StatusReader, sid: str | None, verbose: bool
             time.sleep(REFRESH_INTERVAL_S)
 
 
-class Finding(Condition, frozen=True, kw_only=True):
+class DoctorFinding(Finding, frozen=True, kw_only=True):
     """An entry of ``hacore doctor --json``."""
 
     level: Literal["fail", "warn"]
 
 
-def _find_level(condition: Condition) -> Literal["fail", "warn"]:
-    return "fail" if condition.code.severity is Severity.FAILURE else "warn"
+def _find_level(finding: Finding) -> Literal["fail", "warn"]:
+    return "fail" if finding.code.severity is Severity.FAILURE else "warn"
 
 
 @command
@@ -201,12 +201,12 @@ def doctor(directory: Directory) -> None:
     """
     from hacore.admin.api.doctor import run_checks
 
-    levels = [(_find_level(condition), condition) for condition in run_checks(directory)]
-    answer = [Finding(level=level, **asdict(condition)) for level, condition in levels]
+    levels = [(_find_level(finding), finding) for finding in run_checks(directory)]
+    answer = [DoctorFinding(level=level, **asdict(finding)) for level, finding in levels]
     failures = [level for level, _ in levels].count("fail")
     lines = [f"Failures: {failures}. Warnings: {len(levels) - failures}." if levels else "No problems found."]
-    for level, condition in sorted(levels, key=lambda it: it[0]):
-        lines += "", *format_condition(condition, f"{level.upper()} [{condition.code}] ")
+    for level, finding in sorted(levels, key=lambda it: it[0]):
+        lines += "", *format_finding(finding, f"{level.upper()} [{finding.code}] ")
     print_answer(answer, lines)
     sys.exit(1 if failures else 0)
 

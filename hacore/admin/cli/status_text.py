@@ -16,8 +16,7 @@ from hacore.admin.explain.cluster_view import (
     ReplicaStatus,
     ServiceStatus,
 )
-from hacore.admin.explain.codes import Subject, format_age, join_texts
-from hacore.admin.explain.node_conditions import describe_extension
+from hacore.admin.explain.node_findings import describe_extension
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
 from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
@@ -31,6 +30,7 @@ from hacore.core.documents.rule_edits import list_named_services
 from hacore.core.documents.rule_text import describe_effect
 from hacore.core.documents.rules import NodeCheck, rules_of
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
+from hacore.core.findings.codes import Subject, format_age, join_texts
 from hacore.node.history.cluster_history import ClusterHistory
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""One snapshot of the cluster as operators see it: the input of :mod:`hacore.admin.explain.conditions`.
+"""One snapshot of the cluster as operators see it: the input of :mod:`hacore.admin.explain.findings`.
 
 Nothing here reads a clock, a file or the network. The fields of the structs are keys of ``hacore status --json``.
 """
@@ -14,7 +14,6 @@ from urllib.parse import urlsplit
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hacore.admin.explain.codes import Condition, Remedy, WarningCode, advise_command, join_remedies, join_texts
 from hacore.core.documents.checks import (
     FAILED,
     STOPPING,
@@ -55,6 +54,7 @@ from hacore.core.documents.service_facts import Describer
 from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter, InvalidPart
 from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.findings.codes import Finding, Remedy, WarningCode, advise_command, join_remedies, join_texts
 from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines
 from hacore.core.manager.placement.filters import ROOM, Rejection, get_reason
@@ -300,9 +300,9 @@ class RunEvidence(Struct, frozen=True):
 
     state: Literal["running", "down", "unknown"]
     reason: str = ""
-    """Why the state is ``unknown``; "" if another condition explains that."""
+    """Why the state is ``unknown``; "" if another finding explains that."""
     failure: Reason | None = None
-    """Why the state is ``down``; None if another condition explains that."""
+    """Why the state is ``down``; None if another finding explains that."""
 
 
 class ClusterView(Struct, frozen=True, dict=True):
@@ -746,7 +746,7 @@ class ClusterView(Struct, frozen=True, dict=True):
         return find_blocked_services(self.state)
 
     @cached_property
-    def problems(self) -> dict[str, Condition]:
+    def problems(self) -> dict[str, Finding]:
         """By service: why it cannot be started or monitored at present."""
         lrms = {node: self.lrms[node] for node in self.manager.nodes}
         problems = {}
@@ -800,7 +800,7 @@ class ClusterView(Struct, frozen=True, dict=True):
         wait = self.get_wait(sid)
         return wait.pause_s if wait and wait.reason.code is cause else 0.0
 
-    def describe_failing_stop(self, sid: str, record: ServiceRecord) -> Condition | None:
+    def describe_failing_stop(self, sid: str, record: ServiceRecord) -> Finding | None:
         """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
         lrm = self.lrms[record.node]
         problem = lrm.problems.get(sid)
@@ -815,8 +815,8 @@ class ClusterView(Struct, frozen=True, dict=True):
         problem = self.lrms[self.services[sid].node].problems.get(sid)
         return problem.reason if problem else None
 
-    def describe_stuck(self, sid: str, text: str, cause: Reason | None) -> Condition:
-        """Return the condition of a service whose stop has failed, and is repeated."""
+    def describe_stuck(self, sid: str, text: str, cause: Reason | None) -> Finding:
+        """Return the finding of a service whose stop has failed, and is repeated."""
         node = self.manager.services[sid].node
         problem = f"{text}, and may still run"
         if node in self.manager.list_evacuated():  # an operator's fencing would end the healthy services
@@ -950,18 +950,18 @@ def _advise_on_failure(sid: str, reason: Reason | None) -> str:
 
 def describe_failure(
     sid: str, text: str, reason: Reason | None = None, outlook: str = "", remedy: str | Remedy = ""
-) -> Condition:
-    """Return the condition of a service that does not work. ``remedy`` follows the advice of the reason."""
+) -> Finding:
+    """Return the finding of a service that does not work. ``remedy`` follows the advice of the reason."""
     cause = ""
     if reason:
         cause = reason.describe(sid)
     if reason and reason.advice:
         remedy = join_remedies(reason.advice, remedy)
-    condition = WarningCode.SERVICE_PROBLEM(sid, text, remedy or _advise_on_failure(sid, reason), cause, outlook)
-    return replace(condition, failure=reason)
+    finding = WarningCode.SERVICE_PROBLEM(sid, text, remedy or _advise_on_failure(sid, reason), cause, outlook)
+    return replace(finding, failure=reason)
 
 
-def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> Condition:
+def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> Finding:
     """Return what is wrong with the service, and what hacore does about it."""
     node = problem.node
     reason = problem.reason

@@ -11,7 +11,6 @@ from math import inf
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.wording import (
     describe_entry,
     describe_move,
@@ -29,6 +28,7 @@ from hacore.admin.explain.wording import (
     list_fencing_steps,
     write_sentence,
 )
+from hacore.core.findings.codes import join_texts
 from hacore.node.history.cluster_history import (
     FENCING_STATES,
     RESET_EVENT,

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from hacore.admin.explain.codes import Condition, WarningCode
-from hacore.admin.explain.etcd_conditions import SLOW_CONTACTS, SLOW_STORE_ADVICE
+from hacore.admin.explain.etcd_findings import SLOW_CONTACTS, SLOW_STORE_ADVICE
 from hacore.admin.explain.problems import CLUSTER_SOURCE, ClusterProblem, build_problem
 from hacore.core.documents.names import join_names
 from hacore.core.evidence.observations import EtcdContact, EtcdMemberHealth
+from hacore.core.findings.codes import Finding, WarningCode
 
 _SPECIFIC_CODES = (WarningCode.ETCD_PACKETS_LOST, WarningCode.ETCD_CERTIFICATE_REJECTED, WarningCode.ETCD_CLOCK_DIFFERS)
 
 
 def explain_outage(
-    findings: Sequence[Condition], members: Sequence[EtcdMemberHealth], answering: Collection[str], *, is_pair: bool
+    findings: Sequence[Finding], members: Sequence[EtcdMemberHealth], answering: Collection[str], *, is_pair: bool
 ) -> ClusterProblem:
     """Return the problem. The members are named by their machines, and ``answering`` are the other nodes that run."""
     for finding in findings:
@@ -37,7 +37,7 @@ def explain_outage(
 
 
 def _find_cause(
-    findings: Sequence[Condition], members: Sequence[EtcdMemberHealth], answering: Collection[str], *, is_pair: bool
+    findings: Sequence[Finding], members: Sequence[EtcdMemberHealth], answering: Collection[str], *, is_pair: bool
 ) -> tuple[str, str]:
     """Return the most specific cause that the evidence shows, and its remedy. Both may be empty."""
     by_code = {finding.code: finding for finding in reversed(findings)}

@@ -15,7 +15,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import format_age, join_texts
 from hacore.admin.explain.problems import (
     CLUSTER_SOURCE,
     ClusterProblem,
@@ -26,6 +25,7 @@ from hacore.admin.explain.problems import (
 )
 from hacore.admin.explain.vocabulary import ServiceState, find_service_state
 from hacore.core.documents.notices import Notice, NoticeLevel, Notification
+from hacore.core.findings.codes import format_age, join_texts
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.node.history.cluster_history import FAILOVERS, ClusterHistory
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Conditions, WarningCode, format_age
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN, TimerRun, read_timer_record
+from hacore.core.findings.codes import Findings, WarningCode, format_age
 
 
 class TimerStatus(Struct, frozen=True):
@@ -49,7 +49,7 @@ def list_timers(view: ClusterView) -> Iterator[TimerStatus]:
             yield TimerStatus(part_id, sid, record.job, state, record.last_run, running_since_s, next_run_at_s)
 
 
-def check_timers(view: ClusterView) -> Conditions:
+def check_timers(view: ClusterView) -> Findings:
     """Yield the timers that should run, and whose last run has not succeeded, or that have no next run."""
     for timer in list_timers(view):
         sid = timer.service

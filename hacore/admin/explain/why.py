@@ -1,4 +1,4 @@
-"""Answers ``hacore why`` in one paragraph: the present state, the conditions that explain it, and the last incident."""
+"""Answers ``hacore why`` in one paragraph: the present state, the findings that explain it, and the last incident."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, join_texts
-from hacore.admin.explain.conditions import drop_explained_transitions, find_conditions, find_obstacles
+from hacore.admin.explain.findings import drop_explained_transitions, find_obstacles, list_findings
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
 from hacore.admin.explain.summary import summarize
 from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
@@ -17,11 +16,12 @@ from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_m
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.names import join_names
 from hacore.core.errors import NotFoundError
+from hacore.core.findings.codes import Finding, Severity, Subject, WarningCode, join_texts
 from hacore.node.history.cluster_history import FAILOVERS, MOVES, NODES, SERVICES, ClusterHistory
 from hacore.spelling import suggest_closest
 
 MAX_SUBJECTS_PER_CODE = 3
-"""The answer for the whole cluster only names further subjects with the same condition."""
+"""The answer for the whole cluster only names further subjects with the same finding."""
 OPENINGS = {
     ServiceState.STOPPED: "{sid} is stopped",
     ServiceState.UNMONITORED: "{sid} was started on {node}, but no process, health check or hold shows that it works",
@@ -36,7 +36,7 @@ SERVICE_OPENING_CODES = {
     ServiceState.WAITING: {WarningCode.WAITS_FOR_SERVICE, WarningCode.WAITS_FOR_NODE},
     ServiceState.FAILED: {WarningCode.SERVICE_PROBLEM, WarningCode.SERVICE_ERROR, WarningCode.CRASH_LOOP},
 }
-"""The conditions that describe a state better than its usual opening, and so replace that."""
+"""The findings that describe a state better than its usual opening, and so replace that."""
 NODE_OPENING_CODES = {
     NodeState.OFFLINE: WarningCode.NODE_OFFLINE,
     NodeState.BEING_FENCED: WarningCode.NODE_FENCING,
@@ -54,7 +54,7 @@ class Answer(Struct, frozen=True):
     state: str | None
     """What the service or the node is now; None for the cluster."""
     obstacles: tuple[str, ...]
-    """The codes of the conditions that it waits for."""
+    """The codes of the findings that it waits for."""
     at_s: float
     """When the explained incident happened, or else the time of the question; in seconds since 1970."""
     timeline: tuple[Evidence, ...]
@@ -72,7 +72,7 @@ def explain(view: ClusterView, history: ClusterHistory, subject: str = "") -> An
     if subject in view.nodes:
         return _explain_node(view, history, subject)
     if any(part.blocks or part.document == RESOURCES for part in view.invalid):
-        hiding = [condition for condition in find_conditions(view) if condition.code is WarningCode.INVALID_DOCUMENT]
+        hiding = [finding for finding in list_findings(view) if finding.code is WarningCode.INVALID_DOCUMENT]
         sentences = _describe(f"no valid document names {subject}", hiding)
         return _build_answer(view, sentences, ServiceState.UNKNOWN, hiding, Incident("", view.time_of_day_s))
     raise NotFoundError(advise_name(view, subject))
@@ -88,7 +88,7 @@ def advise_name(view: ClusterView, name: str) -> str:
 
 
 def _build_answer(
-    view: ClusterView, sentences: Sequence[str], state: str | None, obstacles: Iterable[Condition], past: Incident
+    view: ClusterView, sentences: Sequence[str], state: str | None, obstacles: Iterable[Finding], past: Incident
 ) -> Answer:
     text = " ".join(write_sentence(sentence, view.nodes) for sentence in sentences if sentence)
     codes = tuple(dict.fromkeys(obstacle.code.value for obstacle in obstacles))
@@ -97,7 +97,7 @@ def _build_answer(
 
 
 def _describe(
-    opening: str, conditions: Iterable[Condition], subject: str = "", past: str = "", stated: Sequence[Condition] = ()
+    opening: str, findings: Iterable[Finding], subject: str = "", past: str = "", stated: Sequence[Finding] = ()
 ) -> list[str]:
     """Return the opening, the past, and for each subject its problems, what comes next, and what to do.
 
@@ -105,16 +105,16 @@ def _describe(
     """
     sentences = [opening, past]
     described = list(stated)
-    by_subject = {subject: list[Condition]()}
-    for condition in conditions:
-        by_subject.setdefault(condition.subject, []).append(condition)
+    by_subject = {subject: list[Finding]()}
+    for finding in findings:
+        by_subject.setdefault(finding.subject, []).append(finding)
     for group in by_subject.values():
-        for condition in group:
-            if condition not in stated:
-                is_known = any(map(condition.repeats_cause_of, described))
-                sentences.append(condition.problem if is_known else condition.reason)
-                described.append(condition)
-        advice = {"Next": [condition.outlook for condition in group], "Do": [condition.remedy for condition in group]}
+        for finding in group:
+            if finding not in stated:
+                is_known = any(map(finding.repeats_cause_of, described))
+                sentences.append(finding.problem if is_known else finding.reason)
+                described.append(finding)
+        advice = {"Next": [finding.outlook for finding in group], "Do": [finding.remedy for finding in group]}
         for label, texts in advice.items():
             if text := join_texts("; ", *dict.fromkeys(texts)):
                 sentences.append(f"{label}: {text}")
@@ -126,19 +126,15 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
     state = find_service_state(view, sid)
     obstacles = find_obstacles(view, sid)
     warnings = [
-        condition
-        for condition in find_conditions(view)
-        if condition.code.is_warning and condition.is_about(Subject.SERVICE, sid)
+        finding for finding in list_findings(view) if finding.code.is_warning and finding.is_about(Subject.SERVICE, sid)
     ]
-    reasons = [
-        condition for condition in dict.fromkeys([*obstacles, *warnings]) if not _is_implied(condition, obstacles)
-    ]
+    reasons = [finding for finding in dict.fromkeys([*obstacles, *warnings]) if not _is_implied(finding, obstacles)]
     now_s = view.time_of_day_s
     template = OPENINGS.get(state, "{sid} is {state} on {node}")
-    if state is ServiceState.FAILED and any(condition.is_about(Subject.SERVICE, sid) for condition in reasons):
+    if state is ServiceState.FAILED and any(finding.is_about(Subject.SERVICE, sid) for finding in reasons):
         template = "{sid} has FAILED"  # the reasons name the nodes
     opening = template.format(sid=sid, state=state, node=service.node, target=service.target)
-    stated = [condition for condition in reasons if condition.code in SERVICE_OPENING_CODES.get(state, ())][:1]
+    stated = [finding for finding in reasons if finding.code in SERVICE_OPENING_CODES.get(state, ())][:1]
     if stated:
         opening = f"FAILED: {stated[0].reason}" if state is ServiceState.FAILED else stated[0].reason
     advice = []
@@ -161,15 +157,15 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
     return _build_answer(view, [*sentences, *advice], state, obstacles, past)
 
 
-def _is_implied(condition: Condition, others: Iterable[Condition]) -> bool:
+def _is_implied(finding: Finding, others: Iterable[Finding]) -> bool:
     """Whether the answer for a service says that anyway. Its opening has the transition."""
-    if condition.remedy:
+    if finding.remedy:
         return False
-    if condition.code is WarningCode.NODE_UNSUITABLE:
-        return any(map(condition.repeats_cause_of, others))
-    if condition.code is WarningCode.NODE_FENCING and not condition.cause:
+    if finding.code is WarningCode.NODE_UNSUITABLE:
+        return any(map(finding.repeats_cause_of, others))
+    if finding.code is WarningCode.NODE_FENCING and not finding.cause:
         return any(other.code is WarningCode.WAITS_FOR_FENCING for other in others)
-    return condition.code is WarningCode.IN_TRANSITION
+    return finding.code is WarningCode.IN_TRANSITION
 
 
 def _describe_request(history: ClusterHistory, sid: str, now_s: float) -> str:
@@ -182,44 +178,42 @@ def _describe_request(history: ClusterHistory, sid: str, now_s: float) -> str:
 
 def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answer:
     state = find_node_state(view, node)
-    conditions = find_conditions(view)
+    findings = list_findings(view)
     own = [
-        condition
-        for condition in conditions
-        if condition.code.severity is Severity.OUTDATED or condition.is_about(Subject.NODE, node)
+        finding
+        for finding in findings
+        if finding.code.severity is Severity.OUTDATED or finding.is_about(Subject.NODE, node)
     ]
     opening = f"the state of {node} is unknown" if state is NodeState.UNKNOWN else f"{node} is {state}"
     gaps = describe_gaps(history, 0.0, FAILOVERS, NODES)
     nothing = Incident("" if own else "No fencing, reset or outage of it is known.", view.time_of_day_s, missing=gaps)
     past = explain_node_past(history, node, view.nodes[node].state == "fence", view.time_of_day_s) or nothing
-    stated = [condition for condition in own if condition.code is NODE_OPENING_CODES.get(state)][:1]
+    stated = [finding for finding in own if finding.code is NODE_OPENING_CODES.get(state)][:1]
     sentences = _describe(stated[0].reason if stated else opening, own, node, past.text, stated)
-    return _build_answer(view, sentences, state, [condition for condition in own if condition.code.is_waited_for], past)
+    return _build_answer(view, sentences, state, [finding for finding in own if finding.code.is_waited_for], past)
 
 
 def _explain_cluster(view: ClusterView) -> Answer:
     obstacles = find_obstacles(view)
     states = {sid: find_service_state(view, sid) for sid in view.services}
     warnings = [
-        condition
-        for condition in find_conditions(view)
-        if condition.code.is_warning and not condition.code.is_waited_for
+        finding for finding in list_findings(view) if finding.code.is_warning and not finding.code.is_waited_for
     ]
     described = defaultdict[WarningCode, set[str]](set)
     shown = []
     others = set()
-    for condition in obstacles + warnings:
-        if len(described[condition.code] | {condition.subject}) > MAX_SUBJECTS_PER_CODE:
-            others.add(condition.subject)
+    for finding in obstacles + warnings:
+        if len(described[finding.code] | {finding.subject}) > MAX_SUBJECTS_PER_CODE:
+            others.add(finding.subject)
         else:
-            described[condition.code].add(condition.subject)
-            shown.append(condition)
+            described[finding.code].add(finding.subject)
+            shown.append(finding)
     summary = summarize(view, states)
     # A pause, or else a shutdown, is the reason that the summary gives for its negative verdict.
     summarized = None
     if summary.can_lose_node is False and (view.manager.disarm or view.manager.shutdown):
         summarized = WarningCode.DISARMED if view.manager.disarm else WarningCode.SHUT_DOWN
-    stated = [condition for condition in shown if condition.code is summarized]
+    stated = [finding for finding in shown if finding.code is summarized]
     sentences = _describe(summary.text, drop_explained_transitions(shown), stated=stated)
     if others:
         sentences.append(f"there are such reasons for {join_names(sorted(others))}, too")

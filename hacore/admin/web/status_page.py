@@ -26,10 +26,10 @@ from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.api.store_outage import diagnose_outage
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.why import Answer, explain
 from hacore.admin.web import Access, Cached
 from hacore.core.errors import NotFoundError, StoreError
+from hacore.core.findings.codes import join_texts
 from hacore.node.config.machine import ConfigError, load_config
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history

@@ -21,7 +21,6 @@ from typing import Any, TypeVar
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.wording import describe_entry
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.instructions import (
@@ -49,6 +48,7 @@ from hacore.core.documents.rules import (
 )
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import DocumentFilter
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.protocol.job_requests import CollectOutcomes, Facility, HangNotice
@@ -318,7 +318,7 @@ class OperationChecker(TruthChecker):
             AVAILABILITY, f"{sid} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
         )
 
-    def _find_delay_s(self, view: ClusterView, sid: str, warnings: Collection[Condition]) -> float:
+    def _find_delay_s(self, view: ClusterView, sid: str, warnings: Collection[Finding]) -> float:
         """Return for how long a fault may delay the service; 0 if none does."""
         places = [(view.services[it].node, it) for it in view.manager.dependent_stops.keys() & view.services]
         is_held = any(not self.nodes[node].can_work or self.cannot_end(node, it) for node, it in places)
@@ -428,7 +428,7 @@ class OperationChecker(TruthChecker):
         mirror = self.sim.mirrors.get(name)
         return is_recorded and (mirror is None or mirror.replicas[node].is_up_to_date)
 
-    def _follow_warning(self, condition: Condition, followed: Counter[object]) -> bool:
+    def _follow_warning(self, condition: Finding, followed: Counter[object]) -> bool:
         """Do as the warning advises, and return whether it names a command that changes something."""
         key = condition.code, condition.subject
         followed[key] += 1
@@ -437,7 +437,7 @@ class OperationChecker(TruthChecker):
         results = [self._type_command(*command.split()) for command in condition.commands]
         return any(results)
 
-    def _fix_cause(self, view: ClusterView, sid: str, conditions: Collection[Condition]) -> bool:
+    def _fix_cause(self, view: ClusterView, sid: str, conditions: Collection[Finding]) -> bool:
         """End the fault that a warning has named without a command, as when a fencing would cost the quorum."""
         codes = {it.code for it in conditions}
         if not codes & (FIXED_BY_HAND | AWAITING_OTHER_NODES):

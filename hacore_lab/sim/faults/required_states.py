@@ -11,12 +11,12 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
-from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.findings import list_findings
 from hacore.core.documents.document_keys import lrm_key
 from hacore.core.documents.generation import generation_of
 from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.progress import progress_key
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import RowFired
@@ -109,7 +109,7 @@ def _fires(row: str) -> RequiredState:
 
 def _warns(code: WarningCode) -> RequiredState:
     def holds(moment: Moment) -> bool:
-        return any(condition.code is code for condition in find_conditions(moment.view))
+        return any(condition.code is code for condition in list_findings(moment.view))
 
     return RequiredState(f"`hacore why` reports {code}", holds)
 

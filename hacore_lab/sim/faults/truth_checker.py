@@ -13,13 +13,13 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Severity, Subject, WarningCode
-from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.findings import list_findings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.admin.explain.why import Answer, explain
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.documents.node_reports import hangs_of
+from hacore.core.findings.codes import OFFLINE_STATES, Finding, Severity, Subject, WarningCode
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Facility, HangingJob
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
@@ -63,12 +63,12 @@ def find_lag_s(timing: Timing) -> float:
     return MAX_MONITOR_INTERVALS * timing.monitor_s + timing.offline_s
 
 
-def list_warnings(view: ClusterView, sid: str) -> list[Condition]:
+def list_warnings(view: ClusterView, sid: str) -> list[Finding]:
     """Return the warnings that may explain why the service is down."""
     node = view.services[sid].node
     is_hanging = not hangs_of(view.snapshot, node).keys().isdisjoint({HangingJob(sid), Facility.STATE_DISK})
 
-    def is_relevant(condition: Condition) -> bool:
+    def is_relevant(condition: Finding) -> bool:
         if condition.code.subject is Subject.SERVICE:
             is_obstacle = condition.code.severity is Severity.OBSTACLE or condition.code is WarningCode.CRASH_LOOP
             return condition.subject == sid and is_obstacle
@@ -76,7 +76,7 @@ def list_warnings(view: ClusterView, sid: str) -> list[Condition]:
             return condition.subject == node and is_hanging
         return condition.code in _GENERAL_CODES and condition.subject in {"", node}
 
-    return list(filter(is_relevant, find_conditions(view)))
+    return list(filter(is_relevant, list_findings(view)))
 
 
 def _is_shown_as_unknown(view: ClusterView, sid: str) -> bool:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from hacore.admin.explain.cluster_view import ServiceStatus
-from hacore.admin.explain.codes import WarningCode
-from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.findings import list_findings
+from hacore.core.findings.codes import WarningCode
 from hacore_lab.sim.faults.fault_injection import TIMING
 from hacore_lab.sim.faults.operation_checker import OperationChecker
 from hacore_lab.sim.skip_idle import advance
@@ -36,5 +36,5 @@ class CheckedCluster(SimulatedCluster):
         return self.checker.read_view().services[sid]
 
     def list_warnings(self, subject: str) -> list[WarningCode]:
-        conditions = find_conditions(self.checker.read_view())
+        conditions = list_findings(self.checker.read_view())
         return [it.code for it in conditions if it.subject == subject and it.code.is_warning]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.worker_requests import AbortOperation, Migrate, Probe, RemoveLock, Start, Stop
 from hacore_lab.sim.cluster_state import list_parts
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

@@ -7,10 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from hacore.admin.cli.output import format_problems
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.daemons.service_report import ServiceReport
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import ResourceAffinity, Rule, StartOrder
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.worker_requests import Start, Stop
 from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.checked_cluster import GIB, CheckedCluster

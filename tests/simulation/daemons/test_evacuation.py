@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.findings import list_findings
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.rules import Rule, StartOrder
 from hacore.core.manager.remedies import STUCK_AFTER_S
@@ -46,7 +46,7 @@ class StuckCluster(SimulatedCluster):
         assert (self.boot_numbers()[1:], self.list_event_nodes("fence_done")) == ([1, 1], ["n1"])
 
     def read_warnings(self) -> str:
-        return "\n".join(condition.text for condition in find_conditions(ClusterView(self.snapshot, self.sim.now)))
+        return "\n".join(condition.text for condition in list_findings(ClusterView(self.snapshot, self.sim.now)))
 
     def check_left_alone(self, reason: str = "") -> None:
         """Check that no node is fenced, that the neighbor is not stopped, and that the reason is shown."""

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
 from hacore.core.daemons.defects import LRM_START_S
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import describe_defects
 from hacore.core.documents.rules import StartOrder
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.description_requests import DescribeServices
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.job_requests import CollectOutcomes, Facility, Spawn

@@ -7,8 +7,8 @@ import pytest
 
 from hacore.admin.api import goals
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.rules import StartOrder
+from hacore.core.findings.codes import WarningCode
 from hacore.core.supervision.part_machine import PartTask
 from hacore_lab.sim.simulated_parts import SimulatedSupervision
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer

@@ -8,8 +8,7 @@ from typing import Any, ClassVar
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
-from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.findings import list_findings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.defects import PROBATION_S
@@ -18,6 +17,7 @@ from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.resources import Resource, admitted_of
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, StartOrder
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.reasons import Cause, Reason
@@ -446,7 +446,7 @@ def test_move_that_has_interrupted_a_group_is_not_repeated_soon() -> None:
     cluster.wait_for_running("group:1", within_s=20)
     cluster.assert_running(0.9 * cluster.timing.failback_delay_s, "group:1")
     view = OperationChecker(cluster.sim, LIMIT_S).read_view()
-    assert WarningCode.MOVE_FAILED in {condition.code for condition in find_conditions(view)}
+    assert WarningCode.MOVE_FAILED in {condition.code for condition in list_findings(view)}
 
 
 def test_services_that_are_kept_apart_do_not_block_each_others_recovery() -> None:

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_keys import machine_key
 from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import WarningCode
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 SID = "disk:old"

@@ -10,7 +10,7 @@ import pytest
 from hacore.admin.api.control import plan_command
 from hacore.admin.api.goals import check_goal, drain_node
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.findings import list_findings
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES, STATIC_STATS
 from hacore.core.documents.instructions import parse_instruction
@@ -53,7 +53,7 @@ class MovingCluster(SimulatedCluster):
         return ClusterView(self.snapshot, self.sim.now, has_master=True)
 
     def describe_waits(self) -> str:
-        return "; ".join(it.reason for it in find_conditions(self.read_view()) if it.code.is_waited_for)
+        return "; ".join(it.reason for it in list_findings(self.read_view()) if it.code.is_waited_for)
 
 
 # ---------------------------------------------------------------------------------------------------- cancellation

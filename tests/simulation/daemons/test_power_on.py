@@ -4,7 +4,6 @@ from collections.abc import Callable
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES
 from hacore.core.documents.lrm_status import CopyReport
@@ -12,6 +11,7 @@ from hacore.core.documents.node_reports import AUTOSTART_REPORT, BOOT_STARTERS_R
 from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS
+from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.power_steps import POWER_ON_INTERVAL_S
 from hacore.core.operations.driver import Starters
 from hacore.core.protocol.power_requests import PowerOn

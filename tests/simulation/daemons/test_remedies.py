@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
-from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.findings import list_findings
 from hacore.core.documents.document_keys import STATIC_STATS
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.worker_requests import RestartMembers, Start, Stop
@@ -35,7 +35,7 @@ class QuorateCluster(SimulatedCluster):
 
     def find_warning(self, code: WarningCode, subject: str) -> str:
         view = ClusterView(self.snapshot, self.sim.now)
-        return "\n".join(it.text for it in find_conditions(view) if (it.code, it.subject) == (code, subject))
+        return "\n".join(it.text for it in list_findings(view) if (it.code, it.subject) == (code, subject))
 
     def begin_crash_loop(self, sid: str, node: str = ANY, part: str = "", uptime_s: float = 2.0) -> None:
         self.run(3)  # until the start is confirmed
@@ -322,7 +322,7 @@ def test_short_failback_delay_does_not_keep_a_service_in_failing_returns(symptom
     cluster.crash(APP)
     cluster.run(180)
     assert cluster.list_nodes(Start, APP).count("n2") == 3  # the failover, and after two returns
-    assert any("up to 2 min" in it.text for it in find_conditions(ClusterView(cluster.snapshot, cluster.sim.now)))
+    assert any("up to 2 min" in it.text for it in list_findings(ClusterView(cluster.snapshot, cluster.sim.now)))
     cluster.services.faults.operations.clear()
     cluster.wait_for_start(APP, "n1", 120)
 

@@ -4,9 +4,9 @@ from itertools import pairwise
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.worker_requests import Start
 from hacore.node.history.event_types import WARNING, severity

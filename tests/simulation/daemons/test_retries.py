@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import Rule, StartOrder
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.worker_requests import Migrate, Start, Stop
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, ANY
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, pin, prefer, together

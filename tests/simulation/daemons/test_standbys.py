@@ -6,12 +6,12 @@ import pytest
 
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Votes
@@ -48,7 +48,7 @@ class StandbyCluster(SimulatedCluster):
     def can_lose_node(self) -> bool | None:
         return build_status(self.read_view()).summary.can_lose_node
 
-    def list_warnings(self) -> list[Condition]:
+    def list_warnings(self) -> list[Finding]:
         return build_status(self.read_view()).warnings
 
     def read_metric(self) -> dict[str, str]:

@@ -4,9 +4,9 @@ import pytest
 
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_keys import machine_key
 from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.properties import SERVICES_GUARDED
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 

@@ -7,10 +7,10 @@ import pytest
 from hacore.admin.api import goals
 from hacore.admin.api.cluster import Planner
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.timer_records import TimerRecord, timer_key
+from hacore.core.findings.codes import WarningCode
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together
 
 pytestmark = pytest.mark.thorough

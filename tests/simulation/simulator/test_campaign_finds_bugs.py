@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from hacore.admin.explain import service_conditions
+from hacore.admin.explain import service_findings
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.daemons.defects import DefectReporter
 from hacore.core.daemons.local_service import LocalService, LocalServices
@@ -49,7 +49,7 @@ BUGS = {
     "evidence never expires": (LocalServices.list_unconfirmed, "< now_s", "< -inf", "Truth", "blocked_worker"),
     "a stalled daemon is not noticed": (progress.is_stalled, "> timing.overdue_s", "< 0", "Availability", "exception"),
     "a crash loop has no warning": (
-        service_conditions.check_service,
+        service_findings.check_service,
         "view.is_crashing(sid)",
         "False",
         "Truth",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 import re
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore_lab.sim.faults.disturbance_counter import count_allowed_moves
 from hacore_lab.sim.faults.fault_injection import TIMING
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any
 
 from hacore.admin.api.store_access import update
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.processes import is_daemon
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.resources import Resource, resources_of
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.procfs import descendants

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Generic, TypedDict, TypeVar, Unpack
 
 from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.admin.machine.template import format_config
+from hacore.core.findings.codes import WarningCode
 from hacore.node.config.machine import SYSTEM_DIRECTORY
 from tests.support.cluster_operator import CommandError, ServiceOptions, has_condition
 from tests.support.etcd.member import EtcdMember

@@ -22,8 +22,8 @@ import pytest
 import tomli_w
 
 from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from tests.support.cluster_operator import CommandError, Operator, has_warning
 from tests.support.processes import run_command

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.system.blackbox.checker import Service
 from tests.system.blackbox.lab import NODES, Lab
 from tests.system.blackbox.machines import needs_disks

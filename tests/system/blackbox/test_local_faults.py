@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import expect_error, quote
 from tests.support.needs import needs_fuse
 from tests.system.blackbox.checker import Service

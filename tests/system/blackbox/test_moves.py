@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import quote
 from tests.system.blackbox.checker import Service
 from tests.system.blackbox.lab import TIMING, Lab

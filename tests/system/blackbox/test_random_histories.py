@@ -12,7 +12,7 @@ from random import Random
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.needs import needs_fuse
 from tests.support.process_limit import needs_process_limit
 from tests.system.blackbox.checker import Fault, Service, find_candidates

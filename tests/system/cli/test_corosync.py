@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.node.config.directory import read_node_names, read_settings
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.runtime.supervisor import NodeSupervisor
@@ -100,7 +100,7 @@ def test_timing_is_checked_when_the_cluster_has_grown(directory: Path, monkeypat
 def test_doctor_reports_missing_pmxcfs_processes(directory: Path, pmxcfs: PmxcfsCluster) -> None:
     operator = make_operator(directory)
 
-    def find(code: WarningCode) -> list[Condition]:
+    def find(code: WarningCode) -> list[Finding]:
         return [finding for finding in operator.doctor() if finding.code is code]
 
     operator.create_cluster("pve1")

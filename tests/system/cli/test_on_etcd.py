@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import read
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import read_version
 from hacore.core.documents.resources import resources_of
+from hacore.core.findings.codes import WarningCode
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.cluster_operator import select_subjects
 from tests.support.clusters.process_cluster import hacore_command

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import WarningCode
 from hacore.linux import procfs
 from hacore.services.local_host import StartedConfigs
 from tests.support.cluster_operator import CommandError

@@ -8,11 +8,11 @@ from contextlib import closing
 import pytest
 
 from hacore.admin.api.cluster import Cluster
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES, RULES
 from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
+from hacore.core.findings.codes import WarningCode
 from tests.support.clusters.nodes import MAX_WAIT_S
 from tests.support.clusters.process_cluster import ProcessCluster, hacore_command
 from tests.support.repository import ROOT

@@ -4,8 +4,8 @@ import os
 from contextlib import closing
 from pathlib import Path
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import WarningCode
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.disk_faults import shut_file_system_down
 from tests.support.needs import needs

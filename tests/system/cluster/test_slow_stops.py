@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore.services.unit import SystemdDriver
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd

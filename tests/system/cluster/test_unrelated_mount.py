@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import COMMANDS, RULES
 from hacore.core.documents.operator_documents import Command, Commands
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity
 from hacore.core.documents.unowned import unowned_of
+from hacore.core.findings.codes import WarningCode
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell

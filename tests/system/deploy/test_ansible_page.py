@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
+from hacore.core.findings.codes import WarningCode
 from tests.support.bmc import PASSWORD, point_guide_to_bmcs, serve_bmcs
 from tests.support.cluster_operator import quote
 from tests.support.needs import needs

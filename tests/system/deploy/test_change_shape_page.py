@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import CommandError, expect_error, has_condition, quote
 from tests.support.needs import needs
 from tests.system.deploy.machines import (

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from hacore import __version__
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import NodeState
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import quote
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (

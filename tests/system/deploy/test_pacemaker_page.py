@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.doc_commands import accept_import_differences
 from tests.support.needs import needs
 from tests.support.pmxcfs.corosync_config import format_corosync_config

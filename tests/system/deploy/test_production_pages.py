@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import CommandError, Operator, expect_error, quote, select_subjects
 from tests.system.deploy.machines import (
     CREATE,

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import expect_error, has_condition, quote
 from tests.system.deploy.machines import (
     ADD_SERVICE,

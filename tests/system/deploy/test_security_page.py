@@ -7,9 +7,9 @@ from collections.abc import Sequence
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.core.documents.document_keys import PAIR_KEY
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import (
     CommandError,
     Operator,

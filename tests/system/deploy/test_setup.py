@@ -7,8 +7,8 @@ import pytest
 
 from hacore import __version__
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import CommandError, expect_error, has_condition, quote
 from tests.support.etcd.releases import ETCD
 from tests.support.libraries import FOR_DEBIAN_12

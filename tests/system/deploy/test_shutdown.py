@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import select_subjects
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, DeployedCluster

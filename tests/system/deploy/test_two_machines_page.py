@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.node.history.cluster_history import TAKEOVER_EVENT
 from tests.support.cluster_operator import CommandError, has_condition, quote
 from tests.support.etcd.releases import ETCD
@@ -79,7 +79,7 @@ def test_outdated_password_is_reported(pair: Site) -> None:
     def wait_until_reported(what: str, condition: Callable[[], object]) -> None:
         wait_for(what, condition, DEVICE_REPORT_S, interval_s=2, describe=pair.cluster.describe)
 
-    def has_failure(conditions: Sequence[Condition], name: str) -> bool:
+    def has_failure(conditions: Sequence[Finding], name: str) -> bool:
         return has_condition(conditions, WarningCode.FENCE_DEVICE_FAILED, "alpha", name)
 
     def is_explained() -> bool:

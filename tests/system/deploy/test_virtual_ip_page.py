@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import select_subjects
 from tests.support.needs import needs
 from tests.system.deploy.machines import (

@@ -16,8 +16,8 @@ import pytest
 import tomlkit
 
 from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from hacore.core.operations.driver import Config
 from tests.support.cluster_operator import has_warning
 from tests.support.clusters.systemd_cluster import TwoNodeCluster

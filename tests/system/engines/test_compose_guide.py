@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.checks import HEALTHY
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import quote
 from tests.system.engines.guide import ROUNDS, Workload, follow, stop_units
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import has_warning
 from tests.system.engines.lab import LAB_MARKS, ONESHOT, EngineCluster, EngineMachine
 

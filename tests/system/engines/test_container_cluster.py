@@ -7,8 +7,8 @@ import pytest
 
 from hacore.admin.api.status_reader import ClusterStatus
 from hacore.admin.explain.cluster_view import PartStatus
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.checks import STARTING
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import has_condition
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.support.processes import read_output

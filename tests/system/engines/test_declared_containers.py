@@ -3,8 +3,8 @@
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from hacore.core.operations.driver import ServiceError
 from tests.support.cluster_operator import expect_error, quote
 from tests.support.service_handle import ServiceHandle

@@ -12,7 +12,7 @@ import pytest
 
 from hacore.admin.api.status_reader import ClusterStatus
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import CommandError, expect_error, quote
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.system.engines.guests import GUEST_MARKS, QEMU, SID, Client, follow_guide

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from hacore.core.operations.driver import StartRefusedError
 from tests.support.cluster_operator import has_warning
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine

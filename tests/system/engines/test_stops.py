@@ -7,8 +7,8 @@ import pytest
 
 from hacore.admin.api.status_reader import ClusterStatus
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import CommandError, ServiceOptions, expect_error, has_condition, quote
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineCluster
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import select_subjects
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S, TwoNodeCluster
 from tests.support.machine import HostMachine, Machine

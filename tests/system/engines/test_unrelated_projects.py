@@ -4,8 +4,8 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import ServiceOptions, quote
 from tests.support.service_handle import fails
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster, EngineMachine

@@ -13,10 +13,10 @@ from unittest.mock import patch
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.admin.machine.etcd_health import read_version
 from hacore.core.documents.document_keys import MEMBERS
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Committed, Unavailable
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import read_settings, timing_of

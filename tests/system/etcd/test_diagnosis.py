@@ -8,8 +8,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from hacore.admin.api.doctor import check_store
-from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.machine import etcd_health
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.node.config.machine import open_store
 from tests.support.cluster_operator import quote
 from tests.support.etcd.cluster import EtcdCluster
@@ -40,7 +40,7 @@ def name_member(url: str) -> str:
 
 def expect(directory: Path, *keys: tuple[WarningCode, str]) -> str:
     """Wait until `status` has exactly these warnings, and `doctor` their codes. Return the texts."""
-    seen: dict[tuple[WarningCode, str], Condition] = {}
+    seen: dict[tuple[WarningCode, str], Finding] = {}
 
     def is_shown() -> bool:
         nonlocal seen

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.repairs import repair_store
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import read_space
 from hacore.admin.machine.first_documents import create
 from hacore.core.errors import OperationFailedError
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError

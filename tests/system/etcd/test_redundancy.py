@@ -9,10 +9,10 @@ import pytest
 
 from hacore.admin.api.doctor import check_store
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.credentials import LIFETIME
 from hacore.core.documents.document_keys import listener_key
 from hacore.core.documents.shape import ETCD_KEY
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.config.machine import load_config, open_store
 from hacore.node.stores.etcd import EtcdStore

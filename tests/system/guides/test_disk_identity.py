@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.disk_records import identities_of
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import CommandError, has_warning
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.core.documents.checks import HEALTHY
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.durations import Timing
 from tests.support.cluster_operator import quote
 from tests.support.doc_commands import read_sections

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import CommandError, has_warning, quote
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces

@@ -7,8 +7,8 @@ from typing import Unpack
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.checks import HEALTHY
+from hacore.core.findings.codes import WarningCode
 from hacore.services.unit.start_condition import PERMISSIONS
 from tests.support.cluster_operator import CommandError, ServiceOptions, expect_error, quote, select_subjects
 from tests.system.packages.servers import (

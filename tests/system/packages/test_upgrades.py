@@ -6,7 +6,7 @@ from typing import Unpack
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.service_results import PACKAGE_UPGRADE
 from tests.support.cluster_operator import ServiceOptions, has_condition
 from tests.system.packages.servers import (

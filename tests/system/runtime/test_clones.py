@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.processes import lock_holder_pid
+from hacore.core.findings.codes import WarningCode
 from hacore_lab.local.demo import TIMING
 from hacore_lab.local.sqlite import store_path
 from tests.support.cluster_operator import expect_error, quote

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.resources import resources_of
+from hacore.core.findings.codes import WarningCode
 from hacore_lab.local.demo import SERVICES
 from tests.support.cluster_operator import ServiceOptions, expect_error, quote
 from tests.support.clusters.nodes import MAX_WAIT_S

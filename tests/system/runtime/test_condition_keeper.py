@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore.services.unit.start_condition import PERMISSIONS, UNIT_DIRECTORY, locate
 from tests.support.cluster_operator import CommandError
 from tests.support.clusters.systemd_cluster import TwoNodeCluster

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore.node.reports.data_watch import FIRST_INTERVAL_S
 from tests.support.cluster_operator import CommandError, expect_error
 from tests.support.clusters.systemd_cluster import TwoNodeCluster

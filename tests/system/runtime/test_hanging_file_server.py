@@ -7,8 +7,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.operations.driver import Config
 from hacore.core.protocol.job_requests import Outcome
 from hacore.linux.procfs import read_file
@@ -92,7 +92,7 @@ def test_watch_leaves_one_process_if_its_request_cannot_be_killed(tmp_path: Path
     wait_until(lambda: not pending_writes.find_hanging_mounts(tmp_path, ()))
 
 
-def list_warnings(cluster: ProcessCluster) -> list[Condition]:
+def list_warnings(cluster: ProcessCluster) -> list[Finding]:
     return list(cluster.operator.warnings(WarningCode.MOUNT_HANGING).values())
 
 

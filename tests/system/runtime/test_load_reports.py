@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.node_reports import LOAD_REPORT, LoadReport, load_reports_of
 from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import WarningCode
 from hacore.linux.control_group import find_root
 from hacore.node.reports.usage import read_machine, read_size
 from tests.support.clusters.process_cluster import ProcessCluster

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore.services.unit.start_condition import FILE_NAME, PERMISSIONS, UNIT_DIRECTORY, locate
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd

@@ -5,8 +5,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import CommandError, quote
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd

@@ -18,12 +18,12 @@ from msgspec.structs import asdict, replace
 from hacore.admin.api.node_queries import request_round
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import SECRET_KEY, listener_key, machine_key
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.node_list import LOOPBACK
+from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.node_lifecycle import MachineBoot
 from hacore.core.protocol.lease_requests import (
     AskPeers,

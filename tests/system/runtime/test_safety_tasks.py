@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore.node.config.machine import state_path
 from tests.system.runtime.running_clusters import run_cluster
 

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import quote
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.running_clusters import (

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.findings.codes import WarningCode
 from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.nodes import MAX_WAIT_S
 from tests.support.clusters.process_cluster import ProcessCluster

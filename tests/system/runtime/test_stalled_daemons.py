@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import ServiceState
+from hacore.core.findings.codes import WarningCode
 from hacore.linux.procfs import descendants
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.process_limit import forbid_new_processes, needs_process_limit

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.node_reports import describe_hang
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.job_requests import Facility
 from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster

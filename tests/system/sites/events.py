@@ -11,8 +11,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import TypeAlias
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.checks import Check
+from hacore.core.findings.codes import WarningCode
 from hacore.linux.clock import now_s
 from tests.system.deploy.machines import NAMES
 from tests.system.sites.power import FIRMWARE_S

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.reasons import Cause
 from tests.support.cluster_operator import CommandError, Operator
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from hacore.linux.clock import now_s
 from tests.support.cluster_operator import has_warning, quote
 from tests.system.sites.cells import check_data

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import ExitStack
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.system.deploy.machines import NAMES, DeployedCluster
 from tests.system.sites.events import power_loss
 from tests.system.sites.haproxy_site import ADDRESS, HaproxySite

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from hacore.admin.explain.codes import WarningCode
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import select_subjects
 from tests.support.processes import run_in_background
 from tests.system.guides.postgresql_workload import GROUP, Client

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 import pytest
 
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.checks import HEALTHY
+from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import expect_error, quote, select_subjects
 from tests.system.engines.guide import ROUNDS
 from tests.system.guides.postgresql_workload import GROUP

@@ -18,8 +18,7 @@ from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.node_queries import ask_peers
 from hacore.admin.api.store_access import Report, connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
-from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
+from hacore.admin.explain.etcd_findings import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.processes import is_active
 from hacore.admin.machine.template import format_config, write_config
@@ -31,6 +30,7 @@ from hacore.core.documents.resources import resources_of
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.documents.stored_format import list_outdated_nodes
 from hacore.core.errors import HacoreError, OperationFailedError, RefusedError, StoreError
+from hacore.core.findings.codes import Finding, WarningCode, refuse_failures
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol.store_requests import Snapshot
@@ -99,7 +99,7 @@ class Setup(Struct, frozen=True):
 
     node: str | None
     etcd_members: list[str]
-    warnings: list[Condition]
+    warnings: list[Finding]
     is_pair: bool = False
 
     @property

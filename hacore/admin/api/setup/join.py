@@ -21,8 +21,7 @@ from hacore.admin.api.setup import (
 from hacore.admin.api.setup.invitation import Invitation
 from hacore.admin.api.store_access import Report, read, record_in_history, report_nothing
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode, refuse_failures
-from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS, INVITE_WITNESS
+from hacore.admin.explain.etcd_findings import FAULT_TOLERANT_ETCD_MEMBERS, INVITE_WITNESS
 from hacore.admin.machine.credentials import (
     extract_root_password,
     install_archive,
@@ -36,6 +35,7 @@ from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.documents.shape import endpoints_of, etcd_urls_of, find_host
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.evidence.observations import EtcdMember
+from hacore.core.findings.codes import WarningCode, refuse_failures
 from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
     drop_outdated_member,

@@ -14,12 +14,12 @@ from hacore.admin.api.setup import (
     summarise,
 )
 from hacore.admin.api.store_access import Report, is_keyless_witness, report_nothing
-from hacore.admin.explain.codes import format_age
 from hacore.admin.machine.credentials import create_credentials, install_archive, read_addresses
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.operator_documents import commands_of
 from hacore.core.errors import OperationFailedError, RefusedError
+from hacore.core.findings.codes import format_age
 from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from

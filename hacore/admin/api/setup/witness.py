@@ -17,7 +17,7 @@ from hacore.admin.api.setup import RETRY_INTERVAL_S, prepare_system, write_origi
 from hacore.admin.api.setup.invitation import WitnessInvitation, require_authority
 from hacore.admin.api.setup.join import find_predecessor, is_running_voter
 from hacore.admin.api.store_access import WITNESS_ORIGIN, Report, connect_store, read, record_in_history
-from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
+from hacore.admin.explain.etcd_findings import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.credentials import create_credentials, install_archive
 from hacore.admin.machine.etcd_setup import prepare_etcd
 from hacore.admin.machine.template import format_witness_config

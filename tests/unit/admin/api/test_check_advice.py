@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.admin.api.check_advice import advise_health_checks
-from tests.support.condition_examples import FAILING_CHECK, WEB, Example
+from tests.support.finding_examples import FAILING_CHECK, WEB, Example
 
 ADDRESS = {"command": "serve", "+ip": ["192.0.2.50/24"]}
 CASES = {

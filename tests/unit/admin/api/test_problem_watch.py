@@ -14,16 +14,16 @@ from hacore.admin.api.problem_watch import ProblemWatch
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.cli import main
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.problem_changes import LONG_DELAY_S
 from hacore.core.documents.document_keys import STATUS, lrm_key
 from hacore.core.documents.notices import NOTICES
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.store_requests import Unavailable
 from hacore.node.config.machine import URLS_FILE, Config, load_config
 from hacore_lab.local.sqlite import SqliteStore
-from tests.support.condition_examples import Example
 from tests.support.etcd.member import free_port
+from tests.support.finding_examples import Example
 from tests.support.web_hook import collect_posts
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, pretend_local_cluster
 
@@ -193,7 +193,7 @@ def test_message_of_an_outage_has_no_output_of_a_fence_agent(site: Site, monkeyp
     monkeypatch.setattr("hacore.admin.api.store_outage.load_config", lambda _: config)
     monkeypatch.setattr(Config, "is_pair", True)
     majority = WarningCode.ETCD_NO_MAJORITY("", "etcd has no majority", "start the other machine")
-    monkeypatch.setattr("hacore.admin.api.store_outage.find_etcd_conditions", lambda *_, **__: [majority])
+    monkeypatch.setattr("hacore.admin.api.store_outage.list_etcd_findings", lambda *_, **__: [majority])
     errors = {"node2@1.device": "fence_ipmilan status exited with 1: Failed: CANARY"}
     monkeypatch.setattr("hacore.admin.api.store_outage.read_problems", lambda _: errors)
     site.run(int(LONG_DELAY_S) + 60)

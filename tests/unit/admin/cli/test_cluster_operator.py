@@ -10,10 +10,10 @@ import pytest
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.cli import configuration_commands, service_commands
 from hacore.admin.cli.json_output import ErrorKind
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS, STATUS, UPDATE
 from hacore.core.documents.node_reports import REPLICAS_REPORT, UNTESTED_WATCHDOG_REPORT, record_key
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Unavailable
 from hacore.services.service_processes import service_file
 from hacore_lab.local.sqlite import SqliteStore

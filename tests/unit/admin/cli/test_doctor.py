@@ -10,11 +10,11 @@ import pytest
 
 from hacore.admin.api import doctor, machine_checks, store_checks
 from hacore.admin.api.node_queries import PeerStatus
-from hacore.admin.explain.codes import Subject, WarningCode
 from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
 from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.findings.codes import Subject, WarningCode
 from hacore.core.manager.node_lifecycle import Registration
 from hacore.core.operations.driver import Starters
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
@@ -26,8 +26,8 @@ from hacore.proxmox.pmxcfs_worker import ProcessGroup
 from hacore.services.registry import SERVICE_TYPES
 from hacore.services.unit import SystemdDriver
 from hacore_lab.local.sqlite import SqliteBackend, SqliteStore
-from tests.support.condition_examples import ETCD_EXAMPLES, make_etcd
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates
+from tests.support.finding_examples import ETCD_EXAMPLES, make_etcd
 from tests.support.guest_definitions import RBD, write_guest
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 from tests.unit.admin.cli.healthy_host import HealthyHost
@@ -176,7 +176,7 @@ def test_each_risk_is_a_warning(host: HealthyHost, case: str) -> None:
     host.answer(doctor, "_measure_write_s", 0.0)  # independent of the load on this machine
     apply(host)
     result = host.run_doctor("--json")
-    codes = sorted(condition["code"] for condition in json.loads(result.stdout))
+    codes = sorted(finding["code"] for finding in json.loads(result.stdout))
     assert (result.exit_code, codes) == (0, sorted(["unit_inactive", code])), "the node itself does not run"
 
 
@@ -344,8 +344,8 @@ def test_finding_has_its_level(host: HealthyHost, case: str) -> None:
     level, apply = OTHER_CASES[case]
     apply(host)
     found = json.loads(host.run_doctor("--json").stdout)
-    new = [condition for condition in found if condition["problem"] != "hacore is not running"]
-    assert (case.split(maxsplit=1)[0], level) in [(condition["code"], condition["level"]) for condition in new]
+    new = [finding for finding in found if finding["problem"] != "hacore is not running"]
+    assert (case.split(maxsplit=1)[0], level) in [(finding["code"], finding["level"]) for finding in new]
 
 
 def test_each_code_has_a_case() -> None:

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from hacore.admin.api.node_queries import DeviceStatus
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_keys import PAIR_KEY, SETTINGS, STATUS
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs

@@ -17,7 +17,7 @@ from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.config.machine import CONFIG_NAME
-from tests.support.condition_examples import NOW_S, UNANSWERED, WEB, report_pause
+from tests.support.finding_examples import NOW_S, UNANSWERED, WEB, report_pause
 from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, make_record, make_report, run_hacore
 from tests.unit.admin.cli.installed_agents import agents

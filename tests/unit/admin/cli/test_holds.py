@@ -22,7 +22,7 @@ from hacore.core.protocol.requests import do_nothing
 from hacore.core.protocol.service_results import WHOLE, Health, HoldsReport, HoldState
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.services.engines import ListedContainer
-from tests.support.condition_examples import with_health, with_members
+from tests.support.finding_examples import with_health, with_members
 from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_report, resource
 from tests.unit.admin.cli.transcript import compare_with_golden

@@ -10,18 +10,18 @@ from hacore.admin.api import status_reader
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.api.store_access import describe_service, read_unchecked
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.why import explain
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import PAIR_KEY, RULES, STATIC_STATS
 from hacore.core.documents.lrm_status import advice_entry, reason_entry
+from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.dry_run import plan
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import WHOLE
 from hacore.core.protocol.store_requests import Unavailable, Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore_lab.local.sqlite import SqliteStore
-from tests.support.condition_examples import (
+from tests.support.finding_examples import (
     EXAMPLES,
     FAILURE,
     GIB,

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import STATUS, machine_key
 from hacore.core.documents.node_reports import UNTESTED_WATCHDOG_REPORT
+from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.node_lifecycle import MachineBoot
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster
 

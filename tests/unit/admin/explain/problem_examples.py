@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from hacore.core.documents.document_codec import dump
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.reasons import Cause, Reason
-from tests.support.condition_examples import (
+from tests.support.finding_examples import (
     NO_DISK,
     NOW_S,
     WEB,

@@ -9,22 +9,22 @@ from msgspec.structs import replace
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.node_queries import PeerStatus
-from hacore.admin.explain.codes import WarningCode
-from hacore.admin.explain.conditions import find_conditions
-from hacore.admin.explain.etcd_conditions import find_etcd_conditions
-from hacore.admin.explain.request_conditions import warn_of_lost_redundancy
+from hacore.admin.explain.etcd_findings import list_etcd_findings
+from hacore.admin.explain.findings import list_findings
+from hacore.admin.explain.request_findings import warn_of_lost_redundancy
 from hacore.admin.machine.credentials import create_credentials
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
+from hacore.core.findings.codes import WarningCode
 from hacore.node.config.machine import Config
 from hacore.node.config.store_backends import EtcdBackend, StoreBackend
 from hacore.node.reports.collectors import list_plain_collectors
 from hacore_lab.local.sqlite import SqliteBackend
-from tests.support.condition_examples import LAST_TO_RUN, Example
 from tests.support.etcd.stand_in import write_store_config
+from tests.support.finding_examples import LAST_TO_RUN, Example
 from tests.unit.admin.cli.conftest import cluster
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster
 
@@ -67,7 +67,7 @@ def observe(*states: str) -> EtcdHealth:
 
 
 def list_advice(health: EtcdHealth) -> list[str]:
-    text = " ".join(condition.text for condition in find_etcd_conditions(health, is_pair=False))
+    text = " ".join(finding.text for finding in list_etcd_findings(health, is_pair=False))
     return [command for command in COMMANDS if command in text]
 
 
@@ -90,8 +90,8 @@ def test_advice(states: str, advice: list[str]) -> None:
 
 
 def test_dead_witness_is_replaced_by_an_invitation() -> None:
-    (condition,) = find_etcd_conditions(observe("has_leader", "has_leader", "refused"), NODES[2:], is_pair=False)
-    assert "--witness | ssh root@ADDRESS hacore node join --invitation - --replace` on a node" in condition.text
+    (finding,) = list_etcd_findings(observe("has_leader", "has_leader", "refused"), NODES[2:], is_pair=False)
+    assert "--witness | ssh root@ADDRESS hacore node join --invitation - --replace` on a node" in finding.text
 
 
 def test_recover_is_advised_only_if_nothing_else_explains_the_outage() -> None:
@@ -169,19 +169,19 @@ def test_pair_does_not_fence_a_node_that_it_cannot_switch_off() -> None:
 def test_missing_votes_are_warnings(documents: dict[str, object], voters: str, warned: list[str]) -> None:
     health = EtcdHealth([EtcdMemberHealth(name, "", "") for name in voters.split()], {})
     view = Example(documents, view={"etcd": health}).build_view()
-    assert [f"{it.code} {it.subject}" for it in find_conditions(view)] == warned
+    assert [f"{it.code} {it.subject}" for it in list_findings(view)] == warned
     assert [f"{it.code} {it.subject}" for it in warn_of_lost_redundancy(view)] == warned
 
 
 def test_node_of_a_pair_needs_no_other_node_for_its_lease() -> None:
     example = Example(FENCED_PAIR, view={"extenders": {"node1": ["node1"]}})
-    assert [it.code for it in example.list_conditions()] == [WarningCode.LEASE_EXTENDED]
+    assert [it.code for it in example.list_findings()] == [WarningCode.LEASE_EXTENDED]
 
 
 @pytest.mark.parametrize(("holders", "warned"), [("", []), ("node1 node2", []), ("node2 removed", ["node2"])])
 def test_copies_of_the_authority_count_on_members(holders: str, warned: list[str]) -> None:
     reports = {f"authority/{node}": node in holders for node in (*NODES, "removed")}
-    assert [it.subject for it in Example(reports).list_conditions()] == warned
+    assert [it.subject for it in Example(reports).list_findings()] == warned
 
 
 def test_node_reports_its_copy_of_the_authority(tmp_path: Path) -> None:

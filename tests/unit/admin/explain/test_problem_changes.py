@@ -6,12 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.admin.api.status_reader import build_status
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.problem_changes import ChangeTimer, compose_message, find_changes, record_changes
 from hacore.core.documents.notices import Notice, Notification
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
-from tests.support.condition_examples import EXAMPLES, NODE1_LOST, NOW_S, WEB, Example, in_state
+from tests.support.finding_examples import EXAMPLES, NODE1_LOST, NOW_S, WEB, Example, in_state
 from tests.unit.admin.cli.fake_cluster import NODES, make_report
 from tests.unit.admin.explain.problem_examples import DEAD, FAILED_JOB, LOST_DISK
 

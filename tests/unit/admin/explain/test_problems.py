@@ -11,16 +11,17 @@ from hacore.admin.api.status_reader import build_status
 from hacore.admin.api.store_outage import diagnose_outage
 from hacore.admin.cli.status_text import judge_for_plugin
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
 from hacore.admin.machine import etcd_health
 from hacore.core.documents.document_keys import PAIR_KEY, RESOURCES
 from hacore.core.documents.node_list import Listener
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact
+from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.runtime.lease_messages import PeerDirectory
-from tests.support.condition_examples import (
+from tests.support.etcd.stand_in import write_store_config
+from tests.support.finding_examples import (
     EXAMPLES,
     NODE1_LOST,
     NOW_S,
@@ -36,7 +37,6 @@ from tests.support.condition_examples import (
     make_rule,
     with_copy,
 )
-from tests.support.etcd.stand_in import write_store_config
 from tests.unit.admin.cli.conftest import cluster
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, resource
 from tests.unit.admin.explain.problem_examples import ADDRESSES, DEAD, FAILED_JOB, GONE, LOST_DISK, SLOW, UP, probe

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.node_conditions import check_networks
+from hacore.admin.explain.reported_findings import check_networks
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, STATUS

@@ -1,4 +1,4 @@
-"""The conditions of services, of their second copies, and of their replicas."""
+"""The findings of services, of their second copies, and of their replicas."""
 
 from __future__ import annotations
 
@@ -16,18 +16,6 @@ from hacore.admin.explain.cluster_view import (
     describe_evacuation,
     describe_failure,
 )
-from hacore.admin.explain.codes import (
-    OFFLINE_STATES,
-    Condition,
-    Conditions,
-    Remedy,
-    WarningCode,
-    advise_command,
-    format_age,
-    join_remedies,
-    join_texts,
-)
-from hacore.admin.explain.storage_conditions import check_pools
 from hacore.admin.explain.vocabulary import (
     REQUEST_WORDS,
     STORED_SERVICE_WORDS,
@@ -36,31 +24,36 @@ from hacore.admin.explain.vocabulary import (
     may_run_after_failure,
 )
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNMONITORED, UNOBSERVED, is_ready
-from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.documents.lrm_status import JobWait
 from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import (
     COPY_WARNING_S,
     HANGS_REPORT,
-    PINS_REPORT,
-    SPACE_REPORT,
     describe_defects,
-    read_stable_names,
     sizes_of,
 )
 from hacore.core.documents.resources import NOTHING
 from hacore.core.documents.unowned import Unowned, describe_missing, unowned_of
+from hacore.core.findings.codes import (
+    OFFLINE_STATES,
+    Finding,
+    Findings,
+    Remedy,
+    WarningCode,
+    advise_command,
+    format_age,
+    join_remedies,
+    join_texts,
+)
 from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_retry_wait_s, find_stable_run_s
 from hacore.core.manager.start_order import STOPPING_STATES, describe_requirement, find_awaited_stops
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import NO_HOLDS, HoldState
 
-STABLE_NAMES = "a name in /dev/disk/by-id or /dev/disk/by-uuid, or that of the DRBD, LVM or multipath device"
 
-
-def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     yield from _check_transition(view, sid, service)
     yield from _check_placement(view, sid, service)
     yield from _check_relations(view, sid, service)
@@ -85,41 +78,10 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
     yield from _check_unknown_holds(view, sid, service)
     yield from _check_departure(view, sid, service)
     yield from _check_request(view, sid, service)
-    yield from _check_disk_names(view, sid)
-    yield from _check_boot_starters(view, sid)
-    yield from check_pools(view, sid, service.node)
-    yield from _check_space(view, sid, service)
-    yield from _check_pins(view, sid, service)
     yield from _check_needs(view, sid, service)
 
 
-def _check_space(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
-    """Yield the file systems of the service that are nearly full, as its node has measured them."""
-    if service.state != "started" or not view.is_online(service.node):
-        return
-    for full in SPACE_REPORT.read(view.snapshot, service.node).get(sid, ()):
-        yield WarningCode.DISK_NEARLY_FULL(
-            sid,
-            f"a disk of {sid} is nearly full",
-            f"on {service.node}, delete files in {full.point}, or enlarge that file system",
-            cause=f"{full.point} has used {full.percent} % of its {full.resource}",
-        )
-
-
-def _check_pins(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
-    """Yield the disks of a running service that its stop could not release."""
-    if not (service.running and view.is_online(service.node)):
-        return
-    for pinned in PINS_REPORT.read(view.snapshot, service.node).get(sid, ()):
-        yield WarningCode.DISK_PINNED(
-            sid,
-            f"{sid} could not leave {service.node} without a reset, because its disk would stay mounted",
-            f"on {service.node}, stop that container, or give it its directories with the option rslave",
-            cause=f"{pinned.point} is also mounted in the mount namespace of process {pinned.process}",
-        )
-
-
-def _check_needs(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def _check_needs(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     """Yield a failing check that a running service needs on its node."""
     if not service.running:
         return
@@ -132,31 +94,7 @@ def _check_needs(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
             return
 
 
-def _check_boot_starters(view: ClusterView, sid: str) -> Conditions:
-    """Yield the nodes that activate the service's storage by themselves; also one that is off, because it will boot."""
-    for node, starters in view.boot_starters.items():
-        if starter := starters.get(sid):
-            problem = f"{node} may activate the disk or server of {sid} while another node uses it"
-            yield WarningCode.BOOT_STARTER(sid, problem, starter.advice, cause=starter.text)
-
-
-def _check_disk_names(view: ClusterView, sid: str) -> Conditions:
-    """Yield the unstable names that an earlier release has stored."""
-    resource = view.resources.get(sid)
-    record = view.manager.services.get(sid)
-    if resource is None:
-        return
-    for found in list_unstable_names(sid, resource.config):
-        remedy = f"replace it with `hacore edit`, by {STABLE_NAMES}"
-        if record and (names := read_stable_names(view.snapshot, record, found.name)):
-            setting = shlex.quote(f"{found.key}={found.value.replace(found.name, names[0], 1)}")
-            command = f"hacore set {sid} --set {setting}"
-            remedy = f"to keep the disk that it uses on {record.node}, without a restart, run `{command}`"
-        problem = f"{sid} may be unable to start on another node, or after a boot"
-        yield WarningCode.UNSTABLE_DISK_NAME(sid, problem, remedy, cause=found.describe())
-
-
-def _check_sparing(view: ClusterView, sid: str) -> Conditions:
+def _check_sparing(view: ClusterView, sid: str) -> Findings:
     """Yield why a failed stop of the service does not have its node fenced, although that is configured."""
     resource = view.resources.get(sid)
     record = view.manager.services.get(sid)
@@ -170,7 +108,7 @@ def _check_sparing(view: ClusterView, sid: str) -> Conditions:
         yield WarningCode.SERVICE_PROBLEM(sid, text, view.advise_fencing(node, "to recover it now"), reason)
 
 
-def _check_evacuation(view: ClusterView, sid: str, node: str) -> Conditions:
+def _check_evacuation(view: ClusterView, sid: str, node: str) -> Findings:
     """Yield that the node of a failed service is about to be fenced, because its stop fails, or why it is not."""
     stuck = view.manager.stuck.get(node)
     if stuck is None or sid not in stuck.services:
@@ -183,7 +121,7 @@ def _check_evacuation(view: ClusterView, sid: str, node: str) -> Conditions:
         yield WarningCode.SERVICE_PROBLEM(sid, f"{sid} has failed, and cannot be stopped on {node}", outlook=outlook)
 
 
-def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     """Yield in which state a service is that is not as requested, and why it is down or may be."""
     node = service.node
     state = service.state
@@ -227,7 +165,7 @@ def _find_early_crash(view: ClusterView, sid: str) -> Reason | None:
     return None if not loop or loop.is_looping or is_ready(lrm.health.get(id_, {})) else loop.first_cause
 
 
-def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: str) -> Condition:
+def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: str) -> Finding:
     """Return the warning for a service that may be down."""
     node = service.node
     outlook = ""
@@ -244,7 +182,7 @@ def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: 
     return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, outlook, about="" if is_own_cause else node)
 
 
-def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     """Yield why no node takes the service, or starts it."""
     for wait in filter(None, (service.node_check, service.replica_wait)):
         yield WarningCode.NO_SUITABLE_NODE(sid, f"{sid} waits for a suitable node", cause=wait)
@@ -275,7 +213,7 @@ def _explain_rejections(view: ClusterView, sid: str) -> str:
     return "; ".join([*reasons, *(f"{name} is {find_node_state(view, name)}" for name in absent)])
 
 
-def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     """Yield the stops that dependencies cause or delay, and the unwanted neighbors."""
     advice = f"to see its rules, run `hacore status {sid}`"
     if required := view.manager.dependent_stops.get(sid):
@@ -298,7 +236,7 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Con
         yield WarningCode.RULE_UNMET(sid, f"{sid} {view.shared_nodes[sid]}", advice)
 
 
-def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     """Yield why the service's state keeps it from being started or moved."""
     node = service.node
     state = service.state
@@ -372,7 +310,7 @@ def _advise_thaw(view: ClusterView, node: str) -> Remedy:
     return Remedy(f"that restart waits, because {error.text}", error.commands)
 
 
-def _describe_error(view: ClusterView, sid: str) -> Condition:
+def _describe_error(view: ClusterView, sid: str) -> Finding:
     service = view.services[sid]
     places = join_texts(" or ", service.node, service.target)
     failure = view.find_last_failure(sid)
@@ -391,7 +329,7 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
     )
 
 
-def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
+def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Finding:
     """Return why a new service is not started on a node that is offline or unknown."""
     node = service.node
     if node not in view.nodes:
@@ -408,7 +346,7 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
     )
 
 
-def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     """Yield the first reason why the service is not started or moved, and whether it needs a restart."""
     busy = service.busy
     failure = view.problems.get(sid)
@@ -454,12 +392,12 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
         )
 
 
-def _describe_wait(sid: str, node: str, wait: JobWait) -> Condition:
+def _describe_wait(sid: str, node: str, wait: JobWait) -> Finding:
     outlook = f"it continues after a pause of {wait.pause_s:g} s" if wait.pause_s else ""
     return WarningCode.STEP_PENDING(sid, f"{sid} waits on {node}", cause=wait.reason.describe(sid), outlook=outlook)
 
 
-def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Condition:
+def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Finding:
     counts = view.manager.failures[node]
     cause = f"{node} was offline recently" if "" in counts else f"a service or a check has failed on {node} recently"
     waits_s = [view.timing.failback_wait_s(max(counts.values()))]
@@ -475,8 +413,8 @@ def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Conditio
     )
 
 
-def _describe_start_order(view: ClusterView, sid: str, problem: str) -> Condition:
-    """Return the condition of a start that waits for other services."""
+def _describe_start_order(view: ClusterView, sid: str, problem: str) -> Finding:
+    """Return the finding of a start that waits for other services."""
     earlier = sorted(filterfalse(view.is_running, view.rules.direct_prerequisites.get(sid, ())))
     requires_all = all(sid in view.rules.required_by.get(other, ()) for other in earlier)
     about = " ".join(earlier) if requires_all else ""  # otherwise its wait may have a limit of its own
@@ -488,7 +426,7 @@ def _describe_start_order(view: ClusterView, sid: str, problem: str) -> Conditio
     return WarningCode.WAITS_FOR_SERVICE(sid, problem, remedy, about=about)
 
 
-def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Condition:
+def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Finding:
     node = record.node
     target = record.failed_target
     command = f"node drain {node}" if node in view.manager.maintenance else f"move {sid} {target} --restart"
@@ -501,7 +439,7 @@ def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> C
     )
 
 
-def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | None) -> Conditions:
+def _check_other_nodes(sid: str, service: ServiceStatus, failure: Finding | None) -> Findings:
     """Yield which report of another node keeps a new service from starting, and the ``failure`` of a node's check."""
     running, failed, missing = (
         [node for node, report in service.found.items() if report == answer] for answer in ("running", "unknown", "")
@@ -530,7 +468,7 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
         yield failure
 
 
-def _check_health(sid: str, service: ServiceStatus) -> Conditions:
+def _check_health(sid: str, service: ServiceStatus) -> Findings:
     """Yield the result of the health check, the members that cannot be stopped or monitored, and absent members."""
     node = service.node
     cause = service.health_reason or ""
@@ -568,7 +506,7 @@ def _check_health(sid: str, service: ServiceStatus) -> Conditions:
             )
 
 
-def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     """Yield a move that is being aborted or has failed recently, and the drain that waits for the service."""
     if service.state not in {"started", "error", "migrate", "relocate"}:
         return
@@ -605,7 +543,7 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Con
         )
 
 
-def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     """Yield the advice for an operator who has just added or changed the service."""
     if absent := view.unsearched_nodes:
         yield WarningCode.NODES_UNCHECKED(
@@ -627,7 +565,7 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Condi
         )
 
 
-def check_side_effects(view: ClusterView) -> Conditions:
+def check_side_effects(view: ClusterView) -> Findings:
     """Yield the undeclared side effects and the missing holds that keep services on their nodes."""
     for sid, found in unowned_of(view.snapshot).items():
         node = found.node
@@ -657,7 +595,7 @@ def _explain_side_effects(view: ClusterView, sid: str, found: Unowned) -> tuple[
     return cause, Remedy(f"{found.advise(sid)}; if it belongs to {sid}, {declaration}", (found.command,))
 
 
-def _check_unknown_holds(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
+def _check_unknown_holds(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     states = view.lrms[service.node].holds.get(sid, NO_HOLDS).states
     declared = view.resources[sid].holds if service.running and sid in view.resources else []
     if unknown := [name for name in declared if states.get(name) is HoldState.UNKNOWN]:
@@ -668,7 +606,7 @@ def _check_unknown_holds(view: ClusterView, sid: str, service: ServiceStatus) ->
         )
 
 
-def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
+def check_second_copy(view: ClusterView, copy: SecondCopy) -> Findings:
     sid = copy.service
     node = copy.node
     age_s = view.time_of_day_s - copy.at_s
@@ -694,7 +632,7 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
         yield WarningCode.SECOND_COPY_ENDED(sid, problem, advice, event=f"{node} {copy.count}")
 
 
-def check_replica(replica: ReplicaStatus) -> Conditions:
+def check_replica(replica: ReplicaStatus) -> Findings:
     sid = replica.service
     name = f"the replica of {replica.name} on {replica.node}"
     device = replica.device

@@ -1,4 +1,4 @@
-"""A condition, and the codes of all conditions. :mod:`hacore.admin.explain.conditions` finds those that hold."""
+"""A finding, and the codes of all findings. :mod:`hacore.admin.explain.findings` finds those that hold."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ OFFLINE_STATES = frozenset({"unknown", "gone"})
 
 
 class Subject(StrEnum):
-    """What the ``subject`` of a condition names."""
+    """What the ``subject`` of a finding names."""
 
     CLUSTER = "cluster"
     """The subject is empty."""
@@ -28,11 +28,11 @@ class Subject(StrEnum):
     NODE = "node"
     SERVICE = "service"
     MACHINE = "this machine"
-    """Only a check on the machine finds the condition. The subject is empty, or names a file, a unit or the like."""
+    """Only a check on the machine finds the finding. The subject is empty, or names a file, a unit or the like."""
 
 
 class Severity(StrEnum):
-    """What a condition means for an operator. It decides which commands show the condition."""
+    """What a finding means for an operator. It decides which commands show the finding."""
 
     OUTDATED = auto()
     """An obstacle for everything: all states are only the last known ones."""
@@ -45,11 +45,11 @@ class Severity(StrEnum):
     DELAY = auto()
     """No warning, but a reason for waiting: a normal step, or a detail of an obstacle."""
     ADVICE = auto()
-    """It matters only for certain requests, which ask for its code or construct the condition themselves."""
+    """It matters only for certain requests, which ask for its code or construct the finding themselves."""
 
 
 class WarningCode(StrEnum):
-    """The stable name of a condition, with its subject, severity and meaning: see docs/reference/codes.md.
+    """The stable name of a finding, with its subject, severity and meaning: see docs/reference/codes.md.
 
     A code that states no severity is a plain warning.
     """
@@ -74,11 +74,21 @@ class WarningCode(StrEnum):
         *,
         about: str = "",
         event: str = "",
-    ) -> Condition:
-        """Return the condition with this code."""
+        item: str = "",
+    ) -> Finding:
+        """Return the finding with this code."""
         advice = join_remedies(remedy)
-        return Condition(
-            self, subject, problem, advice.text, cause, outlook, about=about, commands=advice.commands, event=event
+        return Finding(
+            self,
+            subject,
+            problem,
+            advice.text,
+            cause,
+            outlook,
+            about=about,
+            commands=advice.commands,
+            event=event,
+            item=item,
         )
 
     @property
@@ -348,7 +358,7 @@ class WarningCode(StrEnum):
 
 
 class Remedy(Struct, frozen=True):
-    """Advice for an operator, with its :attr:`Condition.commands`."""
+    """Advice for an operator, with its :attr:`Finding.commands`."""
 
     text: str = ""
     commands: tuple[str, ...] = ()
@@ -368,7 +378,7 @@ def join_remedies(*parts: str | Remedy) -> Remedy:
     return joined
 
 
-class Condition(Struct, frozen=True):
+class Finding(Struct, frozen=True):
     """Something that is wrong, or in progress. Only the code and the subject are stable; the wording may change."""
 
     code: WarningCode
@@ -393,7 +403,9 @@ class Condition(Struct, frozen=True):
     failure: Reason | None = None
     """The report of the service's node from which the cause is taken, if there is one."""
     event: str = ""
-    """Set if `hacore node dismiss` can end the condition. It distinguishes this occurrence from a later one."""
+    """Set if `hacore node dismiss` can end the finding. It distinguishes this occurrence from a later one."""
+    item: str = ""
+    """Which of several things of the subject it is about, such as a mount point. Each is a problem of its own."""
 
     def __post_init__(self) -> None:
         force_setattr(self, "text", join_texts("; ", self.reason, self.outlook, self.remedy))
@@ -405,11 +417,11 @@ class Condition(Struct, frozen=True):
 
     @property
     def occurrence(self) -> str:
-        """The entry that dismisses a condition with an ``event``."""
+        """The entry that dismisses a finding with an ``event``."""
         return f"{self.code} {self.subject} {self.event}"
 
-    def repeats_cause_of(self, other: Condition) -> bool:
-        """Whether the cause of the other condition has the same source, so that it need not be shown again."""
+    def repeats_cause_of(self, other: Finding) -> bool:
+        """Whether the cause of the other finding has the same source, so that it need not be shown again."""
         if self.subject != other.subject:
             return False
         if self.code is WarningCode.NODE_UNSUITABLE:  # these list the rejected nodes, too
@@ -421,13 +433,13 @@ class Condition(Struct, frozen=True):
         return self.code.subject is kind and self.subject == name
 
 
-Conditions: TypeAlias = Iterator[Condition]
+Findings: TypeAlias = Iterator[Finding]
 
 
-def refuse_failures(conditions: Iterable[Condition]) -> list[Condition]:
-    """Return the conditions if none of them is a failure. Otherwise raise RefusedError with all failures."""
-    found = list(conditions)
-    if failures := [condition.text for condition in found if condition.code.severity is Severity.FAILURE]:
+def refuse_failures(findings: Iterable[Finding]) -> list[Finding]:
+    """Return the findings if none of them is a failure. Otherwise raise RefusedError with all failures."""
+    found = list(findings)
+    if failures := [finding.text for finding in found if finding.code.severity is Severity.FAILURE]:
         raise RefusedError(". ".join(failures))
     return found
 

@@ -7,20 +7,20 @@ from collections.abc import Iterator
 from math import ceil
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, Conditions, WarningCode, advise_command, join_texts
 from hacore.core.documents.time_units import format_duration
 from hacore.core.documents.timer_records import MAX_MOVE_DELAY_S
+from hacore.core.findings.codes import Finding, Findings, WarningCode, advise_command, join_texts
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.timer_waits import find_awaited_job
 from hacore.core.protocol.service_results import WHOLE, RunningAction
 
 
-def check_stops(view: ClusterView) -> Conditions:
+def check_stops(view: ClusterView) -> Findings:
     for sid in view.manager.services:
         yield from check_stop_waits(view, sid)
 
 
-def check_stop_waits(view: ClusterView, sid: str) -> Conditions:
+def check_stop_waits(view: ClusterView, sid: str) -> Findings:
     """Yield the work for which the service's stop or move waits. Such a wait ends by itself."""
     record = view.manager.services[sid]
     for part, health in view.lrms[record.node].health.get(record.request_id, {}).items():
@@ -38,7 +38,7 @@ def check_stop_waits(view: ClusterView, sid: str) -> Conditions:
             )
 
 
-def _describe_extension(sid: str, node: str, part: str, action: RunningAction, timeout_s: float) -> Condition:
+def _describe_extension(sid: str, node: str, part: str, action: RunningAction, timeout_s: float) -> Finding:
     timeout = format_duration(ceil(timeout_s))
     subject = sid
     option = f"--stop-timeout {timeout}"

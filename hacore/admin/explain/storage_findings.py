@@ -1,17 +1,17 @@
-"""The conditions of data that would stay behind in a move, and of disks that two nodes could use at once."""
+"""The findings of data that would stay behind in a move, and of disks that two nodes could use at once."""
 
 from __future__ import annotations
 
 from shlex import quote
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Conditions, Remedy, WarningCode
 from hacore.core.documents.late_mounts import advise_on_late_mount, describe_late_mount
 from hacore.core.documents.local_data import advise_on_local_data, describe_local_data
 from hacore.core.documents.names import join_names
+from hacore.core.findings.codes import Findings, Remedy, WarningCode
 
 
-def check_local_data(view: ClusterView) -> Conditions:
+def check_local_data(view: ClusterView) -> Findings:
     """Yield the services that have data on a node's own disks, unless an operator has accepted that."""
     for sid, places_by_node in view.state.placement.local_data.items():
         yield WarningCode.LOCAL_DATA(
@@ -22,7 +22,7 @@ def check_local_data(view: ClusterView) -> Conditions:
         )
 
 
-def check_late_mounts(view: ClusterView) -> Conditions:
+def check_late_mounts(view: ClusterView) -> Findings:
     """Yield the mounts that close another node for a service."""
     for sid, mounts in view.state.placement.late_mounts.items():
         for mount in mounts:
@@ -35,7 +35,7 @@ def check_late_mounts(view: ClusterView) -> Conditions:
                 )
 
 
-def check_pools(view: ClusterView, sid: str, node: str) -> Conditions:
+def check_pools(view: ClusterView, sid: str, node: str) -> Findings:
     """Yield the first pool of the service that ZFS does not protect. ``node`` is that of the service."""
     resource = view.resources.get(sid)
     if resource is None:

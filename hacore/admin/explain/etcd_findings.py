@@ -1,11 +1,10 @@
-"""The conditions of etcd's members and of their certificates."""
+"""The findings of etcd's members and of their certificates."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, Conditions, WarningCode, format_age
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.documents.shape import etcd_urls_of, find_host
@@ -17,6 +16,7 @@ from hacore.core.evidence.etcd_verdicts import (
     judge_etcd_member,
 )
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
+from hacore.core.findings.codes import Finding, Findings, WarningCode, format_age
 
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
@@ -92,14 +92,14 @@ _REPLACEMENTS = {
     ),
     EtcdMemberVerdict.NOT_RUNNING: "the member's data is damaged, run `hacore node join --replace` there",
 }
-"""Further remedies, each after its condition. They need a quorum."""
+"""Further remedies, each after its finding. They need a quorum."""
 _WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE_WITNESS} --replace` on a node"
 
 
-def find_etcd_conditions(
+def list_etcd_findings(
     health: EtcdHealth, witnesses: Collection[str] = (), on_running: Collection[str] = (), *, is_pair: bool
-) -> Conditions:
-    """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store.
+) -> Findings:
+    """Yield the findings of etcd's members. They need no documents, so they also explain an outage of the store.
 
     ``on_running`` are the members whose machines have shown a sign of life, or that are on this machine.
     """
@@ -122,7 +122,7 @@ def find_etcd_conditions(
         yield _describe_absent_majority(is_pair=is_pair)
 
 
-def check_store(view: ClusterView) -> Conditions:
+def check_store(view: ClusterView) -> Findings:
     """Yield a warning if the store fails for several machines that run. The cause is then none of these machines."""
     affected = {node for node, extenders in view.extenders.items() if extenders}
     members = view.etcd.members if view.etcd else ()
@@ -140,7 +140,7 @@ def check_store(view: ClusterView) -> Conditions:
         )
 
 
-def check_votes(view: ClusterView, health: EtcdHealth) -> Conditions:
+def check_votes(view: ClusterView, health: EtcdHealth) -> Findings:
     """Yield a warning if etcd cannot spare a member, and one for each machine that should have a vote and has none."""
     names = [member.name for member in health.members]
     nodes = node_names_of(view.snapshot)
@@ -165,7 +165,7 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Conditions:
     yield from _check_learners(view, health)
 
 
-def _check_learners(view: ClusterView, health: EtcdHealth) -> Conditions:
+def _check_learners(view: ClusterView, health: EtcdHealth) -> Findings:
     """Yield a warning for each member that a join or an invitation has added, and that only etcd's list has."""
     entered = {*map(find_host, etcd_urls_of(view.snapshot).values())}
     for url, name in health.learners.items():
@@ -180,7 +180,7 @@ def _check_learners(view: ClusterView, health: EtcdHealth) -> Conditions:
             )
 
 
-def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition:
+def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Finding:
     effect = "it does not count for the store's quorum"
     if name not in node_names_of(view.snapshot):
         remedy = f"run `{INVITE_WITNESS}` on a node, with --replace if it was a member"
@@ -192,9 +192,7 @@ def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition
     return WarningCode.NODE_WITHOUT_VOTE(name, f"{name} has no vote in etcd, so {effect}", remedy)
 
 
-def _describe_failing_member(
-    health: EtcdHealth, member: EtcdMemberHealth, *, is_witness: bool, is_on: bool
-) -> Condition:
+def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is_witness: bool, is_on: bool) -> Finding:
     verdict = judge_etcd_member(health, member)
     code, meaning, remedy = _MEMBER_TEXTS[verdict]
     is_path_broken = is_on and verdict is EtcdMemberVerdict.UNREACHABLE
@@ -225,7 +223,7 @@ def _compare_clocks(member: EtcdMemberHealth) -> str:
     return f"its clock is {format_age(abs(member.clock_offset_s))} {direction} this machine's"
 
 
-def _describe_absent_majority(*, is_pair: bool) -> Condition:
+def _describe_absent_majority(*, is_pair: bool) -> Finding:
     restore = (
         "if no member has usable data, run `hacore cluster restore FILE`; see docs/disasters.md#most-machines-are-lost"
     )
@@ -245,7 +243,7 @@ def _describe_absent_majority(*, is_pair: bool) -> Condition:
     )
 
 
-def check_expiry(health: EtcdHealth, time_of_day_s: float) -> Conditions:
+def check_expiry(health: EtcdHealth, time_of_day_s: float) -> Findings:
     for subject, expiry_s in health.expiry_s.items():
         left_days = (expiry_s - time_of_day_s) / 86400
         if left_days < EXPIRY_WARNING_DAYS:

@@ -1,4 +1,4 @@
-"""Each code of a condition has an example, and all commands agree on it."""
+"""Each code of a finding has an example, and all commands agree on it."""
 
 import re
 from functools import partial
@@ -13,20 +13,20 @@ from hacore.admin.api import doctor, metrics, store_checks
 from hacore.admin.api.goals import check_goal, reach_states
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Severity, Subject, WarningCode
-from hacore.admin.explain.conditions import find_conditions
-from hacore.admin.explain.request_conditions import find_request_warnings
+from hacore.admin.explain.findings import list_findings
+from hacore.admin.explain.request_findings import find_request_warnings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
 from hacore.core.documents.document_keys import RESOURCES, RULES, UPDATE
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
+from hacore.core.findings.codes import Severity, Subject, WarningCode
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.proxmox.backend import CorosyncError
 from hacore.services.proc import ProcessDriver
 from hacore_lab.local.sqlite import SqliteBackend
-from tests.support.condition_examples import (
+from tests.support.finding_examples import (
     BACKUP,
     CLONE,
     CURRENT_ON_NODE1,
@@ -64,7 +64,7 @@ SUBJECTS = {
     Subject.SERVICE: WEB,
     Subject.NETWORK: SECOND_NETWORK,
 }
-"""The subject that the condition of each example must have. For all other kinds, that is node1."""
+"""The subject that the finding of each example must have. For all other kinds, that is node1."""
 
 
 FURTHER_EXAMPLES = [
@@ -94,8 +94,8 @@ FURTHER_EXAMPLES = [
 ]
 
 
-def test_healthy_cluster_has_no_condition() -> None:
-    assert Example().list_conditions() == []
+def test_healthy_cluster_has_no_finding() -> None:
+    assert Example().list_findings() == []
 
 
 def after_boot() -> ClusterView:
@@ -168,11 +168,11 @@ WARNINGS = [
 
 @pytest.mark.parametrize(("example", "text"), WARNINGS)
 def test_warning_has_its_facts(example: Example, text: str) -> None:
-    assert any(it.code.is_warning and text in it.text for it in example.list_conditions())
+    assert any(it.code.is_warning and text in it.text for it in example.list_findings())
 
 
 def test_problem_of_a_running_service_is_history() -> None:
-    assert after_failure(result="success", running=True).list_conditions() == []
+    assert after_failure(result="success", running=True).list_findings() == []
 
 
 @pytest.mark.parametrize(
@@ -181,31 +181,31 @@ def test_problem_of_a_running_service_is_history() -> None:
 )
 def test_other_failure_delays_no_return(failures: object, strict: bool) -> None:
     rule = make_rule("node-affinity", nodes={"node2": 0}, strict=strict)
-    assert Example(status={"failures": failures}, documents=rule).list_conditions() == []
+    assert Example(status={"failures": failures}, documents=rule).list_findings() == []
 
 
 @pytest.mark.parametrize(("code", "example"), [*EXAMPLES.items(), *FURTHER_EXAMPLES])
 def test_all_commands_agree(code: WarningCode, example: Example) -> None:
     view, subject = example.build_view(), SUBJECTS.get(code.subject, "node1")
-    condition = next(it for it in find_conditions(view) if (it.code, it.subject) == (code, subject))
+    finding = next(it for it in list_findings(view) if (it.code, it.subject) == (code, subject))
     status = build_status(view)
 
-    assert not re.search(r"(?i)\b(lrm|crm|master|token|lease|heartbeat|frozen|disarm\w*|maintenance)\b", condition.text)
-    assert (condition in status.warnings) == code.is_warning
+    assert not re.search(r"(?i)\b(lrm|crm|master|token|lease|heartbeat|frozen|disarm\w*|maintenance)\b", finding.text)
+    assert (finding in status.warnings) == code.is_warning
     assert (("hacore_warning", [code, subject], 1) in metrics._cluster_samples(status)) == code.is_warning
-    listed = [entry for problem in status.problems for entry in problem.list_conditions()]
+    listed = [entry for problem in status.problems for entry in problem.list_findings()]
     assert (code, subject) in listed or not code.is_warning
-    assert (condition in doctor.select_warnings(view)) == (code.is_warning or code is WarningCode.START_MAY_FAIL)
+    assert (finding in doctor.select_warnings(view)) == (code.is_warning or code is WarningCode.START_MAY_FAIL)
     for sid in ("", WEB):
         answer = explain(view, ClusterHistory(), sid)
         if code.subject is Subject.SERVICE or not sid:
             assert (code in answer.obstacles) == code.is_waited_for
             is_named = (code.is_waited_for or code.is_warning) and code is not WarningCode.IN_TRANSITION
             is_implied = sid and code is WarningCode.NODE_UNSUITABLE  # another sentence has its cause
-            words = condition.cause if is_implied else condition.problem.removeprefix(sid)
+            words = finding.cause if is_implied else finding.problem.removeprefix(sid)
             assert words.lower() in answer.text.lower() or not is_named
     if code.subject is Subject.SERVICE and code.severity in {Severity.WARNING, Severity.ADVICE}:
-        assert condition in find_request_warnings(view, {WEB: [code]})
+        assert finding in find_request_warnings(view, {WEB: [code]})
 
 
 def describe_wait(view: ClusterView) -> str:
@@ -218,9 +218,9 @@ def describe_wait(view: ClusterView) -> str:
     "code", [WarningCode.SERVICE_PROBLEM, WarningCode.NO_ROOM, WarningCode.NO_SUITABLE_NODE, WarningCode.SERVICE_FROZEN]
 )
 def test_wait_names_the_obstacle_and_its_cause_once(code: WarningCode) -> None:
-    condition = next(it for it in EXAMPLES[code].list_conditions() if it.code is code)
+    finding = next(it for it in EXAMPLES[code].list_findings() if it.code is code)
     text = describe_wait(EXAMPLES[code].build_view())
-    assert (condition.problem in text, text.count(condition.cause)) == (True, 1)
+    assert (finding.problem in text, text.count(finding.cause)) == (True, 1)
 
 
 @pytest.mark.parametrize("sid", [WEB, ""])
@@ -231,8 +231,8 @@ def test_dead_master_is_named_for_a_service_that_was_added_later(sid: str) -> No
 
 def test_stop_has_not_failed_before_it_was_tried() -> None:
     view = in_state("error", config={"state": "disabled"}).build_view()
-    warnings = [condition for condition in find_conditions(view) if condition.code.is_warning]
-    assert [(condition.code, condition.remedy) for condition in warnings] == [(WarningCode.SERVICE_ERROR, "")]
+    warnings = [finding for finding in list_findings(view) if finding.code.is_warning]
+    assert [(finding.code, finding.remedy) for finding in warnings] == [(WarningCode.SERVICE_ERROR, "")]
     assert find_request_warnings(view, {WEB: []}) == ()
 
 
@@ -286,19 +286,19 @@ def test_each_code_has_an_example() -> None:
 def test_group_that_is_starting_shows_its_progress() -> None:
     example = replace(with_members(lrm={"health": {"2": {"proc:b": {"state": "waiting"}}}}), record=UNANSWERED)
     assert [member.state for member in example.build_view().services[WEB].members] == ["running", "waiting"]
-    assert [it.code for it in example.list_conditions()] == [WarningCode.IN_TRANSITION]
+    assert [it.code for it in example.list_findings()] == [WarningCode.IN_TRANSITION]
 
 
 def test_commands_are_those_that_the_operator_reads() -> None:
     releasing = r"`hacore ((?:node fence|node dismiss|stop |cluster resume|cluster shutdown|remove \S+ --leave)[^`]*)`"
     for _, example in [*EXAMPLES.items(), *FURTHER_EXAMPLES]:
-        for condition in find_conditions(example.build_view()):
-            assert list(condition.commands) == re.findall(releasing, condition.text)
+        for finding in list_findings(example.build_view()):
+            assert list(finding.commands) == re.findall(releasing, finding.text)
 
 
 def test_advice_for_a_failed_move_is_part_of_the_remedy() -> None:
     record = {"failed_target": "node2", "move_problem": "no route", "move_advice": "open the port"}
     view = replace(EXAMPLES[WarningCode.MOVE_FAILED], record=record).build_view()
-    (failure,) = (condition for condition in find_conditions(view) if condition.code is WarningCode.MOVE_FAILED)
+    (failure,) = (finding for finding in list_findings(view) if finding.code is WarningCode.MOVE_FAILED)
     assert failure.cause == "no route"
     assert "open the port" in failure.remedy

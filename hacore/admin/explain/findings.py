@@ -1,15 +1,15 @@
-"""What is wrong with the cluster now, or in progress: the one list of conditions.
+"""What is wrong with the cluster now, or in progress: the one list of findings.
 
-:func:`find_conditions` computes the list from a :class:`ClusterView`, with one function per subject. ``why``,
+:func:`list_findings` computes the list from a :class:`ClusterView`, with one function per subject. ``why``,
 waiting commands, ``doctor`` and the warnings after a change only filter that list, by the code and by what
 :class:`WarningCode` declares for it. :mod:`hacore.admin.explain.problems` groups it by cause, for all other outputs.
 No code may depend on the wording.
 
-Each subject has a module in this package, such as ``service_conditions``, and ``request_conditions`` has the advice for
-a particular request. Some conditions show only on a machine, such as a missing watchdog; :mod:`hacore.admin.api.doctor`
-adds them to the list. All have their codes in :mod:`hacore.admin.explain.codes`.
+Each subject has a module in this package, such as ``service_findings``, and ``request_findings`` has the advice for
+a particular request. Some findings show only on a machine, such as a missing watchdog; :mod:`hacore.admin.api.doctor`
+adds them to the list. All have their codes in :mod:`hacore.core.findings.codes`.
 
-To add a condition, declare its code and yield it from the function of its subject: see
+To add a finding, declare its code and yield it from the function of its subject: see
 hacore/README.md#a-new-warning.
 """
 
@@ -18,56 +18,55 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from hacore.admin.explain.cluster_view import ClusterView, InvalidDocument
-from hacore.admin.explain.codes import (
-    Condition,
-    Conditions,
-    Severity,
-    Subject,
-    WarningCode,
-    advise_command,
-)
-from hacore.admin.explain.etcd_conditions import (
-    IF_OWN_ETCD,
+from hacore.admin.explain.etcd_findings import (
     check_expiry,
     check_store,
     check_votes,
-    find_etcd_conditions,
+    list_etcd_findings,
 )
-from hacore.admin.explain.node_conditions import check_leases, check_networks, check_node, check_watchdog_tests
-from hacore.admin.explain.service_conditions import (
+from hacore.admin.explain.node_findings import check_leases, check_node
+from hacore.admin.explain.reported_findings import check_reports
+from hacore.admin.explain.service_findings import (
     check_replica,
     check_second_copy,
     check_service,
     check_side_effects,
 )
-from hacore.admin.explain.standby_conditions import check_standbys
-from hacore.admin.explain.stop_conditions import check_stops
-from hacore.admin.explain.storage_conditions import check_late_mounts, check_local_data
+from hacore.admin.explain.standby_findings import check_standbys
+from hacore.admin.explain.stop_findings import check_stops
+from hacore.admin.explain.storage_findings import check_late_mounts, check_local_data
 from hacore.admin.explain.timer_status import check_timers
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
 from hacore.core.documents.operator_documents import dismissed_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.documents.stored_format import list_unsupported_nodes
+from hacore.core.findings.codes import (
+    Finding,
+    Findings,
+    Severity,
+    Subject,
+    WarningCode,
+    advise_command,
+)
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_lifecycle import TimingChange
 from hacore.core.protocol import previous_release
 
 
-def find_conditions(view: ClusterView) -> Conditions:
-    """Yield all conditions that are not dismissed, beginning with the reason why the states are outdated."""
+def list_findings(view: ClusterView) -> Findings:
+    """Yield all findings that are not dismissed, beginning with the reason why the states are outdated."""
     dismissed = dismissed_of(view.snapshot)
-    for condition in _check_all(view):
-        if not (condition.event and condition.occurrence in dismissed):
-            yield condition
+    for finding in _check_all(view):
+        if not (finding.event and finding.occurrence in dismissed):
+            yield finding
 
 
-def list_dismissible(view: ClusterView) -> list[Condition]:
-    """Return the conditions that an operator can dismiss, including those that are dismissed already."""
-    return [condition for condition in _check_all(view) if condition.event]
+def list_dismissible(view: ClusterView) -> list[Finding]:
+    """Return the findings that an operator can dismiss, including those that are dismissed already."""
+    return [finding for finding in _check_all(view) if finding.event]
 
 
-def _check_all(view: ClusterView) -> Conditions:
+def _check_all(view: ClusterView) -> Findings:
     yield from _check_cluster(view)
     for copy in view.second_copies:
         yield from check_second_copy(view, copy)
@@ -89,53 +88,50 @@ def _check_all(view: ClusterView) -> Conditions:
     yield from check_late_mounts(view)
     yield from check_standbys(view)
     yield from check_leases(view)
-    yield from check_networks(view)
     yield from check_store(view)
-    yield from check_watchdog_tests(view)
-    yield from _check_authority(view)
-    yield from _check_lost_machines(view)
+    yield from check_reports(view)
     if view.etcd:
         witnesses = etcd_urls_of(view.snapshot).keys() - node_names_of(view.snapshot)
         running = [node for node in view.nodes if node == view.own_node or view.is_online(node)]
         on_running = [name for node in running for name in view.list_voters_on(node)]
-        yield from find_etcd_conditions(view.etcd, witnesses, on_running, is_pair=view.is_pair)
+        yield from list_etcd_findings(view.etcd, witnesses, on_running, is_pair=view.is_pair)
         yield from check_votes(view, view.etcd)
         yield from check_expiry(view.etcd, view.time_of_day_s)
 
 
-def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
-    """Return what a service waits for, or with "" the cluster: the most general conditions first.
+def find_obstacles(view: ClusterView, sid: str = "") -> list[Finding]:
+    """Return what a service waits for, or with "" the cluster: the most general findings first.
 
-    The conditions of the cluster and of the service's node count only if the service has an obstacle of its own.
+    The findings of the cluster and of the service's node count only if the service has an obstacle of its own.
     """
-    waited_for = [condition for condition in find_conditions(view) if condition.code.is_waited_for]
-    outdated = [condition for condition in waited_for if condition.code.severity is Severity.OUTDATED]
-    if blocked := [condition for condition in waited_for if condition.code is WarningCode.DECISIONS_BLOCKED]:
-        return outdated + blocked  # the other conditions would be guesses
+    waited_for = [finding for finding in list_findings(view) if finding.code.is_waited_for]
+    outdated = [finding for finding in waited_for if finding.code.severity is Severity.OUTDATED]
+    if blocked := [finding for finding in waited_for if finding.code is WarningCode.DECISIONS_BLOCKED]:
+        return outdated + blocked  # the other findings would be guesses
     if not sid:
         return waited_for
-    own = [condition for condition in waited_for if condition.is_about(Subject.SERVICE, sid)]
+    own = [finding for finding in waited_for if finding.is_about(Subject.SERVICE, sid)]
     if not own:
         return outdated
     node = view.services[sid].node if sid in view.services else ""
     return [
-        condition
-        for condition in waited_for
-        if condition.code.subject is Subject.CLUSTER or condition.is_about(Subject.NODE, node)
+        finding
+        for finding in waited_for
+        if finding.code.subject is Subject.CLUSTER or finding.is_about(Subject.NODE, node)
     ] + own
 
 
-def drop_explained_transitions(conditions: Collection[Condition]) -> list[Condition]:
-    """Return the conditions, with a service's transition only if no other condition explains it."""
-    explained = {condition.subject for condition in conditions if condition.code is not WarningCode.IN_TRANSITION}
+def drop_explained_transitions(findings: Collection[Finding]) -> list[Finding]:
+    """Return the findings, with a service's transition only if no other finding explains it."""
+    explained = {finding.subject for finding in findings if finding.code is not WarningCode.IN_TRANSITION}
     return [
-        condition
-        for condition in conditions
-        if condition.code is not WarningCode.IN_TRANSITION or condition.subject not in explained
+        finding
+        for finding in findings
+        if finding.code is not WarningCode.IN_TRANSITION or finding.subject not in explained
     ]
 
 
-def _check_cluster(view: ClusterView) -> Conditions:
+def _check_cluster(view: ClusterView) -> Findings:
     if view.outdated_machine:
         yield WarningCode.MACHINE_OUTDATED("", *view.outdated_machine)
     elif view.local_cluster is None:
@@ -179,36 +175,11 @@ def _check_cluster(view: ClusterView) -> Conditions:
         yield WarningCode.TIMING_CHANGE("", progress)
 
 
-def _describe_invalid_document(part: InvalidDocument) -> Condition:
-    """Return the condition for a part of a document that cannot be used."""
+def _describe_invalid_document(part: InvalidDocument) -> Finding:
+    """Return the finding for a part of a document that cannot be used."""
     entry = " ".join(map(str, part.path))
     place = f"the entry {entry} of the document" if entry else "the document"
     outlook = "until it is repaired, nothing is started, stopped or recovered" if part.blocks else ""
     return WarningCode.INVALID_DOCUMENT(
         part.document, f"{place} {part.document} is invalid", f"run `{part.repair}`", cause=part.reason, outlook=outlook
     )
-
-
-def _check_lost_machines(view: ClusterView) -> Conditions:
-    reports = (LOST_MACHINES_REPORT.read(view.snapshot, node) for node in filter(view.is_online, view.nodes))
-    for name, state in dict(sorted(entry for report in reports for entry in report.items())).items():
-        risk = "has power, but has not rejoined; if it is cut off,"
-        if state == "serving":
-            risk = "runs hacore on an outdated store, so"
-        yield WarningCode.LOST_MACHINE_RETURNED(
-            name,
-            f"the lost machine of {name} {risk} services may run twice",
-            "switch it off, or connect it and follow the advice of `hacore status` there",
-        )
-
-
-def _check_authority(view: ClusterView) -> Conditions:
-    holders = [node for node in node_names_of(view.snapshot) if AUTHORITY_REPORT.read(view.snapshot, node)]
-    if len(holders) == 1:
-        (node,) = holders
-        yield WarningCode.AUTHORITY_SINGLE_COPY(
-            node,
-            f"{node} is the only node with the certificate authority, which joins and renewals need",
-            f"{IF_OWN_ETCD}, run `hacore node join root@{node}` on another node, even one that has joined; "
-            "otherwise copy the directory `authority`, which is next to hacore.toml, to another node",
-        )

@@ -1,4 +1,4 @@
-"""The conditions that matter for one request: a change, a move, or the maintenance of a node."""
+"""The findings that matter for one request: a change, a move, or the maintenance of a node."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, Conditions, Subject, WarningCode
-from hacore.admin.explain.conditions import find_conditions
-from hacore.admin.explain.node_conditions import check_crash_coverage
+from hacore.admin.explain.findings import list_findings
+from hacore.admin.explain.node_findings import check_crash_coverage
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.node_reports import list_working_levels
 from hacore.core.evidence.reset import covers_crash
+from hacore.core.findings.codes import Finding, Findings, Subject, WarningCode
 
 if TYPE_CHECKING:
     from hacore.core.manager.dry_run import Plan
@@ -28,7 +28,7 @@ _OF_FORMER_DEFINITION = {WarningCode.CRASH_LOOP, WarningCode.SERVICE_CONFLICT, W
 
 def find_request_warnings(
     view: ClusterView, advice: Mapping[str, Collection[WarningCode]], redefined: Collection[str] = ()
-) -> tuple[Condition, ...]:
+) -> tuple[Finding, ...]:
     """Return the warnings about services whose configuration was just written.
 
     ``advice`` has for each of these services the codes of the advice that matters for the request. ``redefined`` are
@@ -36,23 +36,23 @@ def find_request_warnings(
     """
     is_start_wanted = any(view.resources[sid].state == "started" for sid in advice if sid in view.resources)
 
-    def is_relevant(condition: Condition) -> bool:
-        code = condition.code
+    def is_relevant(finding: Finding) -> bool:
+        code = finding.code
         if code is WarningCode.SHUT_DOWN:
             return is_start_wanted
-        if code.subject is not Subject.SERVICE or condition.subject not in advice:
+        if code.subject is not Subject.SERVICE or finding.subject not in advice:
             return False
         if code is WarningCode.SERVICE_ERROR:  # the requested state disabled leads out of it
-            return view.resources[condition.subject].state != "disabled"
+            return view.resources[finding.subject].state != "disabled"
         if code in _OF_FORMER_DEFINITION:
-            return condition.subject not in redefined
+            return finding.subject not in redefined
         # No master can have processed a service that was just added.
-        return code in advice[condition.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
+        return code in advice[finding.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
 
-    return tuple(filter(is_relevant, find_conditions(view)))
+    return tuple(filter(is_relevant, list_findings(view)))
 
 
-def warn_of_other_nodes(named: Collection[str], node_names: Collection[str]) -> Conditions:
+def warn_of_other_nodes(named: Collection[str], node_names: Collection[str]) -> Findings:
     """Yield a warning if a cluster file names other nodes than the cluster has."""
     if named and {*named} != {*node_names}:
         yield WarningCode.NODES_DIFFER(
@@ -62,19 +62,19 @@ def warn_of_other_nodes(named: Collection[str], node_names: Collection[str]) -> 
         )
 
 
-def warn_of_doubtful_starts(expected: Plan) -> Conditions:
+def warn_of_doubtful_starts(expected: Plan) -> Findings:
     """Yield a warning for each service whose new node has reported to lack something, such as its image."""
     return (WarningCode.START_MAY_FAIL(*entry) for entry in expected.doubtful_starts.items())
 
 
-def warn_of_stranded(expected: Plan) -> Conditions:
+def warn_of_stranded(expected: Plan) -> Findings:
     """Yield a warning for each service that would not leave a node in maintenance."""
     for sid, reason in expected.stranded.items():
         code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
         yield code(sid, f"{sid} {reason}")
 
 
-def warn_of_return(expected: Plan, sid: str, node: str) -> Conditions:
+def warn_of_return(expected: Plan, sid: str, node: str) -> Findings:
     """Yield a warning if the service would move to the node, but not stay there."""
     arrives = any((event.fields.get("sid"), event.fields.get("target")) == (sid, node) for event in expected.events)
     if arrives and expected.nodes[sid] != node:
@@ -85,9 +85,9 @@ def warn_of_return(expected: Plan, sid: str, node: str) -> Conditions:
         )
 
 
-def warn_of_lost_redundancy(view: ClusterView) -> Conditions:
+def warn_of_lost_redundancy(view: ClusterView) -> Findings:
     """Yield the warnings that a failover may be slow or impossible."""
-    yield from (condition for condition in find_conditions(view) if condition.code in _LOST_REDUNDANCY)
+    yield from (finding for finding in list_findings(view) if finding.code in _LOST_REDUNDANCY)
     yield from check_crash_coverage(view.snapshot)
 
 
@@ -98,7 +98,7 @@ def explain_no_power_off(view: ClusterView, node: str) -> str:
     return f"the working fence devices of {node} cover no crash" if levels else f"{node} has no working fence device"
 
 
-def warn_of_quorum(view: ClusterView, node: str) -> Conditions:
+def warn_of_quorum(view: ClusterView, node: str) -> Findings:
     """Yield a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow."""
     health = view.etcd
     effect = f"without {node} nothing is recovered"

@@ -1,4 +1,4 @@
-"""The conditions of standbys, by the rule in :mod:`hacore.core.manager.standbys`."""
+"""The findings of standbys, by the rule in :mod:`hacore.core.manager.standbys`."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, Conditions, WarningCode, join_remedies
 from hacore.core.documents.names import join_names
+from hacore.core.findings.codes import Finding, Findings, WarningCode, join_remedies
 from hacore.core.manager.standbys import Prospect, Readiness, Standby
 from hacore.core.protocol.reasons import Reason
 
 
-def check_standbys(view: ClusterView) -> Conditions:
+def check_standbys(view: ClusterView) -> Findings:
     """Yield at most one warning per service, and the findings that it leaves out as advice."""
     for sid in sorted(view.resources):
         standbys = view.standbys.get(sid, {})
@@ -33,7 +33,7 @@ def check_standbys(view: ClusterView) -> Conditions:
                 yield WarningCode.START_MAY_FAIL(sid, standby.describe(node), remedy)
 
 
-def _describe_unready(sid: str, unready: Mapping[str, Standby], *, is_any_left: bool) -> Condition:
+def _describe_unready(sid: str, unready: Mapping[str, Standby], *, is_any_left: bool) -> Finding:
     nodes_by_reason = defaultdict[Reason, list[str]](list)
     for node, standby in unready.items():
         nodes_by_reason[standby.reason].append(node)

@@ -1,4 +1,4 @@
-"""For each code of a condition, a cluster that has it."""
+"""For each code of a finding, a cluster that has it."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -7,8 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode
-from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.findings import list_findings
 from hacore.core.documents.checks import UNMONITORED
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
@@ -16,6 +15,7 @@ from hacore.core.documents.lrm_status import JobWait
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.manager.node_lifecycle import timing_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
@@ -69,8 +69,8 @@ class Example(Struct, frozen=True):
         documents = {key: Document(value, 1) for key, value in self.build_documents().items()}
         return ClusterView(Snapshot(documents, 1), NOW_S, **self.view)
 
-    def list_conditions(self) -> list[Condition]:
-        return list(find_conditions(self.build_view()))
+    def list_findings(self) -> list[Finding]:
+        return list(list_findings(self.build_view()))
 
 
 def report_pause(cause: Cause, pause_s: float) -> dict[str, Any]:

@@ -1,48 +1,38 @@
-"""The conditions of nodes, and of their leases."""
+"""The findings of nodes, and of their leases."""
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Sequence
 from shlex import quote
 
 from hacore.admin.explain.cluster_view import ClusterView, NodeLock, NodeStatus
-from hacore.admin.explain.codes import (
-    OFFLINE_STATES,
-    Condition,
-    Conditions,
-    Remedy,
-    WarningCode,
-    advise_command,
-    join_remedies,
-)
 from hacore.admin.explain.vocabulary import NodeState, find_node_state
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.memory_sizes import format_memory
 from hacore.core.documents.names import join_names
-from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import (
     DEVICES_REPORT,
-    DISK_REPORT,
-    MOUNTS_REPORT,
-    NETWORKS_REPORT,
-    SOFTDOG_REPORT,
-    TASK_REPORTS,
-    UNTESTED_WATCHDOG_REPORT,
-    Autostart,
     describe_defects,
     describe_hang,
     hangs_of,
 )
-from hacore.core.documents.operator_documents import dismissed_of, update_of
+from hacore.core.documents.operator_documents import update_of
 from hacore.core.documents.power_cuts import power_cut_key, power_cut_of
 from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.settings_document import settings_of
-from hacore.core.documents.unowned import list_unowned_autostarts
 from hacore.core.evidence.reset import explain_uncovered_crash
-from hacore.core.manager.node_lifecycle import advise_refused_machine, machine_of
+from hacore.core.findings.codes import (
+    OFFLINE_STATES,
+    Finding,
+    Findings,
+    Remedy,
+    WarningCode,
+    advise_command,
+    join_remedies,
+)
+from hacore.core.manager.node_lifecycle import advise_refused_machine
 from hacore.core.protocol.locks import has_departed, is_switched_off
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.tables.service_table import SERVICE
@@ -52,7 +42,7 @@ _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "
 _EFFECTS_OF_STALLS = {"lrm": "monitor services or take any over", "crm": "manage the cluster"}
 
 
-def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
+def check_node(view: ClusterView, name: str, node: NodeStatus) -> Findings:
     for machine in node.refused_machines:
         yield WarningCode.MACHINE_REFUSED(
             name,
@@ -81,7 +71,6 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
     if node.member:
         yield from _check_defects(view, name)
         yield from _check_fencing(view, name)
-        yield from _check_autostarts(view, name)
     yield from _check_devices(view, name)
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared = format_memory(node.memory_declared_bytes)
@@ -106,8 +95,8 @@ def _advise_on_check(view: ClusterView, node: str, name: str) -> str:
     return "fix what the check tests; `hacore export` shows it"
 
 
-def _describe_power_cut(view: ClusterView, name: str) -> Condition | None:
-    """Return the condition of an offline node whose power hacore has cut; None if it is offline for another reason."""
+def _describe_power_cut(view: ClusterView, name: str) -> Finding | None:
+    """Return the finding of an offline node whose power hacore has cut; None if it is offline for another reason."""
     record = view.manager.power.get(name)
     if not record or record.state not in {"off", "kept_off", "switched_on"}:
         return None
@@ -126,7 +115,7 @@ def _describe_power_cut(view: ClusterView, name: str) -> Condition | None:
     return WarningCode.NODE_OFFLINE(name, problem, "find out what is wrong with it, and then switch it on", cause)
 
 
-def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
+def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Findings:
     if update_of(view.snapshot).node == name:
         yield WarningCode.NODE_MAINTENANCE(
             name,
@@ -143,41 +132,7 @@ def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Condit
         yield WarningCode.NODE_MAINTENANCE(name, f"{name} is returning to service")
 
 
-def check_mounts(snapshot: Snapshot, name: str) -> Conditions:
-    """Yield a warning if the node has reported a hanging mount since its boot, and that mount is not exempt by now."""
-    reported = MOUNTS_REPORT.read(snapshot, name)
-    if not reported:
-        return
-    exempt = settings_of(snapshot).list_exempt_mounts()
-    if hanging := [point for point in reported if point not in exempt]:
-        points = quote(",".join([*exempt, *hanging]))
-        yield WarningCode.MOUNT_HANGING(
-            name,
-            f"stops and moves on {name} will fail",
-            f"reconnect it, or if no service writes there, run `hacore cluster set exempt_mounts={points}`",
-            cause=f"the server of {', '.join(hanging)} does not answer",
-        )
-
-
-def _check_autostarts(view: ClusterView, name: str) -> Conditions:
-    """Yield a warning per container, project or guest; also while the node is off, because its boot is the risk."""
-    by_name: dict[str, list[Autostart]] = {}
-    for autostart in list_unowned_autostarts(view.snapshot, view.resources, name):
-        by_name.setdefault(autostart.names[0], []).append(autostart)
-    for hold, autostarts in by_name.items():
-        fix = "; ".join(autostart.advice for autostart in autostarts)
-        yield WarningCode.AUTOSTART_UNOWNED(
-            name,
-            f"{name} starts {hold} at boot, so a service that has created it would run twice after a failover",
-            join_remedies(
-                f"if it belongs to a service, then on {name}, {fix}",
-                advise_command("otherwise run", f"node dismiss {quote(hold)}"),
-            ),
-            cause="; ".join(autostart.cause for autostart in autostarts),
-        )
-
-
-def _check_defects(view: ClusterView, name: str) -> Conditions:
+def _check_defects(view: ClusterView, name: str) -> Findings:
     """Yield what keeps a node from working, although it may be online."""
     reason = view.manager.spared.get(name)
     fencing = Remedy()
@@ -202,26 +157,9 @@ def _check_defects(view: ClusterView, name: str) -> Conditions:
             yield WarningCode.NODE_DEFECTIVE(
                 name, f"{name} cannot {effect}", "run `journalctl -u hacore` there", cause=describe_stall(daemon)
             )
-    yield from _check_safety_tasks(view.snapshot, name)
-    yield from check_mounts(view.snapshot, name)
-    if shortage := DISK_REPORT.read(view.snapshot, name):
-        yield WarningCode.DISK_FULL(
-            name, f"starts on {name} may fail", "run `df -h` and `hacore doctor` there", cause=shortage
-        )
 
 
-def _check_safety_tasks(snapshot: Snapshot, name: str) -> Conditions:
-    for report in TASK_REPORTS.values():
-        for purpose, error in report.read(snapshot, name).items():
-            yield WarningCode.SAFETY_TASK_FAILED(
-                name,
-                f"{name} fails to {purpose}",
-                "run `journalctl -u hacore -p warning` there",
-                cause=f"that task has failed with {error}",
-            )
-
-
-def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Condition:
+def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Finding:
     problem = f"{name} is being fenced"
     if not lock.peers or any(map(view.is_online, lock.peers)):
         return WarningCode.NODE_FENCING(
@@ -246,13 +184,7 @@ def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Condition
     )
 
 
-def _check_fencing(view: ClusterView, name: str) -> Conditions:
-    if SOFTDOG_REPORT.read(view.snapshot, name):
-        yield WarningCode.WATCHDOG_FALLBACK(
-            name,
-            f"{name} lacks its hardware watchdog, and uses softdog, which cannot reset a kernel that hangs",
-            "see `hacore node watchdog` there; load the driver or name a device, then `systemctl reload hacore`",
-        )
+def _check_fencing(view: ClusterView, name: str) -> Findings:
     if view.is_pair and not view.state.settings.fencing.get(name):
         yield WarningCode.PAIR_WITHOUT_FENCE_DEVICE(
             name,
@@ -261,7 +193,7 @@ def _check_fencing(view: ClusterView, name: str) -> Conditions:
         )
 
 
-def check_crash_coverage(snapshot: Snapshot) -> Conditions:
+def check_crash_coverage(snapshot: Snapshot) -> Findings:
     """Check the devices of a pair. This is not part of the status, because many hypervisors have no better agent."""
     fencing = settings_of(snapshot).fencing if snapshot[PAIR_KEY].value else {}
     for name, levels in sorted(fencing.items()):
@@ -271,7 +203,7 @@ def check_crash_coverage(snapshot: Snapshot) -> Conditions:
             )
 
 
-def _check_devices(view: ClusterView, name: str) -> Conditions:
+def _check_devices(view: ClusterView, name: str) -> Findings:
     observers: dict[str, list[str]] = {}
     for observer in filter(view.is_online, view.nodes):
         for error in filter(None, DEVICES_REPORT.read(view.snapshot, observer).get(name, ())):
@@ -280,8 +212,8 @@ def _check_devices(view: ClusterView, name: str) -> Conditions:
         yield describe_failing_device(name, ", ".join(dict.fromkeys(nodes)), error, is_pair=view.is_pair)
 
 
-def describe_failing_device(node: str, observers: str, error: str, *, is_pair: bool) -> Condition:
-    """Return the condition for a fence device of ``node`` that has failed the queries of ``observers``."""
+def describe_failing_device(node: str, observers: str, error: str, *, is_pair: bool) -> Finding:
+    """Return the finding for a fence device of ``node`` that has failed the queries of ``observers``."""
     effect = "there is no takeover" if is_pair else "a failover waits for the watchdog"
     return WarningCode.FENCE_DEVICE_FAILED(
         node,
@@ -292,35 +224,13 @@ def describe_failing_device(node: str, observers: str, error: str, *, is_pair: b
     )
 
 
-def check_networks(view: ClusterView) -> Conditions:
-    """Yield each network in which online nodes have reached each other, and no longer do."""
-    online = [*filter(view.is_online, view.nodes)]
-    losses = defaultdict[str, dict[frozenset[str], float]](dict)
-    for node in online:
-        for path in NETWORKS_REPORT.read(view.snapshot, node) or ():
-            if path.peer in online:
-                losses[path.network][frozenset({node, path.peer})] = path.lost_at_s
-    for network, lost_at_s in sorted(losses.items()):
-        ends = sorted(frozenset[str]().union(*lost_at_s))
-        judged = [node for node in ends if network in view.manager.lost_networks.get(node, ())]
-        common = judged or sorted(frozenset.intersection(*lost_at_s))
-        cause = f"{join_names(ends)} reach each other only in another network"
-        remedy = "check its switch and its cables"
-        if len(common) == 1:
-            cause = f"{common[0]} and the other nodes reach each other only in another network"
-            remedy = f"check the cable and the interface of {common[0]}"
-        advice = join_remedies(remedy, advise_command("if that network is retired, run", f"node dismiss {network}"))
-        event = f"{min(lost_at_s.values()):.0f}"
-        yield WarningCode.NETWORK_LOST(network, f"the network {network} is lost", advice, cause, event=event)
-
-
 def describe_extension(node: str, extenders: Sequence[str]) -> str:
     """Return how the services of a node without the store go on. Its own consent goes without saying."""
     others = [extender for extender in extenders if extender != node]
     return f"kept running with the consent of {', '.join(others)}" if others else "kept running"
 
 
-def check_leases(view: ClusterView) -> Conditions:
+def check_leases(view: ClusterView) -> Findings:
     if not any(view.extenders.values()):
         return
     for node, extenders in view.extenders.items():
@@ -338,33 +248,3 @@ def check_leases(view: ClusterView) -> Conditions:
                 "run `journalctl -u hacore` there",
                 cause=f"{node} has neither the store's consent to run them, nor that of the other nodes",
             )
-
-
-def check_watchdog_tests(view: ClusterView) -> Conditions:
-    """Yield a warning per node, with one remedy for all of them. A node of an earlier version reports nothing."""
-    # Nodes that are off count, too, because a dismissal is forgotten once its warning has ended.
-    untested = [node for node in node_names_of(view.snapshot) if UNTESTED_WATCHDOG_REPORT.read(view.snapshot, node)]
-    dismissed = dismissed_of(view.snapshot)
-    shown = [node for node in untested if _warn_of_watchdog(view, node, Remedy()).occurrence not in dismissed]
-    remedy = join_remedies(
-        "one node at a time, drain it, stop hacore there, and run `hacore node watchdog --reset`, which resets it",
-        advise_command("to accept the risk instead, run", f"node dismiss {' '.join(shown)}"),
-    )
-    for node in untested:
-        yield _warn_of_watchdog(view, node, remedy)
-
-
-def _warn_of_watchdog(view: ClusterView, node: str, remedy: Remedy) -> Condition:
-    identity = UNTESTED_WATCHDOG_REPORT.read(view.snapshot, node)
-    machine = machine_of(view.snapshot, node)
-    hardware = ""
-    if machine:
-        hardware = machine.firmware_id or " ".join(machine.mac_addresses)
-    return WarningCode.WATCHDOG_UNTESTED(
-        node,
-        f"the watchdog of {node} is untested",
-        remedy,
-        cause="it was never seen to reset its machine; if it cannot, services may run twice",
-        about="untested watchdogs",
-        event=f"{identity} {hardware}",  # a dismissal covers neither another watchdog nor another machine
-    )
