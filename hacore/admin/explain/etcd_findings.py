@@ -16,7 +16,8 @@ from hacore.core.evidence.etcd_verdicts import (
     judge_etcd_member,
 )
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
-from hacore.core.findings.codes import Finding, Findings, WarningCode, format_age
+from hacore.core.findings.codes import Finding, Findings, WarningCode
+from hacore.core.findings.phrases import format_age
 
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""

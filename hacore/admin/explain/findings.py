@@ -17,22 +17,20 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from hacore.admin.explain.cluster_view import ClusterView, InvalidDocument
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.copy_findings import check_replica, check_second_copy
 from hacore.admin.explain.etcd_findings import (
     check_expiry,
     check_store,
     check_votes,
     list_etcd_findings,
 )
+from hacore.admin.explain.hold_findings import check_side_effects
 from hacore.admin.explain.node_findings import check_leases, check_node
 from hacore.admin.explain.reported_findings import check_reports
-from hacore.admin.explain.service_findings import (
-    check_replica,
-    check_second_copy,
-    check_service,
-    check_side_effects,
-)
+from hacore.admin.explain.service_findings import check_service
 from hacore.admin.explain.standby_findings import check_standbys
+from hacore.admin.explain.status_types import InvalidDocument
 from hacore.admin.explain.stop_findings import check_stops
 from hacore.admin.explain.storage_findings import check_late_mounts, check_local_data
 from hacore.admin.explain.timer_status import check_timers
@@ -40,14 +38,9 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.operator_documents import dismissed_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.documents.stored_format import list_unsupported_nodes
-from hacore.core.findings.codes import (
-    Finding,
-    Findings,
-    Severity,
-    Subject,
-    WarningCode,
-    advise_command,
-)
+from hacore.core.findings.codes import Finding, Findings, WarningCode
+from hacore.core.findings.phrases import advise_command
+from hacore.core.findings.traits import Severity, Subject
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_lifecycle import TimingChange
 from hacore.core.protocol import previous_release

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from shlex import quote
 
-from hacore.admin.explain.cluster_view import ClusterView, NodeLock, NodeStatus
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.document_view import OFFLINE_STATES
+from hacore.admin.explain.status_types import NodeLock, NodeStatus
 from hacore.admin.explain.vocabulary import NodeState, find_node_state
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import PAIR_KEY
@@ -23,15 +25,8 @@ from hacore.core.documents.power_cuts import power_cut_key, power_cut_of
 from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.evidence.reset import explain_uncovered_crash
-from hacore.core.findings.codes import (
-    OFFLINE_STATES,
-    Finding,
-    Findings,
-    Remedy,
-    WarningCode,
-    advise_command,
-    join_remedies,
-)
+from hacore.core.findings.codes import Finding, Findings, WarningCode
+from hacore.core.findings.phrases import Remedy, advise_command, join_remedies
 from hacore.core.manager.node_lifecycle import advise_refused_machine
 from hacore.core.protocol.locks import has_departed, is_switched_off
 from hacore.core.protocol.store_requests import Snapshot

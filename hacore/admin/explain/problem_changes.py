@@ -25,7 +25,7 @@ from hacore.admin.explain.problems import (
 )
 from hacore.admin.explain.vocabulary import ServiceState, find_service_state
 from hacore.core.documents.notices import Notice, NoticeLevel, Notification
-from hacore.core.findings.codes import format_age, join_texts
+from hacore.core.findings.phrases import format_age, join_texts
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.node.history.cluster_history import FAILOVERS, ClusterHistory
 

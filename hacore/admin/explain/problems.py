@@ -28,7 +28,8 @@ from hacore.admin.explain.findings import drop_explained_transitions
 from hacore.admin.explain.summary import Summary
 from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, is_outdated
 from hacore.core.documents.names import join_names
-from hacore.core.findings.codes import Finding, Severity, Subject, WarningCode
+from hacore.core.findings.codes import Finding, WarningCode
+from hacore.core.findings.traits import Severity, Subject
 
 CLUSTER_SOURCE = "cluster"
 MAX_NAMES = 10

@@ -11,7 +11,8 @@ from hacore.admin.explain.node_findings import check_crash_coverage
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.node_reports import list_working_levels
 from hacore.core.evidence.reset import covers_crash
-from hacore.core.findings.codes import Finding, Findings, Subject, WarningCode
+from hacore.core.findings.codes import Finding, Findings, WarningCode
+from hacore.core.findings.traits import Subject
 
 if TYPE_CHECKING:
     from hacore.core.manager.dry_run import Plan

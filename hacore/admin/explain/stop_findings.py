@@ -9,7 +9,8 @@ from math import ceil
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.time_units import format_duration
 from hacore.core.documents.timer_records import MAX_MOVE_DELAY_S
-from hacore.core.findings.codes import Finding, Findings, WarningCode, advise_command, join_texts
+from hacore.core.findings.codes import Finding, Findings, WarningCode
+from hacore.core.findings.phrases import advise_command, join_texts
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.timer_waits import find_awaited_job
 from hacore.core.protocol.service_results import WHOLE, RunningAction

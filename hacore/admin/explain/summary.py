@@ -13,7 +13,7 @@ from hacore.admin.explain.every_node_status import explain_unmet_need
 from hacore.admin.explain.request_findings import explain_no_power_off
 from hacore.admin.explain.vocabulary import ServiceState, is_outdated
 from hacore.core.documents.manager_status import ServiceRecord
-from hacore.core.findings.codes import join_texts
+from hacore.core.findings.phrases import join_texts
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.placement.filters import describe_rejections
 from hacore.core.manager.placement.selection import choose_node

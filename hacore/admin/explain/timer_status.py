@@ -9,7 +9,8 @@ from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN, TimerRun, read_timer_record
-from hacore.core.findings.codes import Findings, WarningCode, format_age
+from hacore.core.findings.codes import Findings, WarningCode
+from hacore.core.findings.phrases import format_age
 
 
 class TimerStatus(Struct, frozen=True):

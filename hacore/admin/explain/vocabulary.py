@@ -10,7 +10,9 @@ from enum import StrEnum, auto
 
 from msgspec.structs import asdict
 
-from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.failure_findings import describe_failing_stop
+from hacore.admin.explain.status_types import ServiceStatus
 from hacore.core.documents.checks import STARTING, UNHEALTHY
 from hacore.core.documents.instructions import (
     ArmCluster,
@@ -185,7 +187,7 @@ def may_run_after_failure(view: ClusterView, sid: str) -> bool:
         return False
     lrm = view.lrms[record.node]
     is_stuck = sid in lrm.problems and lrm.problems[sid].is_cleanup and lrm.results.get(record.request_id) == "unknown"
-    return record.state == "error" or bool(record.failed_stops or is_stuck or view.describe_failing_stop(sid, record))
+    return record.state == "error" or bool(record.failed_stops or is_stuck or describe_failing_stop(view, sid, record))
 
 
 def is_stopped_for_reboot(view: ClusterView, sid: str) -> bool:

@@ -16,7 +16,9 @@ from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_m
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.names import join_names
 from hacore.core.errors import NotFoundError
-from hacore.core.findings.codes import Finding, Severity, Subject, WarningCode, join_texts
+from hacore.core.findings.codes import Finding, WarningCode
+from hacore.core.findings.phrases import join_texts
+from hacore.core.findings.traits import Severity, Subject
 from hacore.node.history.cluster_history import FAILOVERS, MOVES, NODES, SERVICES, ClusterHistory
 from hacore.spelling import suggest_closest
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS, format_command
 from hacore.core.documents.names import join_names
-from hacore.core.findings.codes import join_texts
+from hacore.core.findings.phrases import join_texts
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.store_requests import HISTORY
 from hacore.node.history.cluster_history import MOVING_STATES, TAKEOVER_EVENT, ClusterHistory, Entry

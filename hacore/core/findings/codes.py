@@ -3,49 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from enum import StrEnum, auto
+from enum import StrEnum
 from typing import Self, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from hacore.core.errors import RefusedError
+from hacore.core.findings.phrases import Remedy, join_remedies, join_texts
+from hacore.core.findings.traits import Severity, Subject
 from hacore.core.protocol.reasons import Reason
-
-OFFLINE_STATES = frozenset({"unknown", "gone"})
-
-
-class Subject(StrEnum):
-    """What the ``subject`` of a finding names."""
-
-    CLUSTER = "cluster"
-    """The subject is empty."""
-    DOCUMENT = "document"
-    ETCD_MEMBER = "etcd member"
-    CERTIFICATE = "etcd member or file"
-    NETWORK = "network"
-    RULE = "rule"
-    NODE = "node"
-    SERVICE = "service"
-    MACHINE = "this machine"
-    """Only a check on the machine finds the finding. The subject is empty, or names a file, a unit or the like."""
-
-
-class Severity(StrEnum):
-    """What a finding means for an operator. It decides which commands show the finding."""
-
-    OUTDATED = auto()
-    """An obstacle for everything: all states are only the last known ones."""
-    OBSTACLE = auto()
-    """A warning that also keeps its subject waiting."""
-    FAILURE = auto()
-    """A warning with which no node should start, so `hacore doctor` fails."""
-    WARNING = auto()
-    """It may need attention, but nothing waits for it."""
-    DELAY = auto()
-    """No warning, but a reason for waiting: a normal step, or a detail of an obstacle."""
-    ADVICE = auto()
-    """It matters only for certain requests, which ask for its code or construct the finding themselves."""
 
 
 class WarningCode(StrEnum):
@@ -357,27 +324,6 @@ class WarningCode(StrEnum):
     """The size of an etcd member, corosync's timeouts or the members of pmxcfs cannot be read."""
 
 
-class Remedy(Struct, frozen=True):
-    """Advice for an operator, with its :attr:`Finding.commands`."""
-
-    text: str = ""
-    commands: tuple[str, ...] = ()
-
-
-def advise_command(before: str, command: str, after: str = "") -> Remedy:
-    """Return the advice to run ``hacore COMMAND``, between these words."""
-    return Remedy(f"{before} `hacore {command}`{after}", (command,))
-
-
-def join_remedies(*parts: str | Remedy) -> Remedy:
-    """Join the pieces of advice that are not empty."""
-    joined = Remedy()
-    for part in parts:
-        remedy = Remedy(part) if isinstance(part, str) else part
-        joined = Remedy(join_texts("; ", joined.text, remedy.text), joined.commands + remedy.commands)
-    return joined
-
-
 class Finding(Struct, frozen=True):
     """Something that is wrong, or in progress. Only the code and the subject are stable; the wording may change."""
 
@@ -442,16 +388,3 @@ def refuse_failures(findings: Iterable[Finding]) -> list[Finding]:
     if failures := [finding.text for finding in found if finding.code.severity is Severity.FAILURE]:
         raise RefusedError(". ".join(failures))
     return found
-
-
-def format_age(age_s: float) -> str:
-    """Return a duration in its largest unit: "90 s", "5 min", "3 h" or "4 days"."""
-    for unit, unit_s in {"days": 86400, "h": 3600, "min": 60}.items():
-        if age_s >= 2 * unit_s:
-            return f"{age_s / unit_s:.0f} {unit}"
-    return f"{max(0.0, age_s):.0f} s"  # the clock of another machine may be ahead
-
-
-def join_texts(separator: str, *texts: str | None) -> str:
-    """Join the texts that are not empty."""
-    return separator.join(filter(None, texts))

@@ -1,0 +1,198 @@
+"""Builds the status of each service and of its parts."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Literal
+
+from hacore.admin.explain.run_evidence import ABSENT_PART_STATES, EvidenceView, select_absent
+from hacore.admin.explain.status_types import ActionStatus, PartStatus, ServiceStatus
+from hacore.core.documents.checks import (
+    UNMONITORED,
+    WAITING,
+    has_unmonitored_part,
+    is_unmonitored,
+)
+from hacore.core.documents.lrm_status import LrmStatus, member_key
+from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord, Status
+from hacore.core.documents.node_reports import (
+    reports_on_new_service,
+    summarize_health,
+)
+from hacore.core.documents.redaction import mask_secrets
+from hacore.core.documents.resources import Resource
+from hacore.core.findings.codes import Finding
+from hacore.core.manager.placement.filters import ROOM, get_reason
+from hacore.core.manager.queries import (
+    describe_held_starts,
+    find_conflicts,
+    find_delayed_returns,
+)
+from hacore.core.manager.start_order import describe_waits
+from hacore.core.protocol.reasons import Cause
+from hacore.core.protocol.service_results import WHOLE, Health
+
+
+def build_services(view: EvidenceView, problems: Mapping[str, Finding]) -> dict[str, ServiceStatus]:
+    """Return the status of each service that has a configuration or a record. ``problems`` are their failures."""
+    manager = view.manager
+    services = {}
+    returns = find_delayed_returns(view.state)
+    held = describe_held_starts(view.state)
+    checks = view.state.placement.checks
+    waits = describe_waits(view.snapshot)
+    conflicts = _explain_admissions(view)
+    exits = sum((Counter(view.lrms[node].exits) for node in manager.nodes), Counter[str]())
+    for sid in sorted({*view.resources, *manager.services}):
+        resource = view.resources.get(sid)
+        record = manager.services.get(sid) or ServiceRecord(state="", node=view.resources[sid].node, request_id="")
+        lrm = view.lrms[record.node]
+        current = LrmStatus() if view.explain_old_report(sid, record) else lrm
+        outcome = current.results.get(record.request_id)
+        parts = current.health.get(record.request_id, {})
+        if lrm.is_paused(sid):
+            outcome = None  # it dates from before the lock
+        health = summarize_health(parts) if record.state == "started" else None
+        replica_wait = checks.explain_replica_wait(sid, manager)
+        evidence = view.evidence.get(sid)
+        report = (None, {}) if WHOLE in select_absent(parts) else (outcome, parts)
+        services[sid] = ServiceStatus(
+            state=record.state or None,
+            node=record.node,
+            target=record.target or None,
+            requested=resource.state if resource else None,
+            running=view.is_running(sid),
+            observed=evidence.state if evidence else None,
+            has_health_check=bool(resource and (resource.health or resource.member_health)),
+            health=health.state if health else None,
+            health_reason=(health and health.reason) or None,
+            unmonitored=_explain_unmonitored(manager, resource, record, outcome, parts),
+            followed=record.followed,
+            restart=_find_pending_restart(resource, record, lrm.versions.get(sid, 0)),
+            failed_nodes=record.failed_nodes,
+            failed_cycles=record.failed_cycles,
+            problem=problems[sid].text if sid in problems else None,
+            last_failure=str(lrm.problems[sid].reason) if sid in lrm.problems else None,
+            exits=exits[sid],
+            members=_list_members(view, sid, record, exits, report),
+            maintenance_node=record.maintenance_node or None,
+            request_id=record.request_id or None,
+            outcome=lrm.results.get(record.request_id),
+            comment=mask_secrets(resource.comment) if resource else "",
+            returns_to=returns.get(sid),
+            failed_move=_explain_failed_move(record) if sid in returns else None,
+            start_order=waits.get(sid),
+            wait=view.get_wait(sid),
+            busy=lrm.busy.get(sid),
+            shortage=get_reason(view.rejections.get(sid, ()), ROOM) or None,
+            node_check=None if replica_wait else held.get(sid),
+            replica_wait=replica_wait or None,
+            conflict=conflicts.get(sid),
+            found=reports_on_new_service(view.snapshot, manager, sid),
+            action=_find_action(view, record),
+            addresses=_list_addresses(view, sid),
+        )
+    return services
+
+
+def _list_addresses(view: EvidenceView, sid: str) -> list[str]:
+    resource = view.resources.get(sid)
+    if not (resource and view.describe):
+        return []
+    holds = (*view.describe(sid, resource.config).holds, *resource.holds)
+    return [name.removeprefix("address:") for name in holds if name.startswith("address:")]
+
+
+def _list_members(
+    view: EvidenceView,
+    sid: str,
+    record: ServiceRecord,
+    exits: Counter[str],
+    report: tuple[str | None, Mapping[str, Health]],
+) -> list[PartStatus]:
+    """Return the status of each configured member of a group, or of a service with its addresses and disks."""
+    outcome, parts = report
+    resource = view.resources.get(sid)
+    if resource is None:
+        return []
+    started_version = view.lrms[record.node].versions.get(sid, 0)
+    if not (outcome or parts) and view.get_pause_s(sid, Cause.CRASH_PAUSE):
+        parts = dict.fromkeys(resource.list_part_ids(sid), Health(WAITING))  # a group that has ended has no report
+    members = []
+    for part in dict.fromkeys(resource.list_part_ids(sid)):
+        is_new = resource.added_versions.get(part, 0) > started_version
+        members.append(_build_part(part, exits[member_key(sid, part)], record, outcome, parts, is_new=is_new))
+    return members
+
+
+def _find_action(view: EvidenceView, record: ServiceRecord) -> ActionStatus | None:
+    for part, health in view.lrms[record.node].health.get(record.request_id, {}).items():
+        if (action := health.action) and view.has_current_report(record.node):
+            age_s = round(max(0.0, view.time_of_day_s - action.began_at_s), 1)
+            return ActionStatus(action.kind, part or None, age_s, action.limit_s)
+    return None
+
+
+def _explain_admissions(view: EvidenceView) -> dict[str, str]:
+    """Return why services or their changes are held back, and the conflicts between admitted services."""
+    conflicts = find_conflicts(view.state, view.describe) if view.describe else {}
+    texts = {sid: f"{sid} is in conflict: {reason}" for sid, reason in conflicts.items()}
+    for sid, reason in view.manager.held_back.items():
+        subject = f"the change of {sid}" if sid in view.manager.services else sid
+        texts[sid] = f"{subject} is held back: {conflicts.get(sid, reason)}"
+    return texts
+
+
+def _explain_failed_move(record: ServiceRecord) -> str | None:
+    if not record.failed_target:
+        return None
+    return record.move_problem or f"the start on {record.failed_target} has not succeeded"
+
+
+def _build_part(
+    part: str, exits: int, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health], *, is_new: bool
+) -> PartStatus:
+    """Return the status of one part of a group. ``is_new``: it was added since the start, so it has no report."""
+    # Nodes report only parts that have a check or do not run. The others are in the state of their group.
+    health = parts.get(part)
+    is_started = record.state == "started"
+    if record.state in NOT_RUNNING_STATES:
+        return PartStatus(part, exits, "stopped")
+    if health and health.state in ABSENT_PART_STATES:
+        has_ended = health.state == WAITING and not (is_started or health.action)
+        state = "stopped" if has_ended else ABSENT_PART_STATES[health.state]
+        return PartStatus(part, exits, state, problem=health.explain().describe_with_advice(part) or None)
+    if health and is_started:
+        state = UNMONITORED if health.state == UNMONITORED else "running"
+        return PartStatus(part, exits, state, health.state, health.reason or None)
+    if is_started and (outcome == "success" or select_absent(parts)):
+        return PartStatus(part, exits, WAITING if is_new else "running")
+    return PartStatus(part, exits, "unknown")
+
+
+def _explain_unmonitored(
+    manager: Status, resource: Resource | None, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health]
+) -> str | None:
+    """Return why a failure of the service would not be noticed; None if it would."""
+    reasons = {
+        "ignored": resource is not None and resource.state == "ignored",
+        "disarmed": manager.disarm is not None and record.state in {"freeze", ""},
+        "frozen": record.state == "freeze",
+        "error": record.state in {"error", UNREADABLE},
+        "monitor fails": (record.state, outcome) == ("started", "unknown"),
+        "no process": record.state == "started" and is_unmonitored(parts),
+        "member without process": record.state == "started" and has_unmonitored_part(parts),
+    }
+    return next((reason for reason, applies in reasons.items() if applies), None)
+
+
+def _find_pending_restart(
+    resource: Resource | None, record: ServiceRecord, started_version: int
+) -> Literal["needed", "requested"] | None:
+    """Return "requested" or "needed" if the service runs with an older version of its configuration."""
+    if resource is None or not record.running:
+        return None
+    if started_version < resource.restart_version:
+        return "requested"
+    return "needed" if started_version < resource.version else None
