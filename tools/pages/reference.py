@@ -24,7 +24,8 @@ from hacore.core.documents.node_reports import Lifetime
 from hacore.core.documents.resources import SERVICE_SETTINGS
 from hacore.core.documents.setting_fields import Setting, SettingField
 from hacore.core.documents.time_units import format_duration
-from hacore.core.findings.codes import Severity, Subject, WarningCode
+from hacore.core.findings.codes import WarningCode
+from hacore.core.findings.traits import Severity, Subject
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.node.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice

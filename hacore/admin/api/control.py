@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Literal, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.admin.api import goals
+from hacore.admin.api import cluster_goals, goals, outcomes, service_goals
 from hacore.admin.api.arguments import get_managed, require_node
 from hacore.admin.api.data_checks import list_drained, refuse_late_mounts, refuse_leaving_data
 from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
@@ -44,7 +44,8 @@ from hacore.core.documents.operator_documents import Command, Commands, commands
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
-from hacore.core.findings.codes import Finding, format_age
+from hacore.core.findings.codes import Finding
+from hacore.core.findings.phrases import format_age
 from hacore.core.manager import commands
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.queries import choose_move_target, find_move_rejection, read_state
@@ -188,10 +189,10 @@ class Controller(StoreConnection):
             refuse_leaving_data(before.state.placement, [sid])
 
         def complete_move(view: ClusterView) -> goals.Obstacles:
-            return goals.complete_move(before, sid, node, expected.nodes[sid] if returns else node, view)
+            return service_goals.complete_move(before, sid, node, expected.nodes[sid] if returns else node, view)
 
         move = RelocateService(sid, node) if restart else MigrateService(sid, node)
-        operation = self._queue(move, complete_move, outcome=partial(goals.describe_move, sid))
+        operation = self._queue(move, complete_move, outcome=partial(outcomes.describe_move, sid))
         expected = plan_command(before.snapshot, move)  # it only adds warnings, so the move need not wait for it
         returns = tuple(warn_of_return(expected, sid, node))
         warnings = (*returns, *warn_of_doubtful_starts(expected))
@@ -218,12 +219,12 @@ class Controller(StoreConnection):
     def cancel_move(self, sid: str) -> Operation:
         """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
         seen = read(self.store)
-        goal = partial(goals.abort_move, sid, get_managed(seen, sid).node)
+        goal = partial(service_goals.abort_move, sid, get_managed(seen, sid).node)
         record = status_of(seen).services.get(sid)
         is_moving = bool(record and record.state == "migrate" and not record.cancellation)
         moved = [queued.sid for queued in _list_queued(seen) if isinstance(queued, MoveInstruction)]
         is_needed = is_moving or sid in moved
-        return self._queue(CancelMove(sid), goal, outcome=partial(goals.describe_move, sid), is_needed=is_needed)
+        return self._queue(CancelMove(sid), goal, outcome=partial(outcomes.describe_move, sid), is_needed=is_needed)
 
     def drain(self, node: str, *, leave_data: bool = False) -> Operation:
         """Move all services away from a node; done when they run elsewhere, and it can be powered off.
@@ -241,7 +242,9 @@ class Controller(StoreConnection):
             refuse_leaving_data(placement, list_drained(placement, node))
         outcome = f"{node} is drained, and runs no services until `hacore node resume {node}`."
         is_needed = changes_drain(before.snapshot, node, is_drained=True)
-        operation = self._queue_moves(before, drain, partial(goals.drain_node, node), outcome, is_needed=is_needed)
+        operation = self._queue_moves(
+            before, drain, partial(cluster_goals.drain_node, node), outcome, is_needed=is_needed
+        )
         # The rest only adds warnings, so the drain need not wait for it, or for its imports.
         from hacore.admin.api.etcd_view import find_quorum_warnings
 
@@ -253,7 +256,7 @@ class Controller(StoreConnection):
         """Return a node to service; done when it is online, and its services have moved back."""
         before = read_view(self)
         require_node(before.snapshot, node)
-        goal, outcome = partial(goals.return_node, node), partial(goals.describe_node, node)
+        goal, outcome = partial(cluster_goals.return_node, node), partial(outcomes.describe_node, node)
         is_needed = changes_drain(before.snapshot, node, is_drained=False)
         return self._queue_moves(before, ResumeNode(node), goal, outcome, is_needed=is_needed)
 
@@ -267,17 +270,17 @@ class Controller(StoreConnection):
         current = status_of(seen).disarm
         outcome = "The cluster is paused: no node is reset, and no service is recovered, until `hacore cluster resume`."
         if current is None or _is_queued(seen, ArmCluster):
-            return self._queue(DisarmCluster(mode), goals.release_watchdogs, outcome=outcome)
+            return self._queue(DisarmCluster(mode), cluster_goals.release_watchdogs, outcome=outcome)
         if current.mode != mode:
             raise RefusedError(f"the cluster is already paused, with --mode {current.mode}")
-        return Operation(self, goals.release_watchdogs, _outcome=outcome)
+        return Operation(self, cluster_goals.release_watchdogs, _outcome=outcome)
 
     def resume(self) -> Operation:
         """Manage the services again after ``pause``. Unless the cluster is paused, nothing changes."""
         seen = read(self.store)
         if status_of(seen).disarm is None and not _is_queued(seen, DisarmCluster):
             return Operation(self, partial(goals.reach_all, ()), _outcome="The cluster is not paused.")
-        return self._queue(ArmCluster(), goals.arm_cluster, outcome="The cluster manages its services again.")
+        return self._queue(ArmCluster(), cluster_goals.arm_cluster, outcome="The cluster manages its services again.")
 
     def shutdown(self, *, timeout_s: float = 0.0) -> Operation:
         """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
@@ -287,7 +290,7 @@ class Controller(StoreConnection):
         While the store does not answer, the request is retried for up to ``timeout_s``. Then this raises
         StoreUnavailableError if nothing was requested, and WaitTimeoutError if the request may have been written.
         """
-        return self._request_shutdown(True, timeout_s, goals.stop_all_services)
+        return self._request_shutdown(True, timeout_s, cluster_goals.stop_all_services)
 
     def cancel_shutdown(self, *, timeout_s: float = 0.0) -> Operation:
         """End a ``shutdown``, if there is one; done when the master has requested the starts.
@@ -307,7 +310,9 @@ class Controller(StoreConnection):
         before = self._check_fenceable(node)
         # For a node that is marked already, the command only keeps its devices from switching it on again.
         is_needed = before.manager.nodes.get(node) != "fence" or node in settings_of(before.snapshot).fencing
-        return self._queue_moves(before, FenceNode(node), partial(goals.fence_node, node), outcome, is_needed=is_needed)
+        return self._queue_moves(
+            before, FenceNode(node), partial(cluster_goals.fence_node, node), outcome, is_needed=is_needed
+        )
 
     def confirm_off(self, node: str) -> Operation:
         """Confirm that a node is powered off, so that its services are recovered.
@@ -321,7 +326,7 @@ class Controller(StoreConnection):
         outcome = f"{node} counts as off, so its services can run elsewhere."
         is_needed = any(node in {record.node, record.target} for record in before.manager.services.values())
         is_needed = is_needed or node in before.manager.left_running or before.manager.get_power_state(node) == "off"
-        goal = partial(goals.release_services, node)
+        goal = partial(cluster_goals.release_services, node)
         return self._queue(ConfirmOff(node, revision), goal, outcome=outcome, is_needed=is_needed)
 
     def _refuse_powered_node(self, snapshot: Snapshot, node: str) -> None:
@@ -388,7 +393,7 @@ class Controller(StoreConnection):
     ) -> Operation:
         """Queue a command that is done when the goal is reached, and the services that it has moved run again."""
         operation = self._queue(
-            instruction, goal, partial(goals.run_after_moves, before), outcome=outcome, is_needed=is_needed
+            instruction, goal, partial(service_goals.run_after_moves, before), outcome=outcome, is_needed=is_needed
         )
         is_any_running = any(record.running for record in before.manager.services.values())
         return replace(operation, _starts_services=is_any_running, _before=before)

@@ -6,7 +6,7 @@ import re
 
 from msgspec.structs import replace
 
-from hacore.admin.api import goals
+from hacore.admin.api import service_goals
 from hacore.admin.api.arguments import get_configured
 from hacore.admin.api.control import read_view
 from hacore.admin.api.service_edits import ServiceEditor
@@ -54,5 +54,7 @@ class DiskAcceptor(ServiceEditor):
         if not dry_run:
             update(self.store, IDENTITIES, change, (RESOURCES,))
         started = self.start(sid, dry_run=dry_run)
-        goal = goals.recover_states(read_view(self), {sid: "started"})  # an attempt may have begun before the write
+        goal = service_goals.recover_states(
+            read_view(self), {sid: "started"}
+        )  # an attempt may have begun before the write
         return replace(started, _goal=goal, is_changed=is_changed or started.is_changed)

@@ -22,7 +22,8 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, DEVICES_REPORT, PREREQUISITES_REPORT
 from hacore.core.documents.resources import resources_of
 from hacore.core.documents.settings_document import Settings, settings_of
-from hacore.core.findings.codes import Finding, WarningCode, join_texts
+from hacore.core.findings.codes import Finding, WarningCode
+from hacore.core.findings.phrases import join_texts
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.core.operations.driver import ServiceError

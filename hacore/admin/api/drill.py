@@ -11,7 +11,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.admin.api import control, goals
+from hacore.admin.api import control, goals, service_goals
 from hacore.admin.api.arguments import get_managed
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import Controller, read_view
@@ -32,7 +32,7 @@ from hacore.core.errors import (
     StoreError,
     StoreUnavailableError,
 )
-from hacore.core.findings.codes import join_texts
+from hacore.core.findings.phrases import join_texts
 from hacore.core.manager.dry_run import plan
 from hacore.core.manager.placement.filters import APART, LATE_MOUNT_OF_COMMAND, ROOM, STRICT_RULE
 from hacore.core.manager.queries import find_move_rejection
@@ -278,7 +278,7 @@ class _Tour:
             if node != self._home:
                 pending += _check_visit(before, view, sid, node)
             if not _is_serving(view, sid, node):
-                pending += [*goals.arrive(sid, node, view), f"{sid} does not work on {node} yet"]
+                pending += [*service_goals.arrive(sid, node, view), f"{sid} does not work on {node} yet"]
         return iter(pending)
 
 

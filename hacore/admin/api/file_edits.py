@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.admin.api import goals
+from hacore.admin.api import cluster_goals, goals, service_goals
 from hacore.admin.api.arguments import (
     get_configured,
     get_managed,
@@ -143,7 +143,7 @@ class FileEditor(StoreConnection):
                 return _conclude_file(self, file, draft)
             pruned = _list_running_pruned(draft) if stop else []
             _stop_pruned(self, pruned, timeout_s)
-            follow(self, partial(goals.finish_removals, file.services), CHECK_TIMEOUT_S)  # as in `add`
+            follow(self, partial(service_goals.finish_removals, file.services), CHECK_TIMEOUT_S)  # as in `add`
             draft = write_configuration(self, edit, mistakes=mistakes)
         _confirm_new_services(self, draft)
         applied = _conclude_file(self, file, draft)
@@ -260,7 +260,7 @@ def _confirm_new_services(cluster: StoreConnection, draft: Draft) -> None:
     """Wait for the first probes of the new services with holds, and take those back that run without them."""
     added = [sid for sid in draft.newly_managed if draft.services[sid].holds and sid not in draft.old.services]
     if added:
-        follow(cluster, partial(goals.answer_first_probes, added), CHECK_TIMEOUT_S)
+        follow(cluster, partial(service_goals.answer_first_probes, added), CHECK_TIMEOUT_S)
         try:
             withdraw_lacking(cluster, added)
         except RefusedError as problem:
@@ -272,12 +272,12 @@ def _conclude_file(cluster: StoreConnection, file: ClusterFile, draft: Draft) ->
     for sid in file.services:
         written = draft.services[sid]
         if written.state != "ignored":
-            awaited.append(partial(goals.admit_definition, sid, written))
+            awaited.append(partial(service_goals.admit_definition, sid, written))
     if draft.settings.timing != draft.old.settings.timing:
-        awaited.append(goals.use_timing)
+        awaited.append(cluster_goals.use_timing)
     moved = _list_moved(draft) if draft.rules != draft.old.rules else []
-    awaited.append(partial(goals.begin_moves, draft.before, moved))
-    awaited.append(partial(goals.pass_node_checks, [*select_every_node(file.rules)]))
+    awaited.append(partial(service_goals.begin_moves, draft.before, moved))
+    awaited.append(partial(service_goals.pass_node_checks, [*select_every_node(file.rules)]))
     draft.warnings += tuple(warn_of_other_nodes(file.nodes, draft.nodes))
     warn_of_services(draft, file.services)
     applied = conclude(cluster, draft, [*file.services, *moved], *awaited, checked=file.services)

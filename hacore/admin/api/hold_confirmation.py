@@ -9,7 +9,7 @@ from typing import TypeAlias
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.goals import Goal, Obstacles, explain_findings
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.service_findings import check_side_effects
+from hacore.admin.explain.hold_findings import check_side_effects
 from hacore.core.documents.resources import NOTHING
 from hacore.core.errors import OperationFailedError
 from hacore.core.findings.codes import WarningCode

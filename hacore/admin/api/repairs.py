@@ -14,7 +14,6 @@ from hacore.admin.api.configuration import READ_KEYS, Draft
 from hacore.admin.api.disk_removals import refuse_disk_removals
 from hacore.admin.api.setting_text import SettingText, parse_document_text
 from hacore.admin.api.store_access import StoreConnection, read_unchecked, update
-from hacore.admin.explain.cluster_view import list_replicas
 from hacore.admin.explain.document_repair import (
     NEVER_DELETED,
     REMOVED,
@@ -23,6 +22,7 @@ from hacore.admin.explain.document_repair import (
     get_part,
     replace_part,
 )
+from hacore.admin.explain.document_view import list_replicas
 from hacore.admin.machine.etcd_space import make_room
 from hacore.admin.machine.first_documents import check_timing_names
 from hacore.core.documents.document_catalog import Repair, find_entry

@@ -9,7 +9,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import asdict, replace
 
-from hacore.admin.api import goals
+from hacore.admin.api import goals, service_goals
 from hacore.admin.api.arguments import (
     check_new_sid,
     get_configured,
@@ -120,7 +120,7 @@ class ServiceEditor(StoreConnection):
             change_own_rules(new.rules, sid, options)
 
         if not dry_run:  # otherwise the new service would inherit the reports about a removed one
-            follow(self, partial(goals.finish_removals, [sid]), check_timeout_s)
+            follow(self, partial(service_goals.finish_removals, [sid]), check_timeout_s)
         draft = write_configuration(self, insert, dry_run=dry_run)
         added = draft.services[sid]
         if dry_run:
@@ -326,13 +326,13 @@ def _await_adoption(cluster: StoreConnection, sid: str, draft: Draft, timeout_s:
         new.services[sid] = count_change(get_configured(new.services, sid), restart=False)
 
     is_managed = draft.services[sid].state != "ignored"
-    if is_managed and not follow(_silence(cluster), partial(goals.search_other_nodes, sid), timeout_s).done:
+    if is_managed and not follow(_silence(cluster), partial(service_goals.search_other_nodes, sid), timeout_s).done:
         _withdraw_if_running(cluster, sid)
     if draft.services[sid].holds:
         withdraw_lacking(cluster, [sid])
     if any(warning.code == WarningCode.RESTART_NEEDED for warning in draft.warnings):
         write_configuration(cluster, mark_outdated)  # only now, because the LRM adopts a service at its current version
-    follow(cluster, partial(goals.finish_first_start, sid), min(timeout_s, MAX_FIRST_START_WAIT_S))
+    follow(cluster, partial(service_goals.finish_first_start, sid), min(timeout_s, MAX_FIRST_START_WAIT_S))
 
 
 def _silence(cluster: StoreConnection) -> StoreConnection:
@@ -379,7 +379,7 @@ def _await_admission(cluster: StoreConnection, sid: str, draft: Draft) -> None:
     No LRM reads a definition before its admission. So if the caller is killed, the change only stays held back.
     """
     previous, written = draft.old.services[sid], draft.services[sid]
-    goal = partial(goals.admit_definition, sid, written)
+    goal = partial(service_goals.admit_definition, sid, written)
 
     def undo(new: Draft) -> None:
         current = new.services.get(sid)
@@ -409,7 +409,7 @@ def allow_another_stop(cluster: StoreConnection, sid: str) -> None:
     record = status_of(read(cluster.store)).services.get(sid)
     if record and record.state == "error" and record.stop_tried:
         write_configuration(cluster, request_stopped)
-        progress = follow(cluster, partial(goals.clear_failed_stop, sid), ADMISSION_TIMEOUT_S)
+        progress = follow(cluster, partial(service_goals.clear_failed_stop, sid), ADMISSION_TIMEOUT_S)
         if not progress.done:
             raise OperationFailedError(f"{progress.text}; see `hacore status`, and run this command again")
 

@@ -8,7 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from hacore.admin.api import goals
+from hacore.admin.api import cluster_goals
 from hacore.admin.api.cluster_settings import merge_settings
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.disk_removals import refuse_disk_removals
@@ -85,7 +85,7 @@ class SettingsEditor(StoreConnection):
             new.settings = merge_settings(self.directory, new.settings, changes)
 
         # A repeated command also waits for the timing, which the nodes may not use yet.
-        awaited = [goals.use_timing] if any(name.startswith("timing.") for name in changes) else []
+        awaited = [cluster_goals.use_timing] if any(name.startswith("timing.") for name in changes) else []
         return conclude(self, write_configuration(self, merge, dry_run=dry_run), (), *awaited)
 
     def add_fence_device(

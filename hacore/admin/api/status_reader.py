@@ -22,8 +22,11 @@ from hacore.admin.api.node_queries import (
     wake_crm,
 )
 from hacore.admin.api.store_access import describe_service, open_as_operator, read_unchecked
-from hacore.admin.explain.cluster_view import (
-    ClusterView,
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.every_node_status import EveryNodeStatus, list_every_node
+from hacore.admin.explain.findings import list_findings
+from hacore.admin.explain.problems import ClusterProblem, check_redundancy, find_problems
+from hacore.admin.explain.status_types import (
     InvalidDocument,
     LocalPower,
     MasterStatus,
@@ -32,9 +35,6 @@ from hacore.admin.explain.cluster_view import (
     SecondCopy,
     ServiceStatus,
 )
-from hacore.admin.explain.every_node_status import EveryNodeStatus, list_every_node
-from hacore.admin.explain.findings import list_findings
-from hacore.admin.explain.problems import ClusterProblem, check_redundancy, find_problems
 from hacore.admin.explain.summary import Summary, summarize
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, NodeState, ServiceState, find_node_state, find_service_state
@@ -47,7 +47,8 @@ from hacore.core.documents.operator_documents import Command
 from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
-from hacore.core.findings.codes import Finding, Severity
+from hacore.core.findings.codes import Finding
+from hacore.core.findings.traits import Severity
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.core.protocol.store_requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s

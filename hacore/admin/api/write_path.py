@@ -22,7 +22,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from hacore.admin.api import goals, hold_confirmation
+from hacore.admin.api import goals, hold_confirmation, outcomes, service_goals
 from hacore.admin.api.change_checks import ChangeChecks
 from hacore.admin.api.configuration import (
     READ_KEYS,
@@ -176,15 +176,19 @@ def conclude(
     states = {sid: services[sid].state for sid in sids}
     failing = (sid for sid in states if sid in before.problems or sid in before.manager.crash_loops)
     is_corrected = any(services[sid] != draft.old.services.get(sid) for sid in failing)
-    goal = goals.recover_states(before, states) if is_corrected else partial(goals.reach_states, before, states)
-    all_goals = [*awaited, goal, partial(goals.pass_checks, [*checked])]
+    goal = (
+        service_goals.recover_states(before, states)
+        if is_corrected
+        else partial(service_goals.reach_states, before, states)
+    )
+    all_goals = [*awaited, goal, partial(service_goals.pass_checks, [*checked])]
     if added := [sid for sid, state in states.items() if state == "started" and sid not in draft.old.services]:
         all_goals.append(hold_confirmation.match_declarations(added))
     applied = Applied(
         cluster,
         partial(goals.reach_all, all_goals),
         draft.warnings,
-        _outcome=partial(goals.describe_services, states),
+        _outcome=partial(outcomes.describe_services, states),
         is_changed=draft.is_changed,
         _before=before,
         _draft=draft,

@@ -30,7 +30,8 @@ from hacore.admin.cli.status_text import (
 from hacore.admin.cli.terminal import clear_screen
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.errors import HacoreError, NotFoundError
-from hacore.core.findings.codes import Finding, Severity, Subject
+from hacore.core.findings.codes import Finding
+from hacore.core.findings.traits import Severity, Subject
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history
 from hacore.node.stores import StoreError

@@ -9,15 +9,10 @@ from typing import TYPE_CHECKING
 from hacore.admin.api.status_reader import ClusterStatus, build_status
 from hacore.admin.cli.output import format_fields, format_paragraph, format_problems, format_table, wrap
 from hacore.admin.cli.terminal import style
-from hacore.admin.explain.cluster_view import (
-    ClusterView,
-    NodeStatus,
-    PartStatus,
-    ReplicaStatus,
-    ServiceStatus,
-)
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.node_findings import describe_extension
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
+from hacore.admin.explain.status_types import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
 from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
@@ -30,7 +25,8 @@ from hacore.core.documents.rule_edits import list_named_services
 from hacore.core.documents.rule_text import describe_effect
 from hacore.core.documents.rules import NodeCheck, rules_of
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
-from hacore.core.findings.codes import Subject, format_age, join_texts
+from hacore.core.findings.phrases import format_age, join_texts
+from hacore.core.findings.traits import Subject
 from hacore.node.history.cluster_history import ClusterHistory
 
 if TYPE_CHECKING:

@@ -28,7 +28,7 @@ from hacore.admin.explain.wording import (
     list_fencing_steps,
     write_sentence,
 )
-from hacore.core.findings.codes import join_texts
+from hacore.core.findings.phrases import join_texts
 from hacore.node.history.cluster_history import (
     FENCING_STATES,
     RESET_EVENT,

@@ -6,11 +6,9 @@ import shlex
 from collections import defaultdict
 from shlex import quote
 
-from hacore.admin.explain.cluster_view import (
-    ClusterView,
-    ServiceStatus,
-)
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.etcd_findings import IF_OWN_ETCD
+from hacore.admin.explain.status_types import ServiceStatus
 from hacore.admin.explain.storage_findings import check_pools
 from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.documents.names import join_names
@@ -32,14 +30,8 @@ from hacore.core.documents.node_reports import (
 from hacore.core.documents.operator_documents import dismissed_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.unowned import list_unowned_autostarts
-from hacore.core.findings.codes import (
-    Finding,
-    Findings,
-    Remedy,
-    WarningCode,
-    advise_command,
-    join_remedies,
-)
+from hacore.core.findings.codes import Finding, Findings, WarningCode
+from hacore.core.findings.phrases import Remedy, advise_command, join_remedies
 from hacore.core.manager.node_lifecycle import machine_of
 from hacore.core.protocol.store_requests import Snapshot
 

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.names import join_names
-from hacore.core.findings.codes import Finding, Findings, WarningCode, join_remedies
+from hacore.core.findings.codes import Finding, Findings, WarningCode
+from hacore.core.findings.phrases import join_remedies
 from hacore.core.manager.standbys import Prospect, Readiness, Standby
 from hacore.core.protocol.reasons import Reason
 

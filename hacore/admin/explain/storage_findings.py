@@ -8,7 +8,8 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.late_mounts import advise_on_late_mount, describe_late_mount
 from hacore.core.documents.local_data import advise_on_local_data, describe_local_data
 from hacore.core.documents.names import join_names
-from hacore.core.findings.codes import Findings, Remedy, WarningCode
+from hacore.core.findings.codes import Findings, WarningCode
+from hacore.core.findings.phrases import Remedy
 
 
 def check_local_data(view: ClusterView) -> Findings:

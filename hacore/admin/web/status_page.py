@@ -29,7 +29,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import Answer, explain
 from hacore.admin.web import Access, Cached
 from hacore.core.errors import NotFoundError, StoreError
-from hacore.core.findings.codes import join_texts
+from hacore.core.findings.phrases import join_texts
 from hacore.node.config.machine import ConfigError, load_config
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history

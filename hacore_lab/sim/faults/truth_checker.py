@@ -13,13 +13,15 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.document_view import OFFLINE_STATES
 from hacore.admin.explain.findings import list_findings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.vocabulary import ServiceState
 from hacore.admin.explain.why import Answer, explain
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.documents.node_reports import hangs_of
-from hacore.core.findings.codes import OFFLINE_STATES, Finding, Severity, Subject, WarningCode
+from hacore.core.findings.codes import Finding, WarningCode
+from hacore.core.findings.traits import Severity, Subject
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Facility, HangingJob
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from hacore.admin.explain.cluster_view import ServiceStatus
 from hacore.admin.explain.findings import list_findings
+from hacore.admin.explain.status_types import ServiceStatus
 from hacore.core.findings.codes import WarningCode
 from hacore_lab.sim.faults.fault_injection import TIMING
 from hacore_lab.sim.faults.operation_checker import OperationChecker

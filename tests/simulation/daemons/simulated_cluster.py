@@ -12,7 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.admin.api.status_reader import ClusterStatus, build_status
-from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.status_types import ServiceStatus
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES, SETTINGS, STATIC_STATS
 from hacore.core.documents.resources import Resource

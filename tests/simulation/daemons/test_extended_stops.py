@@ -5,7 +5,7 @@ from math import inf
 
 import pytest
 
-from hacore.admin.api import goals
+from hacore.admin.api import cluster_goals, goals
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.rules import StartOrder
 from hacore.core.findings.codes import WarningCode
@@ -117,7 +117,7 @@ def test_required_service_runs_until_the_save_has_ended(cluster: SavingCluster) 
 def test_shutdown_command_keeps_waiting(cluster: SavingCluster) -> None:
     cluster.give_command("shutdown-cluster")
     cluster.wait_until(60, cluster.list_advice)
-    assert isinstance(next(goals.stop_all_services(ClusterView(cluster.snapshot, cluster.sim.now))), goals.Work)
+    assert isinstance(next(cluster_goals.stop_all_services(ClusterView(cluster.snapshot, cluster.sim.now))), goals.Work)
 
 
 def test_lost_lease_is_not_extended_for_a_stop(cluster: SavingCluster) -> None:

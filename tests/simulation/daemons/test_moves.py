@@ -7,8 +7,9 @@ from functools import partial
 
 import pytest
 
+from hacore.admin.api.cluster_goals import drain_node
 from hacore.admin.api.control import plan_command
-from hacore.admin.api.goals import check_goal, drain_node
+from hacore.admin.api.goals import check_goal
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.findings import list_findings
 from hacore.core.documents.document_codec import dump

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from hacore.admin.api import goals
+from hacore.admin.api import cluster_goals, goals
 from hacore.admin.api.cluster import Planner
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.document_codec import dump
@@ -97,7 +97,7 @@ def test_drain_is_planned_and_awaited_as_usual() -> None:
     assert Planner(cluster.snapshot).drain("n1").is_possible
     drain(cluster)
     cluster.run(20)
-    assert isinstance(next(goals.drain_node("n1", ClusterView(cluster.snapshot, cluster.sim.now))), goals.Work)
+    assert isinstance(next(cluster_goals.drain_node("n1", ClusterView(cluster.snapshot, cluster.sim.now))), goals.Work)
 
 
 def shut_down(cluster: DumpingCluster) -> None:

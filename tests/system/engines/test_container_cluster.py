@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.explain.cluster_view import PartStatus
+from hacore.admin.explain.status_types import PartStatus
 from hacore.core.documents.checks import STARTING
 from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import has_condition

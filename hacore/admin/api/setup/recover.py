@@ -19,7 +19,7 @@ from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.operator_documents import commands_of
 from hacore.core.errors import OperationFailedError, RefusedError
-from hacore.core.findings.codes import format_age
+from hacore.core.findings.phrases import format_age
 from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from

@@ -4,7 +4,9 @@ from functools import partial
 
 import pytest
 
-from hacore.admin.api.goals import Progress, arrive, check_goal, reach_states, run_after_moves, stop_all_services
+from hacore.admin.api.cluster_goals import stop_all_services
+from hacore.admin.api.goals import Progress, check_goal
+from hacore.admin.api.service_goals import arrive, reach_states, run_after_moves
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.documents.resources import Resource

@@ -4,7 +4,8 @@ from functools import partial
 
 import pytest
 
-from hacore.admin.api.goals import check_goal, drain_node
+from hacore.admin.api.cluster_goals import drain_node
+from hacore.admin.api.goals import check_goal
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.node_reports import LOAD_REPORT
 from tests.unit.admin.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource

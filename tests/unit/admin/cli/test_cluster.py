@@ -4,7 +4,8 @@ from functools import partial
 
 import pytest
 
-from hacore.admin.api.goals import check_goal, drain_node, release_watchdogs
+from hacore.admin.api.cluster_goals import drain_node, release_watchdogs
+from hacore.admin.api.goals import check_goal
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status

@@ -14,7 +14,8 @@ from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
 from hacore.core.evidence.observations import EtcdHealth
-from hacore.core.findings.codes import Subject, WarningCode
+from hacore.core.findings.codes import WarningCode
+from hacore.core.findings.traits import Subject
 from hacore.core.manager.node_lifecycle import Registration
 from hacore.core.operations.driver import Starters
 from hacore.core.protocol.store_requests import Snapshot, Unavailable

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from hacore import Cluster
 from hacore.admin.api import doctor, metrics, store_checks
-from hacore.admin.api.goals import check_goal, reach_states
+from hacore.admin.api.goals import check_goal
+from hacore.admin.api.service_goals import reach_states
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.findings import list_findings
@@ -19,7 +20,8 @@ from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
 from hacore.core.documents.document_keys import RESOURCES, RULES, UPDATE
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
-from hacore.core.findings.codes import Severity, Subject, WarningCode
+from hacore.core.findings.codes import WarningCode
+from hacore.core.findings.traits import Severity, Subject
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
