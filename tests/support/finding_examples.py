@@ -48,6 +48,8 @@ class Example(Struct, frozen=True):
     """Fields of the ``LrmStatus`` of node1."""
     view: Mapping[str, Any] = {}
     """Fields of the ``ClusterView``."""
+    revision: int = 1
+    """The store's revision. All documents have the revision 1."""
 
     def build_documents(self) -> dict[str, Any]:
         record = {**RUNNING, **self.record}
@@ -67,10 +69,10 @@ class Example(Struct, frozen=True):
 
     def build_view(self) -> ClusterView:
         documents = {key: Document(value, 1) for key, value in self.build_documents().items()}
-        return ClusterView(Snapshot(documents, 1), NOW_S, **self.view)
+        return ClusterView(Snapshot(documents, self.revision), NOW_S, **self.view)
 
     def list_findings(self) -> list[Finding]:
-        return list(list_findings(self.build_view()))
+        return list_findings(self.build_view())
 
 
 def report_pause(cause: Cause, pause_s: float) -> dict[str, Any]:
@@ -149,6 +151,7 @@ EXAMPLES = {
     WarningCode.DISARMED: Example(status={"disarm": {"mode": "freeze", "state": "disarmed"}}),
     WarningCode.SHUT_DOWN: Example(status={"shutdown": True}),
     WarningCode.TIMING_CHANGE: Example({timing_key("node1"): {"round_s": 0.7}}),
+    WarningCode.MIGRATION_UNFINISHED: Example({"format": {"number": 3, "migrating_from": 2}}, revision=5000),
     WarningCode.INVALID_DOCUMENT: Example({RULES: {"rule": 1}}),
     WarningCode.DECISIONS_BLOCKED: Example({RESOURCES: "damaged"}),
     WarningCode.ETCD_MEMBER_DOWN: Example(view={"etcd": make_etcd("no answer")}),

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.admin.api.goals import Obstacles, Work, describe_wait, make_failure
+from hacore.admin.api.goals import Obstacle, ObstacleKind, Obstacles, describe_wait, make_failure
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.stop_findings import check_stops
 from hacore.admin.explain.vocabulary import find_node_state
 from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
 from hacore.core.errors import OperationFailedError
+from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 
 
@@ -97,4 +98,5 @@ def stop_all_services(view: ClusterView) -> Obstacles:
     if text := ", ".join(f"{sid} on {record.node}" for sid, record in left.items()):
         if all(map(is_beyond_reach, left.values())):
             raise OperationFailedError(f"cannot stop {text}; see `hacore status`")
-        yield Work(f"waiting for {text}") if any(check_stops(view)) else f"waiting for {text}"
+        kind = ObstacleKind.WORK if any(check_stops(view)) else ObstacleKind.STEP
+        yield Obstacle(kind, [WarningCode.SHUT_DOWN("", f"waiting for {text}")])

@@ -7,6 +7,7 @@ reached any more. A goal only selects the services that are not ready; why they 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from enum import StrEnum, auto
 from typing import TypeAlias
 
 from msgspec import Struct
@@ -19,36 +20,33 @@ from hacore.core.errors import OperationFailedError
 from hacore.core.findings.codes import Finding, WarningCode
 
 STILL_REQUESTED = "The request remains in effect."
-BLOCKING_CODES = frozenset(
-    {
-        WarningCode.DECISIONS_BLOCKED,
-        WarningCode.HOLD_MISSING,
-        WarningCode.NO_ROOM,
-        WarningCode.NO_SUITABLE_NODE,
-        WarningCode.NODE_UNSUITABLE,
-        WarningCode.SERVICE_CONFLICT,
-        WarningCode.SERVICE_ERROR,
-        WarningCode.SERVICE_LOCKED,
-        WarningCode.SERVICE_UNREADABLE,
-        WarningCode.SIDE_EFFECT,
-        WarningCode.WAITS_FOR_NODE,
-    }
-)
-"""The findings that end within seconds, or else not without an operator."""
 JOB_STATES = frozenset({"started", "request_stop", "request_start_balance", "migrate", "relocate"})
 """The states in which a node starts, stops or moves the service."""
 
 
-class Work(str):
-    """An obstacle on which a node is working. The service's own timeouts limit how long that takes."""
+class ObstacleKind(StrEnum):
+    """How long it is worth waiting for an obstacle."""
 
-    __slots__ = ()
+    STEP = auto()
+    """The cluster takes the next step by itself."""
+    WORK = auto()
+    """A node is working on it. The service's own timeouts limit how long that takes."""
+    BLOCKAGE = auto()
+    """It ends within seconds, or else not without an operator."""
 
 
-class Blockage(str):
-    """An obstacle with one of BLOCKING_CODES."""
+class Obstacle(Struct, frozen=True):
+    """The findings for which a request waits."""
 
-    __slots__ = ()
+    kind: ObstacleKind
+    findings: Sequence[Finding]
+    sequel: str = STILL_REQUESTED
+    """The sentence about what becomes of the request if the command gives up waiting."""
+
+    def __str__(self) -> str:
+        if self.kind is ObstacleKind.BLOCKAGE:
+            return explain_findings(self.findings)
+        return "; ".join(finding.reason for finding in self.findings)
 
 
 class Progress(Struct, frozen=True):
@@ -58,7 +56,8 @@ class Progress(Struct, frozen=True):
     done: bool | None = None
 
 
-Obstacles: TypeAlias = Iterator[str]
+Obstacles: TypeAlias = Iterator[Obstacle | str]
+"""A step that no finding describes, such as the wait for the master's next round, is only a text."""
 Goal: TypeAlias = Callable[[ClusterView], Obstacles]
 """Bind the other arguments of a function with ``partial``. An obstacle "" is awaited, but not reported."""
 
@@ -69,7 +68,7 @@ def check_goal(goal: Goal, view: ClusterView) -> Progress:
         obstacle = next(goal(view), None)
     except OperationFailedError as problem:
         return Progress(str(problem), done=False)
-    return Progress("", done=True) if obstacle is None else Progress(obstacle)
+    return Progress("", done=True) if obstacle is None else Progress(str(obstacle))
 
 
 def reach_all(goals: Sequence[Goal], view: ClusterView) -> Obstacles:
@@ -78,39 +77,45 @@ def reach_all(goals: Sequence[Goal], view: ClusterView) -> Obstacles:
         yield from goal(view)
 
 
-def describe_wait(view: ClusterView, sid: str) -> str:
-    """Return the state of a service that is not as requested, and the reasons; as Work or a Blockage if it is one."""
-    obstacles, service = find_obstacles(view, sid), view.services[sid]
-    text = "; ".join(obstacle.reason for obstacle in obstacles) or f"waiting for {sid}"
+def describe_wait(view: ClusterView, sid: str) -> Obstacle:
+    """Return the state of a service that is not as requested, and the reasons."""
+    service = view.services[sid]
+    findings = find_obstacles(view, sid) or [WarningCode.STEP_PENDING(sid, f"waiting for {sid}")]
     is_unfinished = service.outcome is None or service.health == STARTING or service.restart == "requested"
     is_working = is_unfinished and service.state in JOB_STATES and view.can_work(service.node)
     if service.target and is_working:  # a move that has begun needs no further node
-        return Work(text)
-    # Of the findings with one cause, only the one with a remedy is stated.
-    advised = {it.cause: it for it in obstacles if it.cause and it.remedy}
-    if blocking := dict.fromkeys(advised.get(it.cause, it) for it in obstacles if it.code in BLOCKING_CODES):
-        return Blockage(explain_findings(blocking))
+        return Obstacle(ObstacleKind.WORK, findings)
+    if blocking := [_prefer_advised(finding, findings) for finding in findings if finding.code.traits.is_blocking]:
+        return Obstacle(ObstacleKind.BLOCKAGE, list(dict.fromkeys(blocking)))
     if "unknown" in service.found.values():
-        return Blockage(explain_obstacles(view, sid))
+        return describe_blockage(view, sid)
     is_awaiting_work = sid in view.manager.services and any(check_stop_waits(view, sid))
-    return Work(text) if is_working or is_awaiting_work else text
+    return Obstacle(ObstacleKind.WORK if is_working or is_awaiting_work else ObstacleKind.STEP, findings)
 
 
-def explain_obstacles(view: ClusterView, sid: str) -> str:
-    obstacles = find_obstacles(view, sid)
-    causes = [it for it in obstacles if it.code is not WarningCode.IN_TRANSITION] or obstacles
-    return explain_findings(causes)
+def _prefer_advised(finding: Finding, others: Iterable[Finding]) -> Finding:
+    """Return the finding, or one that has the same cause and also a remedy."""
+    return next((other for other in others if other.remedy and finding.repeats_cause_of(other)), finding)
+
+
+def describe_blockage(view: ClusterView, sid: str) -> Obstacle:
+    """Return all reasons of a service that does not get on without an operator."""
+    findings = find_obstacles(view, sid)
+    causes = [finding for finding in findings if finding.code is not WarningCode.IN_TRANSITION]
+    return Obstacle(ObstacleKind.BLOCKAGE, causes or findings)
 
 
 def explain_findings(findings: Iterable[Finding]) -> str:
     """Return the reasons and remedies in one line, without the countdowns."""
-    return "; ".join(text for it in findings for text in (it.reason, it.remedy) if text)
+    return "; ".join(text for finding in findings for text in (finding.reason, finding.remedy) if text)
 
 
 def make_failure(view: ClusterView, sid: str) -> OperationFailedError:
     """Return the error for a service that waits for an operator, as in the state error, with the remedies."""
-    text = explain_obstacles(view, sid)
-    return OperationFailedError(text if view.services[sid].state == "error" else f"{text}. {STILL_REQUESTED}")
+    text = str(describe_blockage(view, sid))
+    record = view.manager.services.get(sid)
+    is_given_up = record is not None and (record.state == "error" or record.is_move_held)
+    return OperationFailedError(text if is_given_up else f"{text}. {STILL_REQUESTED}")
 
 
 def process_command(command: int, view: ClusterView) -> Obstacles:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.status_types import Unmonitored
 from hacore.admin.explain.vocabulary import REQUEST_WORDS
 from hacore.core.documents.names import join_names
 
@@ -17,12 +18,12 @@ def describe_services(sids: Iterable[str], view: ClusterView) -> str:
     words = {**REQUEST_WORDS, "started": "running"}
     states = {sid: words[view.resources[sid].state] for sid in sids}
     for sid, state in states.items():
-        if state == "running" and view.services[sid].unmonitored == "no process":
+        if state == "running" and view.services[sid].unmonitored is Unmonitored.NO_PROCESS:
             states[sid] = "unmonitored"
     if len(states) == 1:
         ((sid, state),) = states.items()
         required_by = view.resources.keys() & view.dependents.get(sid, ())
-        dependents = sorted(it for it in required_by if view.resources[it].state == "started")
+        dependents = sorted(other for other in required_by if view.resources[other].state == "started")
         if state == "stopped" and dependents:
             return f"{sid} is stopped. That also stops {join_names(dependents)}, until `hacore start {sid}`."
         if state == "unmonitored":
@@ -46,7 +47,7 @@ def describe_move(sid: str, view: ClusterView) -> str:
     service = view.services[sid]
     if service.state == "stopped":
         return f"{sid} is stopped, and is assigned to {service.node}."
-    if service.unmonitored == "no process":
+    if service.unmonitored is Unmonitored.NO_PROCESS:
         return _describe_unmonitored(sid, service.node)
     return f"{sid} is running on {service.node}." if service.running else f"{sid} stays on {service.node}."
 
@@ -56,5 +57,5 @@ def describe_node(node: str, view: ClusterView) -> str:
     sids = [sid for sid, service in view.services.items() if service.node == node and service.running]
     text = f"{node} is online, and runs {', '.join(sids)}." if sids else f"{node} is online."
     if late := [sid for sid, service in view.services.items() if service.returns_to == node]:
-        text += f" Because of a recent failure there, {', '.join(late)} will return later; see `hacore status`."
+        text += f" {', '.join(late)} will return later; `hacore status` shows why, and when."
     return text

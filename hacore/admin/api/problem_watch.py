@@ -28,12 +28,12 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.problem_changes import (
     LONG_DELAY_S,
     ChangeTimer,
+    assign_notices,
     compose_message,
     describe_beginning,
     find_changes,
     record_changes,
 )
-from hacore.admin.explain.problems import CLUSTER_SOURCE
 from hacore.core.documents.document_codec import dump, read_if_valid
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.notices import NOTICES, Notice, Notices, Notification
@@ -41,6 +41,7 @@ from hacore.core.documents.own_causes import OMITTED, drop_fence_output, drop_ou
 from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import HacoreError, StoreError, StoreUnavailableError
+from hacore.core.findings.traits import Source
 from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
 from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
@@ -173,9 +174,9 @@ class ProblemWatch:
     def _register(self, store: Store) -> None:
         """Record that this node has recipients, and what it has reported by itself."""
         new = replace(self._notices, nodes=sorted({*self._notices.nodes, self._node}))
-        known = new.by_problem.get(CLUSTER_SOURCE)
+        known = new.by_problem.get(Source.CLUSTER.value)
         if self._outage_notice and (known is None or known.level != "critical"):
-            new = replace(new, by_problem={**new.by_problem, CLUSTER_SOURCE: self._outage_notice})
+            new = replace(new, by_problem={**new.by_problem, Source.CLUSTER.value: self._outage_notice})
         # A store that is full still answers reads, so only a write shows the end of the outage.
         if new != self._notices or self._outage_since_s < inf:
             self._write(store, new)
@@ -198,11 +199,12 @@ class ProblemWatch:
         view = _read_without_output(reader)
         problems = build_status(view).problems
         history = read_history(reader.store) if problems else ClusterHistory()
-        old = self._notices
-        if due := self._timer.select_due(find_changes(view, problems, history, old.by_problem), self._clock()):
-            outbox = [*old.outbox, compose_message(due.values(), self._node, view.time_of_day_s)][-MAX_OUTBOX:]
-            by_problem = record_changes(old.by_problem, due, view.time_of_day_s)
-            self._write(reader.store, replace(old, by_problem=by_problem, outbox=outbox))
+        new = replace(self._notices, by_problem=assign_notices(self._notices.by_problem, problems))
+        if due := self._timer.select_due(find_changes(view, problems, history, new.by_problem), self._clock()):
+            outbox = [*new.outbox, compose_message(due.values(), self._node, view.time_of_day_s)][-MAX_OUTBOX:]
+            new = replace(new, by_problem=record_changes(new.by_problem, due, view.time_of_day_s), outbox=outbox)
+        if new != self._notices:
+            self._write(reader.store, new)
 
     def _deliver(self, store: Store) -> None:
         while self._notices.outbox:

@@ -5,38 +5,38 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from math import inf
 
-from hacore.admin.api.goals import (
-    STILL_REQUESTED,
-    Blockage,
-    Goal,
-    Obstacles,
-    describe_wait,
-    explain_obstacles,
-    make_failure,
-)
+from msgspec.structs import replace
+
+from hacore.admin.api.goals import STILL_REQUESTED, Goal, Obstacles, describe_blockage, describe_wait, make_failure
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.failure_findings import describe_failure
+from hacore.admin.explain.new_failures import explain_failed_move, has_old_results, is_serving, list_new_failures
 from hacore.admin.explain.vocabulary import REQUEST_WORDS
-from hacore.core.documents.checks import STARTING, UNHEALTHY, UNKNOWN
+from hacore.core.documents.checks import UNKNOWN
 from hacore.core.documents.document_keys import RULES, lrm_key
 from hacore.core.documents.instructions import ArmCluster, list_instructions
-from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import ServiceRecord
-from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
+from hacore.core.documents.node_reports import collect_reports, reports_on_new_service
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import OperationFailedError
-from hacore.core.findings.phrases import join_texts
+from hacore.core.findings.codes import Finding
 from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.reasons import Cause, Reason
 from hacore.linux.clock import time_of_day_s
 
 OLD_ATTEMPT_S = 5.0
 """For how long after a change a failure is put down to the former configuration. Reports do not name their version."""
 
 
-_NO_REPORT = LrmStatus()
+MOVE_NOT_REPEATED = "The move is not repeated."
+
+
+class _StartFailedError(OperationFailedError):
+    """A service has failed while a command waited for it to run."""
+
+    def __init__(self, failure: Finding) -> None:
+        super().__init__(f"{failure.reason}. The request remains in effect, so hacore tries again; {failure.remedy}.")
+        self.failure = failure
 
 
 def _make_conflict(sid: str) -> OperationFailedError:
@@ -96,38 +96,10 @@ def _list_pending(before: ClusterView, sid: str, state: str, view: ClusterView) 
     yield sid
 
 
-def is_serving(view: ClusterView, sid: str) -> bool:
-    """Whether the service runs, after a restart if one is requested, and no health check objects or is awaited."""
-    service = view.services[sid]
-    return service.running and service.restart != "requested" and service.health not in {STARTING, UNHEALTHY}
-
-
 def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
-    """Raise OperationFailedError if the service has failed since ``before``, even if a later attempt has succeeded."""
-    service, loop = view.services[sid], view.manager.crash_loops.get(sid)
-    was_serving = sid in before.services and is_serving(before, sid)
-    was_unhealthy = sid in before.services and before.services[sid].health == UNHEALTHY
-    failures = [
-        describe_failure(sid, f"{sid} has failed on {node}", problem.reason)
-        for node, lrm in view.lrms.items()
-        if (problem := lrm.problems.get(sid)) and problem != before.lrms.get(node, _NO_REPORT).problems.get(sid)
-    ]
-    if service.running:  # the problem may be that of an earlier move
-        failures = []
-    if service.restart != "requested":  # until then, the reports are about the former run
-        if service.health == UNHEALTHY and not (was_unhealthy or _has_old_results(sid, view)):
-            reason = Reason(Cause.UNHEALTHY, sid, service.health_reason or "")
-            failures.append(describe_failure(sid, f"{sid} fails its health check on {service.node}", reason))
-        exits = view.lrms[service.node].exits.get(sid, 0), before.lrms.get(service.node, _NO_REPORT).exits.get(sid, 0)
-        if exits[0] > exits[1]:
-            when = "" if was_serving else " just after its start"
-            cause = loop.first_cause if loop else None
-            failures.append(describe_failure(sid, f"{sid} has failed on {service.node}{when}", cause))
-    if failures:
-        failure = failures[0]
-        raise OperationFailedError(
-            f"{failure.reason}. The request remains in effect, so hacore tries again; {failure.remedy}."
-        )
+    """Raise OperationFailedError if the service has failed since ``before``, or is not going to be started."""
+    if failure := next(list_new_failures(before, view, sid), None):
+        raise _StartFailedError(failure)
     if view.manager.shutdown:
         raise make_failure(view, sid)
 
@@ -142,15 +114,10 @@ def pass_checks(sids: Iterable[str], view: ClusterView) -> Obstacles:
         if resource.state != "started" or not (resource.health or resource.member_health):
             continue
         service = view.services[sid]
-        if _has_old_results(sid, view):
+        if has_old_results(sid, view):
             yield f"waiting for {service.node} to run the new health check of {sid}"
         if service.health == UNKNOWN:
-            yield Blockage(explain_obstacles(view, sid))
-
-
-def _has_old_results(sid: str, view: ClusterView) -> bool:
-    """Whether the node's report is about earlier health checks of the service."""
-    return view.lrms[view.services[sid].node].check_versions.get(sid, 0) != view.resources[sid].check_version
+            yield describe_blockage(view, sid)
 
 
 def pass_node_checks(names: Iterable[str], view: ClusterView) -> Obstacles:
@@ -214,7 +181,13 @@ def run_after_moves(before: ClusterView, view: ClusterView) -> Obstacles:
         if view.manager.services[sid].node != earlier.node and view.resources[sid].state == "started"
         if not _has_failed_since(before, sid, earlier.node, view)
     ]
-    return reach_states(before, dict.fromkeys(moved, "started"), view)
+    try:
+        return reach_states(before, dict.fromkeys(moved, "started"), view)
+    except _StartFailedError as error:  # the next attempt may be on any node, also on the former one
+        failure = error.failure
+        raise OperationFailedError(
+            f"{failure.reason}. hacore keeps trying to start it, but does not repeat the move; {failure.remedy}."
+        ) from error
 
 
 def clear_failed_stop(sid: str, view: ClusterView) -> Obstacles:
@@ -285,10 +258,12 @@ def arrive(sid: str, node: str, view: ClusterView) -> Obstacles:
     record = _get_record(view, sid)
     is_recovered = record.state in {"fence", "recovery"}
     if not is_recovered and (node not in {record.node, record.target} or record.state == "error"):
-        reason = _explain_failed_move(view, sid, record, node)
+        reason = explain_failed_move(view, sid, node)
         state = "FAILED on" if record.state == "error" else "assigned to"
         raise OperationFailedError(f"the move of {sid} to {node} {reason}. {sid} is {state} {record.node}.")
-    if record.node != node or not (record.state == "stopped" or view.is_running(sid)):
+    if is_recovered:
+        yield replace(describe_wait(view, sid), sequel=MOVE_NOT_REPEATED)
+    elif record.node != node or not (record.state == "stopped" or view.is_running(sid)):
         yield describe_wait(view, sid)
 
 
@@ -301,15 +276,6 @@ def complete_move(before: ClusterView, sid: str, node: str, final_node: str, vie
     has_moved_on = node not in {record.node, record.target} and not _has_failed_since(before, sid, node, view)
     pending = [*arrive(sid, final_node if has_moved_on else node, view)]
     return iter([*run_after_moves(before, view), *pending])
-
-
-def _explain_failed_move(view: ClusterView, sid: str, record: ServiceRecord, target: str) -> str:
-    if record.failed_target == target and record.move_problem:
-        return join_texts("; ", f"failed on {record.node}: {record.move_problem}", record.move_advice)
-    for node in (record.node, target):
-        if reason := find_last_reason(view.snapshot, sid, node):
-            return f"failed on {node}: {reason}"
-    return f"failed, was undone, or gave way to a recovery; see `hacore why {sid}`"
 
 
 def abort_move(sid: str, source: str, view: ClusterView) -> Obstacles:

@@ -110,8 +110,8 @@ class ClusterStatus(Struct, frozen=True):
 def build_status(view: ClusterView) -> ClusterStatus:
     """Return the status, with its problems, and with those findings that are warnings."""
     states = {sid: find_service_state(view, sid) for sid in view.services}
-    summary = summarize(view, states)
-    findings = list(list_findings(view))
+    findings = list_findings(view)
+    summary = summarize(view, states, findings)
     findings += check_redundancy(findings, summary)
     return ClusterStatus(
         summary=summary,
@@ -132,7 +132,7 @@ def build_status(view: ClusterView) -> ClusterStatus:
         timers=list(list_timers(view)),
         every_node=list_every_node(view),
         warnings=[finding for finding in findings if finding.code.is_warning],
-        problems=find_problems(view, findings, states),
+        problems=find_problems(findings),
     )
 
 

@@ -12,7 +12,7 @@ from hacore.admin.cli.terminal import style
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.node_findings import describe_extension
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
-from hacore.admin.explain.status_types import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
+from hacore.admin.explain.status_types import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus, Unmonitored
 from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
@@ -34,20 +34,21 @@ if TYPE_CHECKING:
 
 PLUGIN_LEVELS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
 """By exit code."""
-REFUSAL_SHOWN_S = 3600.0
+REFUSAL_SHOWN_S = 120.0
+"""Long enough for an operator who has not waited for the command. The history keeps the refusal."""
 _COLORS = {
     **dict.fromkeys(("running", "online"), "green"),
     **dict.fromkeys(("FAILED", "offline", "being fenced", "faulty"), "red"),
     **dict.fromkeys(("stopped", "unmanaged", "removed"), None),
 }
 _UNMONITORED = {
-    "ignored": "it is unmanaged",
-    "disarmed": "the cluster is paused",
-    "frozen": "hacore restarts on its node",
-    "error": "it needs an operator",
-    "monitor fails": "its node cannot determine whether it runs",
-    "no process": "it has no process, health check or active hold",
-    "member without process": "a member has no process, health check or active hold",
+    Unmonitored.IGNORED: "it is unmanaged",
+    Unmonitored.DISARMED: "the cluster is paused",
+    Unmonitored.FROZEN: "hacore restarts on its node",
+    Unmonitored.ERROR: "it needs an operator",
+    Unmonitored.MONITOR_FAILS: "its node cannot determine whether it runs",
+    Unmonitored.NO_PROCESS: "it has no process, health check or active hold",
+    Unmonitored.MEMBER_WITHOUT_PROCESS: "a member has no process, health check or active hold",
 }
 
 
@@ -107,7 +108,7 @@ def _remark(view: ClusterView, sid: str) -> str:
     remarks = {
         "may still run": may_run_after_failure(view, sid),
         "keeps failing": view.is_crashing(sid),
-        "no process or health check": service.unmonitored == "no process",
+        "no process or health check": service.unmonitored is Unmonitored.NO_PROCESS,
         "being removed": service.requested is None and not view.invalid,
         f"to abort: `hacore move {sid} --cancel`": service.state == "migrate",
         "changes wait for a restart": service.restart == "needed",
@@ -127,10 +128,8 @@ def _list_requests(view: ClusterView, status: ClusterStatus) -> Iterator[str]:
     for command in status.commands:
         yield format_paragraph(f"hacore {format_command(command.text)}", "Not carried out yet: ")
     for refusal in status.refusals:
-        text = f"hacore {format_command(refusal.text)}: {refusal.reason}"
-        if refusal.queued_at_s is None:
-            yield format_paragraph(text, "Refused: ")
-        elif (age_s := view.time_of_day_s - refusal.queued_at_s) < REFUSAL_SHOWN_S:
+        if refusal.queued_at_s is not None and (age_s := view.time_of_day_s - refusal.queued_at_s) < REFUSAL_SHOWN_S:
+            text = f"hacore {format_command(refusal.text)}: {refusal.reason}"
             yield format_paragraph(text, f"Refused {format_age(age_s)} ago: ")
 
 

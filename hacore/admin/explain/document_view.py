@@ -41,6 +41,7 @@ from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter, InvalidPart
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.findings.phrases import Remedy, advise_command
+from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines
 from hacore.core.manager.placement.filters import Rejection
@@ -136,6 +137,11 @@ class DocumentView(Struct, frozen=True, dict=True):
         """Whether the cluster has only two machines, of which either may take over."""
         return bool(self.snapshot[PAIR_KEY].value)
 
+    @cached_property
+    def is_shut_down(self) -> bool:
+        """Whether all services are to be stopped, after the commands that are queued."""
+        return is_shutdown_requested(self.snapshot)
+
     @property
     def needs_master(self) -> bool:
         """Whether there is anything to manage. Otherwise no master is elected."""
@@ -221,6 +227,11 @@ class DocumentView(Struct, frozen=True, dict=True):
         return nodes
 
     @cached_property
+    def failing_checks(self) -> set[str]:
+        """The node checks that fail on any node, or cannot be run there."""
+        return {name for node in self.nodes.values() for name, check in node.checks.items() if check.is_failing}
+
+    @cached_property
     def absent_nodes(self) -> list[str]:
         """The nodes that are not online."""
         return [node for node in node_names_of(self.snapshot) if not self.is_online(node)]
@@ -264,6 +275,11 @@ class DocumentView(Struct, frozen=True, dict=True):
     def is_online(self, node: str) -> bool:
         """Whether the node is in operation, in maintenance or not."""
         return self.get_node_state(node) in HEALTHY_NODE_STATES
+
+    def is_absent(self, node: str) -> bool:
+        """Whether the node is offline or being fenced. That is false for a removed one, and until its first report."""
+        status = self.nodes.get(node)
+        return status is not None and (status.state == "fence" or (status.member and status.state in OFFLINE_STATES))
 
     def is_stalled(self, node: str, daemon: str) -> bool:
         """Whether the node is online, but its ``crm`` or ``lrm`` has not completed a round lately."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from msgspec.structs import replace
+
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
@@ -18,6 +20,7 @@ from hacore.core.evidence.etcd_verdicts import (
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.findings.codes import Finding, Findings, WarningCode
 from hacore.core.findings.phrases import format_age
+from hacore.core.findings.traits import Source
 
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
@@ -97,6 +100,20 @@ _REPLACEMENTS = {
 _WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE_WITNESS} --replace` on a node"
 
 
+def check_etcd(view: ClusterView, health: EtcdHealth) -> Findings:
+    """Yield all findings of etcd. A member that is down belongs to the problem of its machine."""
+    witnesses = etcd_urls_of(view.snapshot).keys() - node_names_of(view.snapshot)
+    running = [node for node in view.nodes if node == view.own_node or view.is_online(node)]
+    on_running = [name for node in running for name in view.list_voters_on(node)]
+    for finding in list_etcd_findings(health, witnesses, on_running, is_pair=view.is_pair):
+        if finding.code is WarningCode.ETCD_MEMBER_DOWN:
+            yield replace(finding, caused_by=Source.MACHINE.identify(view.find_machine_of(finding.subject)))
+        else:
+            yield finding
+    yield from _check_votes(view, health)
+    yield from _check_expiry(health, view.time_of_day_s)
+
+
 def list_etcd_findings(
     health: EtcdHealth, witnesses: Collection[str] = (), on_running: Collection[str] = (), *, is_pair: bool
 ) -> Findings:
@@ -141,12 +158,16 @@ def check_store(view: ClusterView) -> Findings:
         )
 
 
-def check_votes(view: ClusterView, health: EtcdHealth) -> Findings:
+def _check_votes(view: ClusterView, health: EtcdHealth) -> Findings:
     """Yield a warning if etcd cannot spare a member, and one for each machine that should have a vote and has none."""
     names = [member.name for member in health.members]
     nodes = node_names_of(view.snapshot)
     if not (names and health.is_listed_by_etcd):
         return
+    join = f"hacore node join root@{names[0]}"
+    machines = sorted(etcd_urls_of(view.snapshot))
+    voteless = [_describe_missing_vote(view, name, join) for name in machines if not view.list_voters_on(name)]
+    voteless += _check_learners(view, health)
     # A store on a single machine of its own is its operator's choice.
     is_chosen = len(names) == health.endpoint_count == 1 and not any(map(view.list_voters_on, nodes))
     if len(nodes) > 1 and len(names) < (PAIR_SIZE if view.is_pair else FAULT_TOLERANT_ETCD_MEMBERS) and not is_chosen:
@@ -158,12 +179,12 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Findings:
             remedy = f"start the other machine; a new one needs `hacore node join root@{names[0]}`"
         remedy += "; add --replace if the machine replaces a member"
         yield WarningCode.ETCD_TOO_FEW_MEMBERS(
-            "", f"only {' and '.join(names)} can vote in etcd, so the store is lost with {' or '.join(names)}", remedy
+            "",
+            f"only {' and '.join(names)} can vote in etcd, so the store is lost with {' or '.join(names)}",
+            remedy,
+            caused_by=voteless[0].id if voteless else "",
         )
-    for name in sorted(etcd_urls_of(view.snapshot)):
-        if not view.list_voters_on(name):
-            yield _describe_missing_vote(view, name, f"hacore node join root@{names[0]}")
-    yield from _check_learners(view, health)
+    yield from voteless
 
 
 def _check_learners(view: ClusterView, health: EtcdHealth) -> Findings:
@@ -213,7 +234,7 @@ def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is
         f"etcd's member {member.name} fails its check from this machine",
         remedy,
         cause=f"{meaning} ({member.problem})",
-        about=meaning,
+        about=verdict.name.lower(),
     )
 
 
@@ -244,7 +265,7 @@ def _describe_absent_majority(*, is_pair: bool) -> Finding:
     )
 
 
-def check_expiry(health: EtcdHealth, time_of_day_s: float) -> Findings:
+def _check_expiry(health: EtcdHealth, time_of_day_s: float) -> Findings:
     for subject, expiry_s in health.expiry_s.items():
         left_days = (expiry_s - time_of_day_s) / 86400
         if left_days < EXPIRY_WARNING_DAYS:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from hacore.admin.explain.run_evidence import EvidenceView
+from hacore.admin.explain.status_types import ServiceStatus
 from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import (
@@ -15,7 +16,9 @@ from hacore.core.documents.node_reports import (
     find_problem,
 )
 from hacore.core.findings.codes import Finding, WarningCode
-from hacore.core.findings.phrases import Remedy, join_remedies
+from hacore.core.findings.phrases import Remedy, join_remedies, join_texts
+from hacore.core.manager.remedies import explain_sparing_for_stop
+from hacore.core.manager.standbys import Readiness
 from hacore.core.protocol.reasons import Cause, Reason
 
 
@@ -85,7 +88,35 @@ def describe_stuck(view: EvidenceView, sid: str, text: str, cause: Reason | None
     if node in view.manager.list_evacuated():  # an operator's fencing would end the healthy services
         return describe_failure(sid, problem, cause, describe_evacuation(node))
     remedy = view.advise_fencing(node, "to recover it elsewhere")
-    return describe_failure(sid, problem, cause, "the stop is retried", remedy)
+    outlook = join_texts("; ", "the stop is retried", foresee_fencing(view, sid))
+    return describe_failure(sid, problem, cause, outlook, remedy)
+
+
+def foresee_fencing(view: EvidenceView, sid: str) -> str:
+    """Return that the node of a service that is down is fenced if its stop keeps failing; "" if that is not expected.
+
+    The master decides that only after ``STUCK_AFTER_S``: see :mod:`hacore.core.manager.evacuation`.
+    """
+    manager = view.manager
+    record = manager.services[sid]
+    node = record.node
+    is_wanted = sid in view.resources and view.resources[sid].state == "started" and record.state == "started"
+    if not (is_wanted and view.state.settings.recover_stuck) or manager.disarm or manager.shutdown:
+        return ""
+    if node in manager.stuck:  # the master's verdict has a finding of its own
+        return ""
+    if not any(standby.readiness is Readiness.READY for standby in view.standbys.get(sid, {}).values()):
+        return ""
+    if explain_sparing_for_stop(view.snapshot, manager, view.votes, node, manager.overcome_failures):
+        return ""
+    return f"if its stop keeps failing, the healthy services leave {node}, and {node} is fenced"
+
+
+def describe_unhealthy(sid: str, service: ServiceStatus) -> Finding:
+    """Return the finding of a service whose health check has failed."""
+    reason = Reason(Cause.UNHEALTHY, sid, service.health_reason or "")
+    failure = describe_failure(sid, f"{sid} fails its health check on {service.node}", reason, "it is restarted")
+    return replace(failure, code=WarningCode.SERVICE_UNHEALTHY)
 
 
 def describe_evacuation(node: str) -> str:
@@ -126,8 +157,10 @@ def _describe_problem(view: EvidenceView, sid: str, problem: ServiceProblem, rec
         return describe_failure(
             sid, f"{sid} cannot be monitored on {node}", reason, "it is left alone, and checked again"
         )
+    fencing = foresee_fencing(view, sid) if record.is_move_held else ""  # the stop for that move has failed
     if not problem.has_start_failed:
-        return describe_failure(sid, f"{sid} has failed on {node}", reason, describe_restart(view, sid))
+        outlook = join_texts("; ", describe_restart(view, sid), fencing)
+        return describe_failure(sid, f"{sid} has failed on {node}", reason, outlook)
     nodes = [] if record.failed_cycles else [*record.failed_nodes, node]
     pause_s = view.get_pause_s(sid, Cause.RETRY_PAUSE)
     left_s = problem.failed_at_s + pause_s - view.time_of_day_s
@@ -137,5 +170,5 @@ def _describe_problem(view: EvidenceView, sid: str, problem: ServiceProblem, rec
         outlook = ""  # a pause may come first, which the warning of the crash loop states
     else:
         outlook = "another attempt follows"
-    failure = describe_failure(sid, describe_attempts(view, sid, nodes), reason, outlook)
+    failure = describe_failure(sid, describe_attempts(view, sid, nodes), reason, join_texts("; ", outlook, fencing))
     return failure if {*nodes} == {node} else replace(failure, cause=f"on {node}, {failure.cause}")

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 from shlex import quote
+
+from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.document_view import OFFLINE_STATES
@@ -27,6 +30,7 @@ from hacore.core.documents.settings_document import settings_of
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.findings.codes import Finding, Findings, WarningCode
 from hacore.core.findings.phrases import Remedy, advise_command, join_remedies
+from hacore.core.findings.traits import Source
 from hacore.core.manager.node_lifecycle import advise_refused_machine
 from hacore.core.protocol.locks import has_departed, is_switched_off
 from hacore.core.protocol.store_requests import Snapshot
@@ -44,6 +48,7 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Findings:
             f"another machine has tried to run as {name}, and was refused",
             advise_refused_machine(name),
             cause=machine,
+            item=machine,
         )
     if node.state == "fence":
         yield _describe_fencing(view, name, node.lock)
@@ -76,9 +81,9 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Findings:
             "move one with `hacore move`",
         )
     for check_name, check in node.checks.items():
-        if check.problem and check.state in {"failing", "unknown"}:
+        if check.problem and check.is_failing:
             remedy = _advise_on_check(view, name, check_name)
-            yield WarningCode.NODE_CHECK_FAILING(name, check.problem, remedy, about=check_name)
+            yield WarningCode.NODE_CHECK_FAILING(name, check.problem, remedy, about=check_name, item=check_name)
 
 
 def _advise_on_check(view: ClusterView, node: str, name: str) -> str:
@@ -150,7 +155,11 @@ def _check_defects(view: ClusterView, name: str) -> Findings:
     for daemon, effect in _EFFECTS_OF_STALLS.items():
         if not defect and view.is_stalled(name, daemon):
             yield WarningCode.NODE_DEFECTIVE(
-                name, f"{name} cannot {effect}", "run `journalctl -u hacore` there", cause=describe_stall(daemon)
+                name,
+                f"{name} cannot {effect}",
+                "run `journalctl -u hacore` there",
+                cause=describe_stall(daemon),
+                item=daemon,
             )
 
 
@@ -199,12 +208,16 @@ def check_crash_coverage(snapshot: Snapshot) -> Findings:
 
 
 def _check_devices(view: ClusterView, name: str) -> Findings:
-    observers: dict[str, list[str]] = {}
+    errors_by_level = defaultdict[int, dict[str, str]](dict)
     for observer in filter(view.is_online, view.nodes):
-        for error in filter(None, DEVICES_REPORT.read(view.snapshot, observer).get(name, ())):
-            observers.setdefault(error, []).append(observer)
-    for error, nodes in observers.items():
-        yield describe_failing_device(name, ", ".join(dict.fromkeys(nodes)), error, is_pair=view.is_pair)
+        for level, error in enumerate(DEVICES_REPORT.read(view.snapshot, observer).get(name, ()), 1):
+            if error:
+                errors_by_level[level][observer] = error
+    caused_by = Source.MACHINE.identify(name) if view.is_absent(name) else ""  # a BMC loses its power with its machine
+    for level, errors in sorted(errors_by_level.items()):
+        cause = "; ".join(dict.fromkeys(errors.values()))
+        failure = describe_failing_device(name, ", ".join(errors), cause, is_pair=view.is_pair)
+        yield replace(failure, item=f"level {level}", caused_by=caused_by)
 
 
 def describe_failing_device(node: str, observers: str, error: str, *, is_pair: bool) -> Finding:

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from hacore.admin.explain.etcd_findings import SLOW_CONTACTS, SLOW_STORE_ADVICE
-from hacore.admin.explain.problems import CLUSTER_SOURCE, ClusterProblem, build_problem
+from hacore.admin.explain.problems import ClusterProblem, build_problem
 from hacore.core.documents.names import join_names
 from hacore.core.evidence.observations import EtcdContact, EtcdMemberHealth
 from hacore.core.findings.codes import Finding, WarningCode
-
-_SPECIFIC_CODES = (WarningCode.ETCD_PACKETS_LOST, WarningCode.ETCD_CERTIFICATE_REJECTED, WarningCode.ETCD_CLOCK_DIFFERS)
+from hacore.core.findings.traits import Source
 
 
 def explain_outage(
@@ -19,7 +18,7 @@ def explain_outage(
     """Return the problem. The members are named by their machines, and ``answering`` are the other nodes that run."""
     for finding in findings:
         if finding.code is WarningCode.MACHINE_OUTDATED:
-            return build_problem(CLUSTER_SOURCE, [finding])
+            return build_problem(Source.CLUSTER.value, [finding])
     outlook = (
         "a node without the store keeps its services only while all nodes that were online can reach it, "
         "so do not stop any node"
@@ -28,33 +27,34 @@ def explain_outage(
     if is_pair:
         outlook = "a node of a pair keeps its services running without the store"
         usual_remedy = "run `systemctl status hacore-takeover` and `hacore doctor`"
-    cause, remedy = _find_cause(findings, members, answering, is_pair=is_pair)
+    cause, remedy, quoted = _find_cause(findings, members, answering, is_pair=is_pair)
     problem = "the store does not answer this machine"
     outage = WarningCode.STORE_UNAVAILABLE("", problem, remedy or usual_remedy, cause, outlook)
     # The failing members show the lack of a majority.
     others = [finding for finding in findings if finding.code is not WarningCode.ETCD_NO_MAJORITY]
-    return build_problem(CLUSTER_SOURCE, [outage, *(finding for finding in others if finding.reason not in cause)])
+    return build_problem(Source.CLUSTER.value, [outage, *(finding for finding in others if finding is not quoted)])
 
 
 def _find_cause(
     findings: Sequence[Finding], members: Sequence[EtcdMemberHealth], answering: Collection[str], *, is_pair: bool
-) -> tuple[str, str]:
-    """Return the most specific cause that the evidence shows, and its remedy. Both may be empty."""
+) -> tuple[str, str, Finding | None]:
+    """Return the most specific cause that the evidence shows, its remedy, and the finding that it quotes, if any."""
     by_code = {finding.code: finding for finding in reversed(findings)}
     failing = [member for member in members if member.problem]
-    for code in _SPECIFIC_CODES:
-        if code in by_code and by_code[code].cause:
-            return by_code[code].reason, by_code[code].remedy
+    for finding in findings:
+        if finding.code.traits.explains_store_outage and finding.cause:
+            return finding.reason, finding.remedy, finding
     unreachable = [member.name for member in failing if member.contact is EtcdContact.NO_CONNECTION]
     if running := [name for name in unreachable if name in answering]:
         cause = f"the network of etcd fails or is blocked, although hacore answers on {join_names(running)}"
-        return cause, "check the switch and the cables of that network, and the firewall"
+        return cause, "check the switch and the cables of that network, and the firewall", None
     if majority := by_code.get(WarningCode.ETCD_NO_MAJORITY):
         device = by_code.get(WarningCode.FENCE_DEVICE_FAILED)
         if is_pair and device:
-            return f"the other machine is lost, and there is no takeover, because {device.reason}", majority.remedy
-        return majority.problem, majority.remedy
+            cause = f"the other machine is lost, and there is no takeover, because {device.reason}"
+            return cause, majority.remedy, device
+        return majority.problem, majority.remedy, majority
     if members and all(member.contact in {*SLOW_CONTACTS, EtcdContact.HAS_LEADER} for member in members):
         names = join_names([member.name for member in members])
-        return f"etcd accepts connections on {names}, but does not serve requests in time", SLOW_STORE_ADVICE
-    return "", ""
+        return f"etcd accepts connections on {names}, but does not serve requests in time", SLOW_STORE_ADVICE, None
+    return "", "", None

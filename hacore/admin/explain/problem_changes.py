@@ -16,16 +16,15 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.problems import (
-    CLUSTER_SOURCE,
     ClusterProblem,
     ProblemLevel,
     abbreviate_names,
-    name_machine_source,
-    name_service_source,
 )
 from hacore.admin.explain.vocabulary import ServiceState, find_service_state
 from hacore.core.documents.notices import Notice, NoticeLevel, Notification
+from hacore.core.findings.codes import WarningCode
 from hacore.core.findings.phrases import format_age, join_texts
+from hacore.core.findings.traits import Role, Source
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.node.history.cluster_history import FAILOVERS, ClusterHistory
 
@@ -62,15 +61,31 @@ def describe_beginning(problem: ClusterProblem) -> ProblemChange:
     )
 
 
+def assign_notices(notices: Mapping[str, Notice], problems: Sequence[ClusterProblem]) -> dict[str, Notice]:
+    """Return the notices, after one about a whole subject has passed to the problems of that subject's items.
+
+    Release 0.4.0 has stored no items. Without this, each such problem would be reported to end, and to begin again.
+    """
+    assigned = dict(notices)
+    present = {problem.id for problem in problems}
+    for problem in problems:
+        whole = problem.id.removesuffix(f"/{problem.item}")
+        if whole in notices and whole not in present and problem.id not in notices:
+            assigned.pop(whole, None)
+            assigned[problem.id] = replace(notices[whole], headline=problem.headline)
+    return assigned
+
+
 def find_changes(
     view: ClusterView, problems: Sequence[ClusterProblem], history: ClusterHistory, notices: Mapping[str, Notice]
 ) -> dict[str, ProblemChange]:
     """Return the changes that have not been reported, by the id of the problem."""
-    present = {problem.id: problem for problem in reversed(problems)}
+    present = {problem.id: problem for problem in problems}
+    included = {id_ for problem in problems for id_ in problem.includes}  # these last, under their cause
     comparison = _Comparison(view, present, history)
-    changes = {id_: comparison.compare(problem, notices.get(id_)) for id_, problem in reversed(present.items())}
+    changes = {id_: comparison.compare(problem, notices.get(id_)) for id_, problem in present.items()}
     for id_, notice in notices.items():
-        if id_ not in present and notice.level != "resolved":
+        if id_ not in present and id_ not in included and notice.level != "resolved":
             changes[id_] = comparison.find_end(id_, notice)
     return {id_: change for id_, change in changes.items() if change}
 
@@ -83,7 +98,7 @@ class _Comparison:
         self._present = present
         self._history = history
         self._states = {sid: find_service_state(view, sid) for sid in view.services}
-        self._nodes = {name_machine_source(node): node for node in view.nodes}
+        self._nodes = {Source.MACHINE.identify(node): node for node in view.nodes}
 
     def compare(self, problem: ClusterProblem, old: Notice | None) -> ProblemChange | None:
         """Return what is new about a present problem."""
@@ -96,7 +111,8 @@ class _Comparison:
             return self._describe_worsening(problem, new, old)
         is_new_failover = is_complete and old.absence != absence
         # A service that keeps crashing runs between its crashes.
-        is_lower = new.level != old.level and not problem.id.startswith(name_service_source(""))
+        is_failing = any(code.traits.source is Source.SERVICE for code, _ in problem.list_findings())
+        is_lower = new.level != old.level and not is_failing
         if not (is_new_failover or (is_lower and self._may_have_improved(problem.id, services))):
             return None
         new = replace(new, improved_at_s=self._view.time_of_day_s, is_flapping=old.is_flapping)
@@ -113,12 +129,12 @@ class _Comparison:
         return ProblemChange(new, False, _find_calm_s(old), f"{_label(new, old)}: {title}")
 
     def _describe_worsening(self, problem: ClusterProblem, new: Notice, old: Notice | None) -> ProblemChange:
-        is_urgent = problem.id != CLUSTER_SOURCE and (new.level == "critical" or bool(new.services))
+        is_urgent = problem.id != Source.CLUSTER and (new.level == "critical" or bool(new.services))
         lines = _list_details(problem)
         if old and (_has_just_improved(old, self._view.time_of_day_s) or old.is_flapping):
             new = replace(new, is_flapping=True)
             lines.append(f"  This keeps returning, so its end is reported after {format_age(FLAPPING_DELAY_S)}.")
-        unnamed = [sid for sid in new.services if sid not in problem.headline.split()]
+        unnamed = [sid for sid in new.services if sid != problem.subject or problem.code.role is Role.CAUSE]
         title = join_texts("; ", problem.headline, *self._describe_services(unnamed))
         return ProblemChange(
             new, True, SHORT_DELAY_S if is_urgent else LONG_DELAY_S, f"{new.level.upper()}: {title}", lines
@@ -136,13 +152,13 @@ class _Comparison:
 
     def _may_have_improved(self, id_: str, services: Collection[str]) -> bool:
         """Whether the problem is not merely hidden by another one, and its services have finished their starts."""
-        if id_ == CLUSTER_SOURCE:
+        if id_ == Source.CLUSTER:
             return True
-        if CLUSTER_SOURCE in self._present:
+        if Source.CLUSTER in self._present:
             return False
         unsettled = {sid for sid in services if self._states.get(sid, ServiceState.STOPPED) not in _SETTLED_STATES}
         # Otherwise a service that fails for a cause of its own would hide the next loss of its former node.
-        if not id_.startswith(name_service_source("")):
+        if not _is_of_own_failure(id_):
             unsettled = unsettled.difference(*(problem.services for problem in self._present.values()))
         return not unsettled
 
@@ -152,11 +168,17 @@ class _Comparison:
             if state := self._states.get(sid):
                 is_placed = state in {ServiceState.RUNNING, ServiceState.STARTING}
                 place = f" on {self._view.services[sid].node}" if is_placed else ""
-                groups[f"{state.label}{place}"].append(sid)
+                word = "possibly down" if state is ServiceState.UNKNOWN else state.label
+                groups[f"{word}{place}"].append(sid)
         for text, names in list(groups.items())[:MAX_TITLE_NAMES]:
             verb = "are" if names[1:] else "is"
-            wording = "possibly down" if text == ServiceState.UNKNOWN else text
-            yield f"{abbreviate_names(names, MAX_TITLE_NAMES)} {verb} {prefix}{wording}"
+            yield f"{abbreviate_names(names, MAX_TITLE_NAMES)} {verb} {prefix}{text}"
+
+
+def _is_of_own_failure(id_: str) -> bool:
+    """Whether the id is that of a service's own failure, or of a finding that can explain one."""
+    kind = id_.partition("/")[0]
+    return kind == Source.SERVICE or any(code == kind and code.role is Role.CAUSE for code in WarningCode)
 
 
 def _get_level(problem: ClusterProblem) -> NoticeLevel:
@@ -166,7 +188,7 @@ def _get_level(problem: ClusterProblem) -> NoticeLevel:
 def _is_worse(problem: ClusterProblem, old: Notice) -> bool:
     if _LEVELS.index(_get_level(problem)) < _LEVELS.index(old.level):
         return True
-    return problem.id != CLUSTER_SOURCE and not {*problem.services} <= {*old.services}
+    return problem.id != Source.CLUSTER and not {*problem.services} <= {*old.services}
 
 
 def _has_just_improved(notice: Notice, time_of_day_s: float) -> bool:

@@ -1,37 +1,24 @@
 """The one list of problems, for ``status``, ``--check``, the metrics, the status page and notifications.
 
 One fault causes many findings. A dead machine is an offline node, a failing member of etcd, and a wait for each of
-its services. So each finding is traced to its *source*, and all findings with the same source become one problem.
-The one that is nearest to the cause leads it, and the others are listed as its consequences.
-
-    cluster            nothing keeps the states up to date, or the store fails on several machines
-    machine/NAME       a machine is absent, stuck or in maintenance, or its member of etcd fails
-    service/ID         a service fails, or cannot start
-    check/NAME         a node check fails, on any number of nodes
-    replica/ID         the data of a service is not fully replicated
-    watchdog_untested  the watchdogs of any number of nodes are untested, as in a new cluster
-    CODE/SUBJECT       any other finding is a problem of its own
-
-A service that is down because of its node, a check or another service has the source of that.
+its services. A *problem* is a finding that nothing else has caused, and each finding that follows from it is listed
+under it. The id of a problem is ``CODE/SUBJECT/ITEM``, unless its code declares a :class:`Source`.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum, auto
 
 from msgspec import Struct
 
-from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.findings import drop_explained_transitions
 from hacore.admin.explain.summary import Summary
-from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, is_outdated
 from hacore.core.documents.names import join_names
 from hacore.core.findings.codes import Finding, WarningCode
-from hacore.core.findings.traits import Severity, Subject
+from hacore.core.findings.phrases import join_texts
+from hacore.core.findings.traits import Role, Source, Subject
 
-CLUSTER_SOURCE = "cluster"
 MAX_NAMES = 10
 """How many subjects with the same consequence are named."""
 
@@ -72,6 +59,10 @@ class ClusterProblem(Struct, frozen=True):
     """The services that cannot work because of it, or may be down."""
     is_past: bool = False
     """Whether it is an event that is over, which `hacore node dismiss` removes from the list."""
+    item: str = ""
+    """Which of several things of the subject it is about, such as a mount point."""
+    includes: list[str] = []
+    """The ids that its consequences would have as problems of their own."""
 
     @property
     def fields(self) -> list[tuple[str, str]]:
@@ -91,143 +82,94 @@ class ClusterProblem(Struct, frozen=True):
         return sid in named or sid in self.services
 
 
-def name_machine_source(name: str) -> str:
-    return f"machine/{name}"
-
-
-def name_service_source(sid: str) -> str:
-    return f"service/{sid}"
-
-
-_MACHINE_CODES = (
-    *(WarningCode.NODE_FENCING, WarningCode.LEASE_EXTENDED, WarningCode.LEASE_NOT_EXTENDED, WarningCode.NODE_OFFLINE),
-    *(WarningCode.NODE_SHUTTING_DOWN, WarningCode.NODE_DEFECTIVE, WarningCode.NODE_HANGING),
-    *(WarningCode.ETCD_MEMBER_DOWN, WarningCode.NODE_WITHOUT_VOTE, WarningCode.NODE_MAINTENANCE),
-)
-"""The findings of a machine that have one source. An earlier one explains the later ones."""
-_OUTDATED_CODES = tuple(code for code in WarningCode if code.severity is Severity.OUTDATED)
-_LEADING_CODES = (WarningCode.STORE_UNAVAILABLE, WarningCode.STORE_IMPAIRED, *_OUTDATED_CODES)
-"""The findings that make all findings about machines and failing services doubtful."""
-_ORDER = (*_LEADING_CODES, *_MACHINE_CODES, WarningCode.REPLICA_SPLIT_BRAIN, WarningCode.REPLICA_SUSPENDED)
-"""Which finding leads a problem. Without one of these, the first that was found does."""
-_FAILURE_CODES = frozenset(
-    {
-        *(WarningCode.SERVICE_PROBLEM, WarningCode.SERVICE_ERROR, WarningCode.SERVICE_UNHEALTHY),
-        *(WarningCode.CRASH_LOOP, WarningCode.MEMBER_STUCK, WarningCode.LAST_FAILURE),
-    }
-)
-"""The ways in which a service itself fails."""
-_STANDING_CODES = frozenset({WarningCode.SIDE_EFFECT, WarningCode.HOLD_MISSING, WarningCode.HEALTH_UNKNOWN})
-"""The obstacles that have a cause of their own, also while their service is down for another reason."""
-_OUTAGE_CODES = _FAILURE_CODES | {code for code in WarningCode if code.severity is Severity.OBSTACLE} - _STANDING_CODES
-_STANDBY_CODES = frozenset({WarningCode.NO_STANDBY, WarningCode.STANDBY_NOT_READY})
-_REPLICA_CODES = frozenset(
-    {
-        *(WarningCode.REPLICA_SPLIT_BRAIN, WarningCode.REPLICA_SUSPENDED),
-        *(WarningCode.REPLICA_DISCONNECTED, WarningCode.REPLICA_OUTDATED),
-    }
-)
-_REDUNDANCY_CODES = frozenset(
-    {
-        *(*_LEADING_CODES, *_MACHINE_CODES, *_STANDBY_CODES, *_REPLICA_CODES),
-        *(WarningCode.DISARMED, WarningCode.SHUT_DOWN, WarningCode.QUOTA_EXCEEDED, WarningCode.SERVICE_FROZEN),
-        *(WarningCode.ETCD_TOO_FEW_MEMBERS, WarningCode.ETCD_PACKETS_LOST, WarningCode.ETCD_CERTIFICATE_REJECTED),
-        *(WarningCode.FENCE_DEVICE_FAILED, WarningCode.PAIR_WITHOUT_FENCE_DEVICE, WarningCode.NODE_CHECK_FAILING),
-    }
-)
-"""The findings that explain why the cluster cannot lose a node."""
-_CRITICAL_CODES = frozenset(
-    {
-        *_OUTDATED_CODES,
-        *(WarningCode.STORE_UNAVAILABLE, WarningCode.QUOTA_EXCEEDED),
-        *(WarningCode.SECOND_COPY_RUNNING, WarningCode.REPLICA_SUSPENDED),
-    }
-)
-"""The findings that are critical even if no service is known to be down."""
-_PAST_CODES = frozenset({WarningCode.SECOND_COPY_ENDED, WarningCode.MOVE_INTERRUPTED, WarningCode.TIMER_FAILING})
-_DOWN_STATES = frozenset({ServiceState.WAITING, ServiceState.UNKNOWN, ServiceState.STOPPED})
-_PASSING_STATES = frozenset({ServiceState.STARTING, ServiceState.STOPPING, ServiceState.MOVING})
-
-
 def check_redundancy(findings: Iterable[Finding], summary: Summary) -> list[Finding]:
     """Return a warning if the cluster cannot lose a node, and none of the findings explains that."""
-    if summary.can_lose_node is not False or any(finding.code in _REDUNDANCY_CODES for finding in findings):
+    if summary.can_lose_node is not False or any(finding.code.traits.costs_redundancy for finding in findings):
         return []
     remedy = "to see what would happen, run `hacore plan node-down NODE`"
     return [WarningCode.REDUNDANCY_LOST("", "not every failover is possible", remedy, summary.obstacle)]
 
 
-def find_problems(
-    view: ClusterView, findings: Sequence[Finding], states: Mapping[str, ServiceState]
-) -> list[ClusterProblem]:
+def find_problems(findings: Sequence[Finding]) -> list[ClusterProblem]:
     """Return the problems: critical ones first, and past events last. ``findings`` are all that hold."""
-    tracer = _SourceTracer(view, findings, states)
-    sources = {finding: tracer.trace(finding) for finding in tracer.list_shown()}
-    shared = {source for finding, source in sources.items() if source != _name_own_source(finding)}
-    down = tracer.select_outages()
-    groups = defaultdict[tuple[str, str], list[Finding]](list)
-    for finding, source in sources.items():
-        # Two containers that start at boot have the same code and subject, but each needs its own command.
-        is_separate = source == _name_own_source(finding) and source not in shared
-        groups[source, finding.remedy if is_separate else ""].append(finding)
-    problems = [build_problem(source, group, down) for (source, _), group in groups.items()]
-    return sorted(problems, key=_rank_problem)
+    shown = [finding for finding in findings if finding.code.is_warning]
+    named = {finding.caused_by for finding in shown}
+    steps = (finding for finding in findings if not finding.code.is_warning)
+    shown += [step for step in steps if step.is_outage or step.id in named]
+    causes = {finding.id: finding.caused_by for finding in shown if finding.caused_by}
+    has_cluster_failed = any(finding.code.traits.source is Source.CLUSTER for finding in shown)
+    groups = defaultdict[str, list[Finding]](list)
+    for finding in shown:
+        root = _find_root(finding.caused_by, causes) or finding.id
+        if has_cluster_failed and root.startswith(Source.MACHINE.identify("")):
+            root = Source.CLUSTER.value
+        groups[root].append(finding)
+    return sorted((build_problem(root, group) for root, group in groups.items()), key=_rank_problem)
+
+
+def _find_root(id_: str, causes: Mapping[str, str]) -> str:
+    """Return the first cause in the chain that ends with this id."""
+    seen = set()
+    while id_ in causes and id_ not in seen:
+        seen.add(id_)
+        id_ = causes[id_]
+    return id_
 
 
 def _rank_problem(problem: ClusterProblem) -> tuple[bool, ...]:
     is_second_copy = problem.code is WarningCode.SECOND_COPY_RUNNING  # it may be destroying data
-    return problem.is_past, problem.level is ProblemLevel.WARNING, not is_second_copy, problem.id != CLUSTER_SOURCE
+    return problem.is_past, problem.level is ProblemLevel.WARNING, not is_second_copy, problem.id != Source.CLUSTER
 
 
-def _name_own_source(finding: Finding) -> str:
-    if finding.code is WarningCode.WATCHDOG_UNTESTED:
-        return finding.code.value
-    return f"{finding.code}/{finding.subject}".removesuffix("/")
-
-
-def build_problem(source: str, findings: Sequence[Finding], down: Collection[Finding] = ()) -> ClusterProblem:
-    """Return the problem that consists of these findings. ``down`` are those that keep a service from working."""
-    lead, *others = sorted(findings, key=_rank_finding)
-    of_services = [finding for finding in others if finding.code.subject is Subject.SERVICE]
-    steps = [lead] if lead.code in _LEADING_CODES else [lead, *of_services]
+def build_problem(id_: str, findings: Sequence[Finding]) -> ClusterProblem:
+    """Return the problem that consists of these findings."""
+    lead, *others = sorted(dict.fromkeys(findings), key=_rank_finding)
+    steps = [lead]
+    if lead.code.traits.source is not Source.CLUSTER:
+        steps += [finding for finding in others if finding.code.subject is Subject.SERVICE]
     # If a service waits for an operator's command, then that matters more than what hacore would do next.
     step = min(steps, key=lambda finding: (not finding.commands, not finding.outlook))
-    services = sorted({finding.subject for finding in findings if finding in down})
-    is_critical = services or any(map(_is_critical, findings))
+    remedy = step.remedy or next((finding.remedy for finding in steps if finding.remedy), "")
+    if lead.code.role is Role.CAUSE and step is not lead:
+        remedy = join_texts("; ", lead.remedy, step.remedy)
+    outages = [finding for finding in findings if finding.is_outage]
+    is_critical = outages or any(finding.code.traits.is_critical for finding in findings)
     return ClusterProblem(
-        id=source,
+        id=id_,
         level=ProblemLevel.CRITICAL if is_critical else ProblemLevel.WARNING,
         code=lead.code,
         subject=lead.subject,
         headline=lead.problem,
         cause=lead.cause,
         outlook=step.outlook or lead.outlook,
-        remedy=step.remedy or next((finding.remedy for finding in steps if finding.remedy), ""),
+        remedy=remedy,
         consequences=_list_consequences(lead, others),
-        services=services,
-        is_past=all(finding.code in _PAST_CODES and finding.event for finding in findings),
+        services=sorted({finding.subject for finding in outages if finding.code.subject is Subject.SERVICE}),
+        is_past=all(finding.code.traits.is_past and finding.event for finding in findings),
+        item=lead.item,
+        includes=sorted({finding.id for finding in findings} - {id_}),
     )
 
 
+_POSITIONS = {code: position for position, code in enumerate(WarningCode)}
+
+
 def _rank_finding(finding: Finding) -> tuple[bool, bool, int]:
-    position = _ORDER.index(finding.code) if finding.code in _ORDER else len(_ORDER)
-    is_dependent = finding.code is WarningCode.WAITS_FOR_SERVICE or finding.code in _STANDBY_CODES
-    return is_dependent, finding.code.subject is Subject.SERVICE, position
-
-
-def _is_critical(finding: Finding) -> bool:
-    blocks_decisions = finding.code is WarningCode.INVALID_DOCUMENT and bool(finding.outlook)
-    return blocks_decisions or finding.code in _CRITICAL_CODES
+    """Return a key by which a cause precedes its consequences. Findings with equal keys keep their order."""
+    code = finding.code
+    is_ordered = code.role is Role.CAUSE or code.traits.source in {Source.CLUSTER, Source.MACHINE, Source.REPLICA}
+    is_dependent = code is WarningCode.WAITS_FOR_SERVICE or code.role is Role.CONSEQUENCE
+    return is_dependent, code.subject is Subject.SERVICE, _POSITIONS[code] if is_ordered else len(_POSITIONS)
 
 
 def _list_consequences(lead: Finding, others: Iterable[Finding]) -> list[Consequence]:
     """Return one entry for all subjects that have the same finding for the same reason."""
-    alike = defaultdict[tuple[str, str], list[Finding]](list)
-    for finding in others:
-        alike[finding.code, finding.about or finding.reason].append(finding)
+    alike = defaultdict[tuple[WarningCode, str | int], list[Finding]](list)
+    for position, finding in enumerate(others):
+        alike[finding.code, finding.about or position].append(finding)
     consequences = []
-    for first, *rest in alike.values():
-        is_known = first.repeats_cause_of(lead) or first.cause == lead.cause
+    for key, (first, *rest) in alike.items():
+        is_known = first.repeats_cause_of(lead) or key == (lead.code, lead.about)
         text = first.problem if is_known else first.reason
         subjects = [*dict.fromkeys(finding.subject for finding in (first, *rest))]
         if subjects[1:]:
@@ -241,165 +183,3 @@ def abbreviate_names(names: Sequence[str], limit: int) -> str:
     if len(names) <= limit:
         return join_names(names)
     return join_names([*names[: limit - 1], f"{len(names) - limit + 1} more"])
-
-
-class _SourceTracer:
-    """Finds the source of each finding of one view."""
-
-    def __init__(self, view: ClusterView, findings: Sequence[Finding], states: Mapping[str, ServiceState]) -> None:
-        self._view = view
-        self._states = states
-        self._warnings = [finding for finding in findings if finding.code.is_warning]
-        self._codes = {warning.code for warning in self._warnings}
-        self._machines = {self._get_machine(warning) for warning in self._warnings if warning.code in _MACHINE_CODES}
-        self._checks = {warning.about for warning in self._warnings if warning.code is WarningCode.NODE_CHECK_FAILING}
-        by_service = defaultdict[str, list[Finding]](list)
-        for finding in findings:
-            if finding.code.subject is Subject.SERVICE:
-                by_service[finding.subject].append(finding)
-        self._outages: dict[str, list[Finding]] = {}
-        """By service that does not work as requested: the findings that describe that."""
-        for sid in states:
-            if outage := self._select_outage(sid, by_service[sid]):
-                self._outages[sid] = outage
-
-    def select_outages(self) -> set[Finding]:
-        """Return the findings that keep a service from working."""
-        return {finding for sid, outage in self._outages.items() if not self._is_passing(sid) for finding in outage}
-
-    def list_shown(self) -> list[Finding]:
-        """Return the warnings, and the reasons for the services that are down without one."""
-        outages = (finding for outage in self._outages.values() for finding in outage)
-        return [*self._warnings, *outages]
-
-    def trace(self, finding: Finding) -> str:
-        """Return the source of one of :meth:`list_shown`."""
-        source = self._trace_nearest(finding)
-        is_doubtful = source.startswith((name_machine_source(""), name_service_source("")))
-        if finding.code in _LEADING_CODES or (is_doubtful and self._is_hidden_by_cluster(source)):
-            return CLUSTER_SOURCE
-        return source
-
-    def _is_hidden_by_cluster(self, source: str) -> bool:
-        if is_outdated(self._view):
-            return True
-        return WarningCode.STORE_IMPAIRED in self._codes and source.startswith(name_machine_source(""))
-
-    def _trace_nearest(self, finding: Finding) -> str:
-        code = finding.code
-        if code.subject is Subject.SERVICE:
-            return self._trace_service_finding(finding)
-        if code in _MACHINE_CODES:
-            return name_machine_source(self._get_machine(finding))
-        if code is WarningCode.NODE_CHECK_FAILING:
-            return f"check/{finding.about}"
-        # A BMC loses its power with its machine.
-        if code is WarningCode.FENCE_DEVICE_FAILED and self._is_absent(finding.subject):
-            return name_machine_source(finding.subject)
-        if code is WarningCode.ETCD_TOO_FEW_MEMBERS:
-            for warning in self._warnings:
-                if warning.code is WarningCode.NODE_WITHOUT_VOTE:
-                    return name_machine_source(warning.subject)
-        return _name_own_source(finding)
-
-    def _get_machine(self, finding: Finding) -> str:
-        """Return the node or the witness that a finding of a node or of an etcd member is about."""
-        if finding.code.subject is Subject.ETCD_MEMBER:
-            return self._view.find_machine_of(finding.subject)
-        return finding.subject
-
-    def _is_absent(self, node: str) -> bool:
-        return node in self._machines and not self._view.is_online(node)
-
-    # ----------------------------------------------------------------------------------------------------- services
-
-    def _select_outage(self, sid: str, own: Sequence[Finding]) -> list[Finding]:
-        """Return the findings that describe why a service does not work as requested; none if it does."""
-        state = self._states[sid]
-        is_wanted = self._view.services[sid].requested == "started"
-        if not (state is ServiceState.FAILED or (is_wanted and state in _DOWN_STATES)):
-            return [finding for finding in own if finding.code is WarningCode.NEED_UNMET]
-        if found := [finding for finding in own if finding.code in _OUTAGE_CODES]:
-            return found
-        delays = [finding for finding in own if finding.code.severity is Severity.DELAY]
-        # Without a master, each service has its last known state, which would read like a present one.
-        if delays and not is_outdated(self._view):
-            return drop_explained_transitions(delays)
-        text = f"it is unknown whether {sid} runs" if state is ServiceState.UNKNOWN else f"{sid} is {state.label}"
-        return [WarningCode.IN_TRANSITION(sid, text, about=state)]
-
-    def _is_passing(self, sid: str) -> bool:
-        """Whether the service only waits for a normal step: a restart of hacore, or the move of another service."""
-        sid = self._follow_prerequisites(sid)
-        service = self._view.services[sid]
-        if service.state == "freeze":
-            return self._states[sid] is ServiceState.UNKNOWN and self._view.is_online(service.node)
-        return any(self._states.get(other) in _PASSING_STATES for other in self._list_awaited(sid))
-
-    def _list_awaited(self, sid: str) -> list[str]:
-        """Return the other services for which the service waits, if it waits for nothing else."""
-        if any(finding.code is not WarningCode.WAITS_FOR_SERVICE for finding in self._outages[sid]):
-            return []
-        return sorted(self._view.rules.direct_prerequisites.get(sid, ()))
-
-    def _follow_prerequisites(self, sid: str) -> str:
-        """Return the service whose outage causes that of ``sid``; that may be ``sid`` itself."""
-        # The rules have no cycles.
-        awaited = [other for other in self._list_awaited(sid) if other in self._outages]
-        return self._follow_prerequisites(awaited[0]) if awaited else sid
-
-    def _trace_service_finding(self, finding: Finding) -> str:
-        sid = finding.subject
-        code = finding.code
-        outage = self._outages.get(sid, ())
-        if code is WarningCode.SERVICE_UNREADABLE:
-            return self._trace_unreadable(finding)
-        if finding in outage or (outage and code in _STANDBY_CODES and self._has_failed(sid)):
-            return self._trace_outage(self._follow_prerequisites(sid))
-        if code in _FAILURE_CODES:
-            return name_service_source(sid)
-        if code in _REPLICA_CODES:
-            return self._trace_replica(sid)
-        node = self._view.services[sid].node if code is WarningCode.BLOCKS_MAINTENANCE else finding.about
-        return name_machine_source(node) if node in self._view.nodes else _name_own_source(finding)
-
-    def _trace_replica(self, sid: str) -> str:
-        nodes = [replica.node for replica in self._view.replicas if replica.service == sid]
-        absent = [*filter(self._is_absent, nodes)]
-        return name_machine_source(absent[0]) if absent else f"replica/{sid}"
-
-    def _trace_unreadable(self, finding: Finding) -> str:
-        for part in self._view.invalid:
-            if finding.subject in part.path:
-                return f"{WarningCode.INVALID_DOCUMENT}/{part.document}"
-        return _name_own_source(finding)
-
-    def _has_failed(self, sid: str) -> bool:
-        return any(finding.code in _FAILURE_CODES for finding in self._outages[sid])
-
-    def _trace_outage(self, sid: str) -> str:
-        view = self._view
-        node = view.services[sid].node
-        first = self._outages[sid][0]
-        if self._is_absent(node):
-            return name_machine_source(node)
-        if self._has_failed(sid):
-            return name_service_source(sid)
-        if first.about in view.nodes:
-            return name_machine_source(first.about)
-        if node in self._machines and find_node_state(view, node) in {NodeState.FAULTY, NodeState.STOPPING}:
-            return name_machine_source(node)
-        return self._find_common_source(sid, first) or name_service_source(sid)
-
-    def _find_common_source(self, sid: str, first: Finding) -> str:
-        """Return a source that may keep many services from working; "" if none explains this finding."""
-        view = self._view
-        checks = [name for name in view.rules.checks_of(sid) if name in self._checks]
-        if checks and first.code in {WarningCode.NEED_UNMET, WarningCode.NO_SUITABLE_NODE}:
-            return f"check/{checks[0]}"
-        if first.code is WarningCode.WAITS_FOR_SERVICE and first.about:
-            return f"{first.code}/{first.about}"
-        for code in (WarningCode.SHUT_DOWN, WarningCode.DISARMED):
-            if code in self._codes:
-                return code
-        return ""

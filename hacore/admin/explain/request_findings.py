@@ -17,15 +17,6 @@ from hacore.core.findings.traits import Subject
 if TYPE_CHECKING:
     from hacore.core.manager.dry_run import Plan
 
-_LOST_REDUNDANCY = {
-    WarningCode.ETCD_TOO_FEW_MEMBERS,
-    WarningCode.FENCE_DEVICE_FAILED,
-    WarningCode.NODE_WITHOUT_VOTE,
-    WarningCode.PAIR_WITHOUT_FENCE_DEVICE,
-}
-_OF_FORMER_DEFINITION = {WarningCode.CRASH_LOOP, WarningCode.SERVICE_CONFLICT, WarningCode.SERVICE_PROBLEM}
-"""Just after a service is redefined, these describe what the change may have corrected."""
-
 
 def find_request_warnings(
     view: ClusterView, advice: Mapping[str, Collection[WarningCode]], redefined: Collection[str] = ()
@@ -45,7 +36,7 @@ def find_request_warnings(
             return False
         if code is WarningCode.SERVICE_ERROR:  # the requested state disabled leads out of it
             return view.resources[finding.subject].state != "disabled"
-        if code in _OF_FORMER_DEFINITION:
+        if code.traits.may_end_with_change:
             return finding.subject not in redefined
         # No master can have processed a service that was just added.
         return code in advice[finding.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
@@ -88,7 +79,7 @@ def warn_of_return(expected: Plan, sid: str, node: str) -> Findings:
 
 def warn_of_lost_redundancy(view: ClusterView) -> Findings:
     """Yield the warnings that a failover may be slow or impossible."""
-    yield from (finding for finding in list_findings(view) if finding.code in _LOST_REDUNDANCY)
+    yield from (finding for finding in list_findings(view) if finding.code.traits.impairs_failover)
     yield from check_crash_coverage(view.snapshot)
 
 

@@ -44,6 +44,8 @@ class RunEvidence(Struct, frozen=True):
     """Why the state is ``unknown``; "" if another finding explains that."""
     failure: Reason | None = None
     """Why the state is ``down``; None if another finding explains that."""
+    pending_parts: tuple[str, ...] = ()
+    """If the state is ``down`` although no part is failing: the parts, or WHOLE, that are being restarted."""
 
 
 class EvidenceView(DocumentView, frozen=True):
@@ -77,8 +79,11 @@ class EvidenceView(DocumentView, frozen=True):
         if lrm.is_paused(sid) or result in {"down", "failed"}:
             return RunEvidence("down")
         absent = select_absent(lrm.health.get(record.request_id, {}))
-        if down := [explain_part(part, health) for part, health in absent.items() if health.state != UNOBSERVED]:
-            return RunEvidence("down", failure=down[0])
+        for part, health in absent.items():
+            if health.state in {FAILED, STUCK}:
+                return RunEvidence("down", failure=explain_part(part, health))
+        if pending := tuple(part for part, health in absent.items() if health.state != UNOBSERVED):
+            return RunEvidence("down", pending_parts=pending)
         if outdated or absent:
             return RunEvidence("unknown", str(explain_part(*min(absent.items()))) if absent else outdated)
         # Only a master finds out that a node has failed. Its absence has a warning of its own.
@@ -149,6 +154,4 @@ def explain_part(part: str, health: Health) -> Reason:
     if health.state == UNOBSERVED and reason.text:
         return replace(reason, subject=part)
     subject = part or "it"
-    if health.action and health.state == WAITING:
-        return replace(reason, subject="", text=f"{subject} has not finished its start")
     return replace(reason, subject="", text=join_texts(": ", f"{subject} is {health.state}", reason.text))

@@ -10,10 +10,14 @@ from hacore.admin.explain.failure_findings import (
     describe_failure,
     describe_pause,
     describe_restart,
+    describe_unhealthy,
+    find_last_failure,
 )
 from hacore.admin.explain.hold_findings import check_unknown_holds
 from hacore.admin.explain.move_findings import check_departure
-from hacore.admin.explain.status_types import ServiceStatus
+from hacore.admin.explain.service_outages import mark_outage
+from hacore.admin.explain.status_types import ServiceStatus, Unmonitored
+from hacore.admin.explain.stop_findings import check_stop_waits
 from hacore.admin.explain.stuck_findings import check_evacuation, check_sparing
 from hacore.admin.explain.vocabulary import (
     STORED_SERVICE_WORDS,
@@ -24,11 +28,17 @@ from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNK
 from hacore.core.documents.manager_status import UNREADABLE
 from hacore.core.documents.names import join_names
 from hacore.core.findings.codes import Finding, Findings, WarningCode
+from hacore.core.findings.traits import Source
 from hacore.core.manager.remedies import find_stable_run_s
 from hacore.core.protocol.reasons import Cause, Reason
 
 
-def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
+def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> list[Finding]:
+    """Return the findings of a service. If it is down, those that describe its outage have the same cause."""
+    return mark_outage(view, sid, list(_check_topics(view, sid, service)))
+
+
+def _check_topics(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     yield from _check_transition(view, sid, service)
     yield from check_placement(view, sid, service)
     yield from check_relations(view, sid, service)
@@ -54,6 +64,8 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Findin
     yield from check_departure(view, sid, service)
     yield from _check_request(view, sid, service)
     yield from _check_needs(view, sid, service)
+    if service.state:
+        yield from check_stop_waits(view, sid)
 
 
 def _check_needs(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
@@ -63,9 +75,10 @@ def _check_needs(view: ClusterView, sid: str, service: ServiceStatus) -> Finding
     for name, report in view.state.placement.checks.of_service(sid, service.node).items():
         if report.state == "failing":
             outlook = "services that need this check move as soon as another node passes it"
-            yield WarningCode.NEED_UNMET(
-                sid, f"{sid} runs, but cannot work without {name}", "", "", outlook, about=name
-            )
+            problem = f"{sid} runs, but cannot work without {name}"
+            check = Source.CHECK.identify(name)
+            unmet = WarningCode.NEED_UNMET(sid, problem, outlook=outlook, about=name, caused_by=check)
+            yield replace(unmet, is_outage=True)
             return
 
 
@@ -78,7 +91,7 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Fi
         return
     if not state == requested == "started":
         now = "about to be stopped or released" if state == "started" else STORED_SERVICE_WORDS[state]
-        place = f"from {node} to {service.target}" if now == "moving" else f"on {node}"
+        place = f"from {node} to {service.target}" if state in {"migrate", "relocate"} else f"on {node}"
         remedy = f"to abort the move, run `hacore move {sid} --cancel`" if state == "migrate" else ""
         problem = f"{sid} is {now}" if state in {"fence", "recovery"} else f"{sid} is {now} {place}"
         yield WarningCode.IN_TRANSITION(sid, problem, remedy)
@@ -92,14 +105,28 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Fi
             cause=f"{node} has stopped responding",
             outlook=f"unless {node} returns, it is fenced",
             about=node,
+            caused_by=Source.MACHINE.identify(node),
         )
     elif service.observed and (failure := view.evidence[sid].failure):
         outlook = "" if may_run_after_failure(view, sid) else describe_restart(view, sid)  # its stop comes first
         yield describe_failure(sid, f"{sid} is down on {node}", failure, outlook)
+    elif service.observed and view.evidence[sid].pending_parts:
+        yield _describe_repair(view, sid, node)
     elif crash := _find_early_crash(view, sid):
         yield describe_failure(sid, f"{sid} is not ready on {node}, and has crashed during its start", crash)
     elif cause := reason or view.explain_unobserved_start(sid):
         yield _describe_doubt(view, sid, service, cause)
+
+
+def _describe_repair(view: ClusterView, sid: str, node: str) -> Finding:
+    """Return the finding of a service whose parts are restarted in place. Their wait is no cause."""
+    parts = join_names([part or sid for part in view.evidence[sid].pending_parts])
+    loop = view.manager.crash_loops.get(sid)
+    failure = find_last_failure(view, sid) or (loop.first_cause if loop else None)
+    outlook = f"it counts as running when the start of {parts} has ended"
+    if view.get_pause_s(sid, Cause.CRASH_PAUSE):
+        outlook = describe_restart(view, sid)
+    return describe_failure(sid, f"{sid} is being started again on {node}", failure, outlook)
 
 
 def _find_early_crash(view: ClusterView, sid: str) -> Reason | None:
@@ -126,8 +153,9 @@ def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: 
     elif view.has_current_report(node) and any(part.state == UNOBSERVED for part in parts.values()):
         outlook = f"{node} is checking that"
         remedy = f"see `hacore logs {sid}`"
-    is_own_cause = service.state == "recovery" or view.has_current_report(node)
-    return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, outlook, about="" if is_own_cause else node)
+    if service.state == "recovery" or view.has_current_report(node):
+        return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, outlook)
+    return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, about=node, caused_by=Source.MACHINE.identify(node))
 
 
 def _check_health(sid: str, service: ServiceStatus) -> Findings:
@@ -135,9 +163,7 @@ def _check_health(sid: str, service: ServiceStatus) -> Findings:
     node = service.node
     cause = service.health_reason or ""
     if service.health == UNHEALTHY:
-        reason = Reason(Cause.UNHEALTHY, sid, cause)
-        failure = describe_failure(sid, f"{sid} fails its health check on {node}", reason, "it is restarted")
-        yield replace(failure, code=WarningCode.SERVICE_UNHEALTHY)
+        yield describe_unhealthy(sid, service)
     elif service.health == UNKNOWN:
         yield WarningCode.HEALTH_UNKNOWN(
             sid,
@@ -161,10 +187,11 @@ def _check_health(sid: str, service: ServiceStatus) -> Findings:
                 f"see `hacore logs {member.id}`",
                 cause=member.problem,
                 outlook="hacore keeps trying",
+                item=member.id,
             )
         elif service.running and member.state not in {"running", UNMONITORED}:
             yield WarningCode.STEP_PENDING(
-                sid, f"{subject} is not started yet", f"a new member starts with `hacore restart {sid}`"
+                sid, f"{subject} is not started yet", f"a new member starts with `hacore restart {sid}`", item=member.id
             )
 
 
@@ -176,7 +203,7 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Findi
             f"hacore is not online on {', '.join(absent)}, so it cannot check whether {sid} runs there already",
             "make sure that it does not",
         )
-    if service.unmonitored == "no process":
+    if service.unmonitored is Unmonitored.NO_PROCESS:
         yield WarningCode.NOT_MONITORED(
             sid,
             f"{sid} is not monitored, because it has no process",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import Literal
 
 from msgspec import Struct
@@ -49,6 +50,11 @@ class NodeCheckStatus(Struct, frozen=True):
 
     state: str
     problem: str | None
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether it has failed, or cannot be run."""
+        return self.state in {"failing", "unknown"}
 
 
 class NodeStatus(Struct, frozen=True):
@@ -110,6 +116,20 @@ class ActionStatus(Struct, frozen=True):
         return f"{name}: {self.age_s:.0f} s{limit}"
 
 
+class Unmonitored(StrEnum):
+    """Why a failure of a service would not be noticed now."""
+
+    IGNORED = "ignored"
+    DISARMED = "disarmed"
+    FROZEN = "frozen"
+    ERROR = "error"
+    MONITOR_FAILS = "monitor fails"
+    NO_PROCESS = "no process"
+    """The service has no process, health check or active hold."""
+    MEMBER_WITHOUT_PROCESS = "member without process"
+    """That is true of only some of its members."""
+
+
 class ServiceStatus(Struct, frozen=True):
     """A service. ``state`` is the stored state, such as ``started`` for "must run"; None without a record.
 
@@ -134,10 +154,7 @@ class ServiceStatus(Struct, frozen=True):
     """``starting``, ``healthy``, ``unhealthy``, or ``unknown`` if the check cannot be run; None while no check runs.
     A group has the worst health of its parts."""
     health_reason: str | None
-    unmonitored: str | None
-    """Why a failure would not be noticed now: ``ignored``, ``disarmed``, ``frozen``, ``error``, ``monitor fails``,
-    ``no process`` if the service has no process, health check or active hold, or ``member without process`` if that
-    is true of only some of its members."""
+    unmonitored: Unmonitored | None
     followed: bool
     """Whether a new service was moved to its node without hacore."""
     restart: Literal["needed", "requested"] | None
@@ -222,6 +239,11 @@ class InvalidDocument(Struct, frozen=True):
     blocks: bool
     """Whether nothing is started, stopped or recovered meanwhile."""
     repair: str
+
+    @property
+    def entry(self) -> str:
+        """The path as the words of a command; "" for the whole document."""
+        return " ".join(map(str, self.path))
 
 
 class LocalPower(Struct, frozen=True):

@@ -36,6 +36,7 @@ def check_stop_waits(view: ClusterView, sid: str) -> Findings:
                 f"{sid} stays on {record.node} until {job} has ended",
                 advise_command("to end that job, and move now, run", f"move {sid} {target}"),
                 outlook=f"it moves after the job, or when that has run for {format_duration(MAX_MOVE_DELAY_S)}",
+                item=job,
             )
 
 
@@ -55,6 +56,7 @@ def _describe_extension(sid: str, node: str, part: str, action: RunningAction, t
         ),
         cause="it is still using CPU or I/O, so it may be saving its data",
         outlook=join_texts(", up to ", "hacore waits for as long as it works", limit or "its own limit, if it has one"),
+        item=part,
     )
 
 

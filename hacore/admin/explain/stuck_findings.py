@@ -33,7 +33,8 @@ def check_evacuation(view: ClusterView, sid: str, node: str) -> Findings:
         yield WarningCode.SERVICE_PROBLEM(sid, text, view.advise_fencing(node, "to recover it now"), stuck.obstacle)
     else:
         outlook = describe_evacuation(node)
-        yield WarningCode.SERVICE_PROBLEM(sid, f"{sid} has failed, and cannot be stopped on {node}", outlook=outlook)
+        text = f"{sid} has failed, and cannot be stopped, so {node} is going to be fenced"
+        yield WarningCode.SERVICE_PROBLEM(sid, text, outlook=outlook)
 
 
 def describe_error(view: ClusterView, sid: str) -> Finding:

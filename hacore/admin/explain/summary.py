@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -13,6 +13,7 @@ from hacore.admin.explain.every_node_status import explain_unmet_need
 from hacore.admin.explain.request_findings import explain_no_power_off
 from hacore.admin.explain.vocabulary import ServiceState, is_outdated
 from hacore.core.documents.manager_status import ServiceRecord
+from hacore.core.findings.codes import Finding
 from hacore.core.findings.phrases import join_texts
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.placement.filters import describe_rejections
@@ -27,8 +28,8 @@ class Summary(Struct, frozen=True):
     running: int
     wanted: int
     can_lose_node: bool | None
-    """Whether all that have a node would be recovered if any one node failed now; None if that is unknown, or none
-    is wanted."""
+    """Whether all that have a node would be recovered if any one node failed now; None if that is unknown, if none
+    is wanted, or if one does not work."""
     text: str
     """The headline, followed by the verdict."""
     headline: str = ""
@@ -48,8 +49,8 @@ class _Loss(Struct, frozen=True):
     doubt: str = ""
 
 
-def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
-    """Return the answer for a cluster whose services have these states."""
+def summarize(view: ClusterView, states: Mapping[str, ServiceState], findings: Sequence[Finding]) -> Summary:
+    """Return the answer for a cluster that has these findings, and whose services have these states."""
     wanted = [sid for sid, service in view.services.items() if service.requested == "started"]
     counts = Counter(states[sid] for sid in wanted)
     can_lose = None
@@ -67,8 +68,22 @@ def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
         verb = "is" if running == 1 else "are"
         doubt = f", and the state of {unknown} is unknown" if unknown else ""
         can_lose, verdict = _judge_tolerance(view, wanted)
+        # Any reassurance would be read as "all is well".
+        if can_lose is not False and not _are_all_working(view, {sid: states[sid] for sid in wanted}, findings):
+            can_lose = None
+            verdict = ""
         headline = explain_unmet_need(view, wanted) or f"{running} of {len(wanted)} services {verb} running{doubt}."
     return Summary(running, len(wanted), can_lose, join_texts(" ", headline, verdict), headline, verdict)
+
+
+def _are_all_working(view: ClusterView, wanted: Mapping[str, ServiceState], findings: Sequence[Finding]) -> bool:
+    """Whether the wanted services run where their clients can reach them, and nothing is critical."""
+    for sid, state in wanted.items():
+        if state not in {ServiceState.RUNNING, ServiceState.UNMONITORED}:
+            return False
+        if view.state.placement.standbys.lacks_network(sid, view.services[sid].node):
+            return False
+    return not any(finding.is_outage or finding.code.traits.is_critical for finding in findings)
 
 
 def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None, str]:
@@ -79,14 +94,14 @@ def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None,
         return False, "The cluster is shut down."
     if view.etcd and view.etcd.has_space_alarm:
         return False, f"The cluster cannot lose {more} node: its store is full."
-    doubt = _explain_unsettled(view, wanted)
+    is_settled = all(_has_final_place(view, sid) for sid in wanted)
     losses = {}
-    doubts = [doubt]
+    doubts = []
     if view.votes is None:
         doubts.append("the store's votes cannot be counted from here")
     for node in online:
         loss = _Loss(_explain_lost_store(view, node))
-        if not (loss.obstacle or doubt):
+        if is_settled and not loss.obstacle:
             loss = _judge_recoveries(view, node)
         losses[node] = loss.obstacle
         doubts.append(loss.doubt)
@@ -95,20 +110,19 @@ def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None,
         subject = f"{more} node" if needed == online and needed[1:] else " or ".join(needed)
         example = "" if len({*losses.values()} - {""}) == 1 else f"without {needed[0]}, "
         return False, f"The cluster cannot lose {subject}: {example}{reason}."
+    if not is_settled:
+        return None, ""
     if doubt := next(filter(None, doubts), ""):
         return None, f"It is unknown whether the cluster can lose {more} node: {doubt}."
     return True, "The cluster can lose another node." if view.absent_nodes else "The cluster can lose one node."
 
 
-def _explain_unsettled(view: ClusterView, wanted: list[str]) -> str:
-    """Return why the places of the services are not final; "" if they are."""
-    for sid in wanted:
-        service = view.services[sid]
-        if service.state in {None, "new"}:
-            return f"{sid} has not been started yet"
-        if service.state not in {"recovery", "stopped"} and not view.is_online(service.node):
-            return f"the services of {service.node} are not recovered yet"
-    return ""
+def _has_final_place(view: ClusterView, sid: str) -> bool:
+    """Whether the service is neither new, nor waiting to be recovered from a lost node."""
+    service = view.services[sid]
+    if service.state in {None, "new"}:
+        return False
+    return service.state in {"recovery", "stopped"} or view.is_online(service.node)
 
 
 def _explain_lost_store(view: ClusterView, node: str) -> str:

@@ -61,6 +61,7 @@ def check_timers(view: ClusterView) -> Findings:
                 sid,
                 f"{timer.id} has no next run",
                 f"check its OnCalendar=, and that {timer.job} has no RemainAfterExit=yes",
+                item=f"{timer.id} schedule",
             )
         if run is None or run.result in {SUCCESS, SKIPPED} or service.requested != "started":
             continue
@@ -72,5 +73,6 @@ def check_timers(view: ClusterView) -> Findings:
             f"the last run of {timer.id}, {age} ago on {run.node}, {outcome}",
             f"see `journalctl -u {shlex.quote(timer.job)}` there; {repeat}",
             outlook="that run is not repeated",
-            event=f"{timer.id} {run.began_at_s}",
+            item=timer.id,
+            event=str(run.began_at_s),
         )

@@ -7,6 +7,7 @@ from math import inf
 
 from msgspec.structs import replace
 
+from hacore.admin.explain.cluster_findings import describe_invalid_document
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.document_view import OFFLINE_STATES
 from hacore.admin.explain.failure_findings import (
@@ -14,6 +15,7 @@ from hacore.admin.explain.failure_findings import (
     find_last_failure,
 )
 from hacore.admin.explain.move_findings import describe_delayed_return, describe_held_move, explain_rejections
+from hacore.admin.explain.service_outages import find_wait_cause
 from hacore.admin.explain.status_types import ServiceStatus
 from hacore.admin.explain.stuck_findings import describe_error
 from hacore.admin.explain.vocabulary import (
@@ -30,13 +32,16 @@ from hacore.core.documents.node_reports import (
 )
 from hacore.core.findings.codes import Finding, Findings, WarningCode
 from hacore.core.findings.phrases import Remedy, advise_command, join_remedies, join_texts
+from hacore.core.findings.traits import Source
 from hacore.core.manager.start_order import STOPPING_STATES, describe_requirement, find_awaited_stops
 
 
 def check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
     """Yield why no node takes the service, or starts it."""
     for wait in filter(None, (service.node_check, service.replica_wait)):
-        yield WarningCode.NO_SUITABLE_NODE(sid, f"{sid} waits for a suitable node", cause=wait)
+        yield WarningCode.NO_SUITABLE_NODE(
+            sid, f"{sid} waits for a suitable node", cause=wait, caused_by=_find_failing_check(view, sid)
+        )
     if service.shortage:
         step = f"leave {service.node}" if service.state == "started" else "start"
         remedy = "to make room, run `hacore stop` or `hacore move` for another service"
@@ -50,9 +55,19 @@ def check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Find
             sid,
             f"{sid} runs on {service.node} without {', '.join(apart)}, although they must stay together",
             f"to see what prevents the move, run `hacore move {apart[0]} {service.node} --dry-run`",
+            item="together",
         )
-    if cause := explain_rejections(view, sid):
-        yield WarningCode.NODE_UNSUITABLE(sid, f"no other node can take {sid}", cause=cause)
+    if rejections := explain_rejections(view, sid):
+        unsuitable = WarningCode.NODE_UNSUITABLE(sid, f"no other node can take {sid}", cause=rejections.text)
+        yield replace(unsuitable, failure=rejections)
+
+
+def _find_failing_check(view: ClusterView, sid: str) -> str:
+    """Return the id of the problem of a node check that the service needs; "" if none of these fails."""
+    for name in view.rules.checks_of(sid):
+        if name in view.failing_checks:
+            return Source.CHECK.identify(name)
+    return ""
 
 
 def check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
@@ -67,7 +82,12 @@ def check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Find
             cause = ""
             about = required
         yield WarningCode.WAITS_FOR_SERVICE(
-            sid, problem, cause=cause, outlook=f"{sid} starts when {required} runs again", about=about
+            sid,
+            problem,
+            cause=cause,
+            outlook=f"{sid} starts when {required} runs again",
+            about=about,
+            caused_by=find_wait_cause(view, sid, about),
         )
     is_stopping = (service.state in STOPPING_STATES or service.restart == "requested") and not service.busy
     if is_stopping and (waits_s := find_awaited_stops(view.manager, sid, view.rules.required_by)):
@@ -75,7 +95,7 @@ def check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Find
             sid, f"{sid} stops after {join_names(waits_s)}, or after a wait of {max(waits_s.values()):g} s", advice
         )
     if sid in view.shared_nodes:
-        yield WarningCode.RULE_UNMET(sid, f"{sid} {view.shared_nodes[sid]}", advice)
+        yield WarningCode.RULE_UNMET(sid, f"{sid} {view.shared_nodes[sid]}", advice, item="apart")
 
 
 def check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
@@ -83,35 +103,29 @@ def check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Findings
     node = service.node
     state = service.state
     manager = view.manager
+    machine = Source.MACHINE.identify(node)
     is_start_due = (state, service.requested) == ("stopped", "started") and not (manager.shutdown or manager.disarm)
     if state == "error":
         yield describe_error(view, sid)
     elif state == UNREADABLE:
-        yield WarningCode.SERVICE_UNREADABLE(
-            sid, f"{sid} is left alone", cause="its configuration or its stored state is invalid"
-        )
+        yield _describe_unreadable(view, sid)
     elif state == "fence":
         yield WarningCode.WAITS_FOR_FENCING(
             sid,
             f"{sid} waits for {node} to be fenced, because it may still run there",
             outlook="it is recovered after that",
             about=node,
+            caused_by=machine,
         )
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
-        yield WarningCode.NO_SUITABLE_NODE(
-            sid,
-            f"{sid} cannot be recovered",
-            "bring a node back, or change the rules with `hacore edit`",
-            cause=explain_rejections(view, sid) or "no allowed node is online",
-            outlook=f"{sid} starts as soon as a node can take it",
-            about="" if view.rejections.get(sid) else node,
-        )
+        yield _describe_stranded(view, sid, node)
     elif is_stopped_for_reboot(view, sid) or (is_start_due and node in manager.awaited_nodes):
         yield WarningCode.STOPPED_FOR_REBOOT(
             sid,
             f"{sid} was stopped for a reboot of {node}",
             outlook=f"the services of {node} start elsewhere if it does not return in time",
             about=node,
+            caused_by=machine,
         )
     elif state == "freeze" and not manager.disarm:
         yield WarningCode.SERVICE_FROZEN(
@@ -120,6 +134,7 @@ def check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Findings
             _advise_thaw(view, node),
             cause=f"hacore has not finished its restart on {node}",
             about=node,
+            caused_by=machine,
         )
     elif state is None and service.requested != "ignored" and not service.conflict:
         yield WarningCode.SERVICE_UNPROCESSED(sid, f"{sid} has not been taken up by the cluster yet")
@@ -128,6 +143,27 @@ def check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Findings
         # The advised confirmation releases it only when the other nodes have searched for it.
         if any(_is_unavailable(view, other) for other, report in service.found.items() if not report):
             yield from _check_other_nodes(sid, service, None)
+
+
+def _describe_unreadable(view: ClusterView, sid: str) -> Finding:
+    invalid = (describe_invalid_document(part).id for part in view.invalid if sid in part.path)
+    cause = "its configuration or its stored state is invalid"
+    return WarningCode.SERVICE_UNREADABLE(sid, f"{sid} is left alone", cause=cause, caused_by=next(invalid, ""))
+
+
+def _describe_stranded(view: ClusterView, sid: str, node: str) -> Finding:
+    """Return the finding of a service that has lost ``node``, and that no other node can take."""
+    rejections = explain_rejections(view, sid)
+    stranded = WarningCode.NO_SUITABLE_NODE(
+        sid,
+        f"{sid} cannot be recovered",
+        "bring a node back, or change the rules with `hacore edit`",
+        cause=rejections.text if rejections else "no allowed node is online",
+        outlook=f"{sid} starts as soon as a node can take it",
+    )
+    if view.rejections.get(sid):
+        return replace(stranded, failure=rejections, caused_by=_find_failing_check(view, sid))
+    return replace(stranded, failure=rejections, about=node, caused_by=Source.MACHINE.identify(node))
 
 
 def _is_unavailable(view: ClusterView, node: str) -> bool:
@@ -166,6 +202,7 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
         f"{sid} waits for {node}, where it may already run",
         advise_command(f"if {node} is off, run", f"node fence {node} --already-off"),
         about="" if service.followed else node,
+        caused_by=Source.MACHINE.identify(node),
     )
 
 
@@ -225,12 +262,15 @@ def _describe_start_order(view: ClusterView, sid: str, problem: str) -> Finding:
     earlier = sorted(filterfalse(view.is_running, view.rules.direct_prerequisites.get(sid, ())))
     requires_all = all(sid in view.rules.required_by.get(other, ()) for other in earlier)
     about = " ".join(earlier) if requires_all else ""  # otherwise its wait may have a limit of its own
+    remedy = f"if that lasts, run `hacore why {earlier[0]}`" if earlier else ""
+    cause = ""
     for other in earlier:
         if other in view.resources and (state := view.resources[other].state) != "started":
             cause = f"{other} is {REQUEST_WORDS[state]}"
-            return WarningCode.WAITS_FOR_SERVICE(sid, problem, f"run `hacore start {other}`", cause, about=about)
-    remedy = f"if that lasts, run `hacore why {earlier[0]}`" if earlier else ""
-    return WarningCode.WAITS_FOR_SERVICE(sid, problem, remedy, about=about)
+            remedy = f"run `hacore start {other}`"
+            break
+    caused_by = find_wait_cause(view, sid, about)
+    return WarningCode.WAITS_FOR_SERVICE(sid, problem, remedy, cause, about=about, caused_by=caused_by)
 
 
 def _check_other_nodes(sid: str, service: ServiceStatus, failure: Finding | None) -> Findings:

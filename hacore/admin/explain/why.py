@@ -8,8 +8,9 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.findings import drop_explained_transitions, find_obstacles, list_findings
+from hacore.admin.explain.findings import find_obstacles, list_findings
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
+from hacore.admin.explain.service_outages import drop_explained_transitions
 from hacore.admin.explain.summary import summarize
 from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
 from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, write_sentence
@@ -32,19 +33,6 @@ OPENINGS = {
     ServiceState.FAILED: "{sid} has FAILED on {node}",
     ServiceState.UNKNOWN: "it is unknown whether {sid} runs on {node}",
     ServiceState.UNMANAGED: "{sid} is unmanaged",
-}
-SERVICE_OPENING_CODES = {
-    ServiceState.UNKNOWN: {WarningCode.REPORT_OUTDATED},
-    ServiceState.WAITING: {WarningCode.WAITS_FOR_SERVICE, WarningCode.WAITS_FOR_NODE},
-    ServiceState.FAILED: {WarningCode.SERVICE_PROBLEM, WarningCode.SERVICE_ERROR, WarningCode.CRASH_LOOP},
-}
-"""The findings that describe a state better than its usual opening, and so replace that."""
-NODE_OPENING_CODES = {
-    NodeState.OFFLINE: WarningCode.NODE_OFFLINE,
-    NodeState.BEING_FENCED: WarningCode.NODE_FENCING,
-    NodeState.STOPPING: WarningCode.NODE_SHUTTING_DOWN,
-    NodeState.DRAINING: WarningCode.NODE_MAINTENANCE,
-    NodeState.DRAINED: WarningCode.NODE_MAINTENANCE,
 }
 
 
@@ -136,7 +124,9 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
     if state is ServiceState.FAILED and any(finding.is_about(Subject.SERVICE, sid) for finding in reasons):
         template = "{sid} has FAILED"  # the reasons name the nodes
     opening = template.format(sid=sid, state=state, node=service.node, target=service.target)
-    stated = [finding for finding in reasons if finding.code in SERVICE_OPENING_CODES.get(state, ())][:1]
+    stated = [
+        finding for finding in reasons if finding.is_about(Subject.SERVICE, sid) and state in finding.code.traits.states
+    ][:1]
     if stated:
         opening = f"FAILED: {stated[0].reason}" if state is ServiceState.FAILED else stated[0].reason
     advice = []
@@ -164,7 +154,7 @@ def _is_implied(finding: Finding, others: Iterable[Finding]) -> bool:
     if finding.remedy:
         return False
     if finding.code is WarningCode.NODE_UNSUITABLE:
-        return any(map(finding.repeats_cause_of, others))
+        return any(other != finding and finding.repeats_cause_of(other) for other in others)
     if finding.code is WarningCode.NODE_FENCING and not finding.cause:
         return any(other.code is WarningCode.WAITS_FOR_FENCING for other in others)
     return finding.code is WarningCode.IN_TRANSITION
@@ -190,7 +180,7 @@ def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answ
     gaps = describe_gaps(history, 0.0, FAILOVERS, NODES)
     nothing = Incident("" if own else "No fencing, reset or outage of it is known.", view.time_of_day_s, missing=gaps)
     past = explain_node_past(history, node, view.nodes[node].state == "fence", view.time_of_day_s) or nothing
-    stated = [finding for finding in own if finding.code is NODE_OPENING_CODES.get(state)][:1]
+    stated = [finding for finding in own if state in finding.code.traits.states][:1]
     sentences = _describe(stated[0].reason if stated else opening, own, node, past.text, stated)
     return _build_answer(view, sentences, state, [finding for finding in own if finding.code.is_waited_for], past)
 
@@ -198,9 +188,8 @@ def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answ
 def _explain_cluster(view: ClusterView) -> Answer:
     obstacles = find_obstacles(view)
     states = {sid: find_service_state(view, sid) for sid in view.services}
-    warnings = [
-        finding for finding in list_findings(view) if finding.code.is_warning and not finding.code.is_waited_for
-    ]
+    findings = list_findings(view)
+    warnings = [finding for finding in findings if finding.code.is_warning and not finding.code.is_waited_for]
     described = defaultdict[WarningCode, set[str]](set)
     shown = []
     others = set()
@@ -210,7 +199,7 @@ def _explain_cluster(view: ClusterView) -> Answer:
         else:
             described[finding.code].add(finding.subject)
             shown.append(finding)
-    summary = summarize(view, states)
+    summary = summarize(view, states, findings)
     # A pause, or else a shutdown, is the reason that the summary gives for its negative verdict.
     summarized = None
     if summary.can_lose_node is False and (view.manager.disarm or view.manager.shutdown):

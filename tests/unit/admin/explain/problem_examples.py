@@ -3,15 +3,19 @@
 from msgspec.structs import replace
 
 from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.reasons import Cause, Reason
 from tests.support.finding_examples import (
     NO_DISK,
     NOW_S,
+    RUNNING,
     WEB,
+    Example,
+    make_rule,
     with_members,
 )
-from tests.unit.admin.cli.fake_cluster import NODES
+from tests.unit.admin.cli.fake_cluster import NODES, resource
 
 ADDRESSES = {f"10.0.0.{number}": node for number, node in enumerate(NODES, 1)}
 UP, GONE, SLOW = EtcdContact.HAS_LEADER, EtcdContact.NO_CONNECTION, EtcdContact.STALLED
@@ -50,3 +54,22 @@ FAILED_JOB = {
         "last_run": {"began_at_s": 1, "node": "node1", "result": "exit-code"},
     }
 }
+DB = "proc:db"
+
+
+WAITING = {"node": "node2", "request_id": "7", "running": False}
+
+
+def with_dependent(example: Example, record: dict[str, object]) -> Example:
+    """Add proc:db with this record. It requires proc:web."""
+    return replace(
+        example,
+        status={**example.status, "services": {WEB: {**RUNNING, **example.record}, DB: {**RUNNING, **record}}},
+        documents={
+            **example.documents,
+            RESOURCES: {WEB: resource("node1"), DB: resource("node2")},
+            **make_rule("start-order", resources=[DB], after=[WEB], strict=True, restart=True),
+            "lrm/node2": {"mode": "active"},
+            "lock/agent/node2": {"owner": "node2", "token": 1},
+        },
+    )

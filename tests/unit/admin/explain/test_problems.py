@@ -13,7 +13,7 @@ from hacore.admin.cli.status_text import judge_for_plugin
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
 from hacore.admin.machine import etcd_health
-from hacore.core.documents.document_keys import PAIR_KEY, RESOURCES
+from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.node_list import Listener
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact
@@ -26,7 +26,6 @@ from tests.support.finding_examples import (
     NODE1_LOST,
     NOW_S,
     ONLY_ON_NODE1,
-    RUNNING,
     SECOND_NETWORK,
     STRANDED,
     UNANSWERED,
@@ -34,17 +33,26 @@ from tests.support.finding_examples import (
     Example,
     in_state,
     lose_network,
-    make_rule,
     with_copy,
 )
 from tests.unit.admin.cli.conftest import cluster
-from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, resource
-from tests.unit.admin.explain.problem_examples import ADDRESSES, DEAD, FAILED_JOB, GONE, LOST_DISK, SLOW, UP, probe
+from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster
+from tests.unit.admin.explain.problem_examples import (
+    ADDRESSES,
+    DEAD,
+    FAILED_JOB,
+    GONE,
+    LOST_DISK,
+    SLOW,
+    UP,
+    WAITING,
+    probe,
+    with_dependent,
+)
 
 __all__ = ["cluster"]
 
 CRITICAL, WARNING = ProblemLevel
-DB = "proc:db"
 
 
 def list_problems(example: Example) -> list[ClusterProblem]:
@@ -52,23 +60,7 @@ def list_problems(example: Example) -> list[ClusterProblem]:
     return build_status(replace(view, votes=Votes(3, dict.fromkeys(filter(view.is_online, NODES), 1)))).problems
 
 
-def with_dependent(example: Example, record: dict[str, object]) -> Example:
-    """Add proc:db with this record. It requires proc:web."""
-    return replace(
-        example,
-        status={**example.status, "services": {WEB: {**RUNNING, **example.record}, DB: {**RUNNING, **record}}},
-        documents={
-            **example.documents,
-            RESOURCES: {WEB: resource("node1"), DB: resource("node2")},
-            **make_rule("start-order", resources=[DB], after=[WEB], strict=True, restart=True),
-            "lrm/node2": {"mode": "active"},
-            "lock/agent/node2": {"owner": "node2", "token": 1},
-        },
-    )
-
-
 MOVED = {"node": "node2", "running": False}
-WAITING = {"node": "node2", "request_id": "7", "running": False}
 CAUSES = {
     "a machine stops answering": (Example(nodes=NODE1_LOST, view=DEAD), "machine/node1", CRITICAL),
     "it is fenced": (in_state("fence", nodes={"node1": "fence"}, view=DEAD), "machine/node1", CRITICAL),
@@ -126,10 +118,14 @@ CAUSES = {
     ),
     "no standby has the disk": (EXAMPLES[WarningCode.NO_STANDBY], f"no_standby/{WEB}", WARNING),
     "a rule allows one node": (Example(ONLY_ON_NODE1), "redundancy_lost", WARNING),
-    "a job has failed": (Example(FAILED_JOB), f"timer_failing/{WEB}", WARNING),
+    "a job has failed": (Example(FAILED_JOB), f"timer_failing/{WEB}/{WEB}", WARNING),
     "a disk is nearly full": (EXAMPLES[WarningCode.DISK_NEARLY_FULL], f"disk_nearly_full/{WEB}", WARNING),
     "hacore restarts": (in_state("freeze"), "machine/node1", WARNING),
-    "the configuration is invalid": (EXAMPLES[WarningCode.SERVICE_UNREADABLE], "invalid_document/resources", WARNING),
+    "the configuration is invalid": (
+        EXAMPLES[WarningCode.SERVICE_UNREADABLE],
+        f"invalid_document/resources/{WEB}",
+        WARNING,
+    ),
     "the cluster is shut down": (in_state("stopped", status={"shutdown": True}), "shut_down", CRITICAL),
 }
 
