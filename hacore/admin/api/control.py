@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from hacore.admin.api import cluster_goals, goals, outcomes, service_goals
 from hacore.admin.api.arguments import get_managed, require_node
 from hacore.admin.api.data_checks import list_drained, refuse_late_mounts, refuse_leaving_data
-from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
+from hacore.admin.api.goals import STILL_REQUESTED, Goal, Obstacle, ObstacleKind, Progress, check_goal
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.reported_findings import check_mounts
@@ -65,7 +65,7 @@ RETRY_INTERVAL_S = 0.5
 IDLE_TIMEOUT_S = 300.0
 """By default, a wait ends after this time without a start, stop or move in progress. These have their own timeouts."""
 PATIENCE_S = 10.0
-"""A wait fails after this time without a sign of life from any node, or with the same Blockage."""
+"""A wait fails after this time without a sign of life from any node, or with the same blockage."""
 SETTLE_S = 2.0
 """How long a service must have run before its start is reported, because many mistakes end it within a moment."""
 
@@ -128,6 +128,7 @@ class _Watch:
         self._began_s = self._worked_s = self._checked_s = self._alive_s = now_s()
         self._blocked_s, self._life_revision = inf, 0
         self._view: ClusterView | None = None
+        self._sequel = STILL_REQUESTED
 
     def await_goal(self) -> ClusterView:
         """Return the view in which the goal is reached. Raises as ``Operation.wait``."""
@@ -139,7 +140,7 @@ class _Watch:
                 raise OperationFailedError(progress.text)
             if not now_s() < self._find_deadline_s():
                 waited_s = now_s() - self._began_s if self._timeout_s is None else self._timeout_s
-                raise WaitTimeoutError(f"not done after {format_age(waited_s)}: {progress.text}. {STILL_REQUESTED}")
+                raise WaitTimeoutError(f"not done after {format_age(waited_s)}: {progress.text}. {self._sequel}")
 
     def report_kills(self, before: ClusterView | None) -> None:
         if before and self._view:
@@ -156,11 +157,13 @@ class _Watch:
         if self._is_deserted(view):
             advice = "start it with `systemctl start hacore`, or a local cluster with `hacore local up`"
             raise OperationFailedError(f"hacore runs on no node; {advice}. {STILL_REQUESTED}")
-        if isinstance(obstacle, Work):
+        kind = obstacle.kind if isinstance(obstacle, Obstacle) else ObstacleKind.STEP
+        self._sequel = obstacle.sequel if isinstance(obstacle, Obstacle) else STILL_REQUESTED
+        if kind is ObstacleKind.WORK:
             self._worked_s = now_s()
-        self._blocked_s = min(self._blocked_s, now_s()) if isinstance(obstacle, Blockage) else inf
+        self._blocked_s = min(self._blocked_s, now_s()) if kind is ObstacleKind.BLOCKAGE else inf
         if now_s() - self._blocked_s >= PATIENCE_S:
-            raise OperationFailedError(f"{obstacle}. {STILL_REQUESTED}")
+            raise OperationFailedError(f"{obstacle}. {self._sequel}")
         yield obstacle
 
     def _is_deserted(self, view: ClusterView) -> bool:

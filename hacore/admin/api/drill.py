@@ -266,12 +266,12 @@ class _Tour:
         for sid in self._sids:
             if (record := view.manager.services.get(sid)) and record.state not in {"started", "stopped"}:
                 if record.state == "error":
-                    raise OperationFailedError(goals.describe_wait(view, sid))
+                    raise OperationFailedError(str(goals.describe_wait(view, sid)))
                 yield goals.describe_wait(view, sid)
 
     def _check_arrivals(self, before: ClusterView, node: str, view: ClusterView) -> Obstacles:
         """Wait until all services work on the node. Fails as soon as any of them has failed."""
-        pending: list[str] = []
+        pending: list[goals.Obstacle | str] = []
         for sid in self._sids:
             _require_started(view, sid)
             # The usual retries would prolong the outage, unless the service has nowhere better to go.
@@ -287,7 +287,7 @@ def _check_dependent(before: ClusterView | None, sid: str, view: ClusterView) ->
     _require_started(view, sid)
     record = view.manager.services[sid]
     if record.state == "error":
-        raise OperationFailedError(goals.describe_wait(view, sid))
+        raise OperationFailedError(str(goals.describe_wait(view, sid)))
     # While its stop is due, the reports are about the run before the move.
     is_current = record.state == "started" and sid not in view.manager.dependent_stops
     if before and is_current:

@@ -117,7 +117,9 @@ def test_required_service_runs_until_the_save_has_ended(cluster: SavingCluster) 
 def test_shutdown_command_keeps_waiting(cluster: SavingCluster) -> None:
     cluster.give_command("shutdown-cluster")
     cluster.wait_until(60, cluster.list_advice)
-    assert isinstance(next(cluster_goals.stop_all_services(ClusterView(cluster.snapshot, cluster.sim.now))), goals.Work)
+    obstacle = next(cluster_goals.stop_all_services(ClusterView(cluster.snapshot, cluster.sim.now)))
+    assert isinstance(obstacle, goals.Obstacle)
+    assert obstacle.kind is goals.ObstacleKind.WORK
 
 
 def test_lost_lease_is_not_extended_for_a_stop(cluster: SavingCluster) -> None:

@@ -97,7 +97,9 @@ def test_drain_is_planned_and_awaited_as_usual() -> None:
     assert Planner(cluster.snapshot).drain("n1").is_possible
     drain(cluster)
     cluster.run(20)
-    assert isinstance(next(cluster_goals.drain_node("n1", ClusterView(cluster.snapshot, cluster.sim.now))), goals.Work)
+    obstacle = next(cluster_goals.drain_node("n1", ClusterView(cluster.snapshot, cluster.sim.now)))
+    assert isinstance(obstacle, goals.Obstacle)
+    assert obstacle.kind is goals.ObstacleKind.WORK
 
 
 def shut_down(cluster: DumpingCluster) -> None:
