@@ -13,7 +13,6 @@ from typing import TypeAlias
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.findings import find_obstacles
 from hacore.admin.explain.stop_findings import check_stop_waits
 from hacore.core.documents.checks import STARTING
 from hacore.core.errors import OperationFailedError
@@ -77,10 +76,16 @@ def reach_all(goals: Sequence[Goal], view: ClusterView) -> Obstacles:
         yield from goal(view)
 
 
+def _find_obstacles(view: ClusterView, sid: str) -> list[Finding]:
+    from hacore.admin.explain.findings import find_obstacles  # a command that does not wait starts faster without it
+
+    return find_obstacles(view, sid)
+
+
 def describe_wait(view: ClusterView, sid: str) -> Obstacle:
     """Return the state of a service that is not as requested, and the reasons."""
     service = view.services[sid]
-    findings = find_obstacles(view, sid) or [WarningCode.STEP_PENDING(sid, f"waiting for {sid}")]
+    findings = _find_obstacles(view, sid) or [WarningCode.STEP_PENDING(sid, f"waiting for {sid}")]
     is_unfinished = service.outcome is None or service.health == STARTING or service.restart == "requested"
     is_working = is_unfinished and service.state in JOB_STATES and view.can_work(service.node)
     if service.target and is_working:  # a move that has begun needs no further node
@@ -100,7 +105,7 @@ def _prefer_advised(finding: Finding, others: Iterable[Finding]) -> Finding:
 
 def describe_blockage(view: ClusterView, sid: str) -> Obstacle:
     """Return all reasons of a service that does not get on without an operator."""
-    findings = find_obstacles(view, sid)
+    findings = _find_obstacles(view, sid)
     causes = [finding for finding in findings if finding.code is not WarningCode.IN_TRANSITION]
     return Obstacle(ObstacleKind.BLOCKAGE, causes or findings)
 

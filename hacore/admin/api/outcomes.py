@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.status_types import Unmonitored
+from hacore.admin.explain.status_types import MonitoringGap
 from hacore.admin.explain.vocabulary import REQUEST_WORDS
 from hacore.core.documents.names import join_names
 
@@ -18,7 +18,7 @@ def describe_services(sids: Iterable[str], view: ClusterView) -> str:
     words = {**REQUEST_WORDS, "started": "running"}
     states = {sid: words[view.resources[sid].state] for sid in sids}
     for sid, state in states.items():
-        if state == "running" and view.services[sid].unmonitored is Unmonitored.NO_PROCESS:
+        if state == "running" and view.services[sid].unmonitored is MonitoringGap.NO_PROCESS:
             states[sid] = "unmonitored"
     if len(states) == 1:
         ((sid, state),) = states.items()
@@ -47,7 +47,7 @@ def describe_move(sid: str, view: ClusterView) -> str:
     service = view.services[sid]
     if service.state == "stopped":
         return f"{sid} is stopped, and is assigned to {service.node}."
-    if service.unmonitored is Unmonitored.NO_PROCESS:
+    if service.unmonitored is MonitoringGap.NO_PROCESS:
         return _describe_unmonitored(sid, service.node)
     return f"{sid} is running on {service.node}." if service.running else f"{sid} stays on {service.node}."
 

@@ -12,7 +12,7 @@ from hacore.admin.cli.terminal import style
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.node_findings import describe_extension
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
-from hacore.admin.explain.status_types import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus, Unmonitored
+from hacore.admin.explain.status_types import MonitoringGap, NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
 from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 PLUGIN_LEVELS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
 """By exit code."""
-REFUSAL_SHOWN_S = 120.0
+REFUSAL_SHOWN_S = 600.0
 """Long enough for an operator who has not waited for the command. The history keeps the refusal."""
 _COLORS = {
     **dict.fromkeys(("running", "online"), "green"),
@@ -42,13 +42,13 @@ _COLORS = {
     **dict.fromkeys(("stopped", "unmanaged", "removed"), None),
 }
 _UNMONITORED = {
-    Unmonitored.IGNORED: "it is unmanaged",
-    Unmonitored.DISARMED: "the cluster is paused",
-    Unmonitored.FROZEN: "hacore restarts on its node",
-    Unmonitored.ERROR: "it needs an operator",
-    Unmonitored.MONITOR_FAILS: "its node cannot determine whether it runs",
-    Unmonitored.NO_PROCESS: "it has no process, health check or active hold",
-    Unmonitored.MEMBER_WITHOUT_PROCESS: "a member has no process, health check or active hold",
+    MonitoringGap.IGNORED: "it is unmanaged",
+    MonitoringGap.DISARMED: "the cluster is paused",
+    MonitoringGap.FROZEN: "hacore restarts on its node",
+    MonitoringGap.ERROR: "it needs an operator",
+    MonitoringGap.MONITOR_FAILS: "its node cannot determine whether it runs",
+    MonitoringGap.NO_PROCESS: "it has no process, health check or active hold",
+    MonitoringGap.MEMBER_WITHOUT_PROCESS: "a member has no process, health check or active hold",
 }
 
 
@@ -108,7 +108,7 @@ def _remark(view: ClusterView, sid: str) -> str:
     remarks = {
         "may still run": may_run_after_failure(view, sid),
         "keeps failing": view.is_crashing(sid),
-        "no process or health check": service.unmonitored is Unmonitored.NO_PROCESS,
+        "no process or health check": service.unmonitored is MonitoringGap.NO_PROCESS,
         "being removed": service.requested is None and not view.invalid,
         f"to abort: `hacore move {sid} --cancel`": service.state == "migrate",
         "changes wait for a restart": service.restart == "needed",

@@ -15,12 +15,14 @@ hacore/README.md#a-new-warning.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Mapping
+
 from hacore.admin.explain.cluster_findings import check_cluster, describe_invalid_document
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.copy_findings import check_replicas, check_second_copy
 from hacore.admin.explain.etcd_findings import check_etcd, check_store
 from hacore.admin.explain.hold_findings import check_side_effects
-from hacore.admin.explain.node_findings import check_leases, check_node
+from hacore.admin.explain.node_findings import check_crash_coverage, check_leases, check_node
 from hacore.admin.explain.reported_findings import check_reports
 from hacore.admin.explain.service_findings import check_service
 from hacore.admin.explain.service_outages import apply_roles
@@ -90,3 +92,35 @@ def find_obstacles(view: ClusterView, sid: str = "") -> list[Finding]:
         for finding in waited_for
         if finding.code.subject is Subject.CLUSTER or finding.is_about(Subject.NODE, node)
     ] + own
+
+
+def find_request_warnings(
+    view: ClusterView, advice: Mapping[str, Collection[WarningCode]], redefined: Collection[str] = ()
+) -> tuple[Finding, ...]:
+    """Return the warnings about services whose configuration was just written.
+
+    ``advice`` has for each of these services the codes of the advice that matters for the request. ``redefined`` are
+    those whose definition has changed.
+    """
+    is_start_wanted = any(view.resources[sid].state == "started" for sid in advice if sid in view.resources)
+
+    def is_relevant(finding: Finding) -> bool:
+        code = finding.code
+        if code is WarningCode.SHUT_DOWN:
+            return is_start_wanted
+        if code.subject is not Subject.SERVICE or finding.subject not in advice:
+            return False
+        if code is WarningCode.SERVICE_ERROR:  # the requested state disabled leads out of it
+            return view.resources[finding.subject].state != "disabled"
+        if code.traits.may_end_with_change:
+            return finding.subject not in redefined
+        # No master can have processed a service that was just added.
+        return code in advice[finding.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
+
+    return tuple(filter(is_relevant, list_findings(view)))
+
+
+def warn_of_lost_redundancy(view: ClusterView) -> Findings:
+    """Yield the warnings that a failover may be slow or impossible."""
+    yield from (finding for finding in list_findings(view) if finding.code.traits.impairs_failover)
+    yield from check_crash_coverage(view.snapshot)

@@ -2,46 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.findings import list_findings
-from hacore.admin.explain.node_findings import check_crash_coverage
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.node_reports import list_working_levels
 from hacore.core.evidence.reset import covers_crash
-from hacore.core.findings.codes import Finding, Findings, WarningCode
-from hacore.core.findings.traits import Subject
+from hacore.core.findings.codes import Findings, WarningCode
 
 if TYPE_CHECKING:
     from hacore.core.manager.dry_run import Plan
-
-
-def find_request_warnings(
-    view: ClusterView, advice: Mapping[str, Collection[WarningCode]], redefined: Collection[str] = ()
-) -> tuple[Finding, ...]:
-    """Return the warnings about services whose configuration was just written.
-
-    ``advice`` has for each of these services the codes of the advice that matters for the request. ``redefined`` are
-    those whose definition has changed.
-    """
-    is_start_wanted = any(view.resources[sid].state == "started" for sid in advice if sid in view.resources)
-
-    def is_relevant(finding: Finding) -> bool:
-        code = finding.code
-        if code is WarningCode.SHUT_DOWN:
-            return is_start_wanted
-        if code.subject is not Subject.SERVICE or finding.subject not in advice:
-            return False
-        if code is WarningCode.SERVICE_ERROR:  # the requested state disabled leads out of it
-            return view.resources[finding.subject].state != "disabled"
-        if code.traits.may_end_with_change:
-            return finding.subject not in redefined
-        # No master can have processed a service that was just added.
-        return code in advice[finding.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
-
-    return tuple(filter(is_relevant, list_findings(view)))
 
 
 def warn_of_other_nodes(named: Collection[str], node_names: Collection[str]) -> Findings:
@@ -75,12 +46,6 @@ def warn_of_return(expected: Plan, sid: str, node: str) -> Findings:
             f"{sid} will not stay on {node}, but move to {expected.nodes[sid]}",
             f"if it prefers that node, see `hacore export`, or run `hacore set {sid} --no-failback`",
         )
-
-
-def warn_of_lost_redundancy(view: ClusterView) -> Findings:
-    """Yield the warnings that a failover may be slow or impossible."""
-    yield from (finding for finding in list_findings(view) if finding.code.traits.impairs_failover)
-    yield from check_crash_coverage(view.snapshot)
 
 
 def explain_no_power_off(view: ClusterView, node: str) -> str:

@@ -16,7 +16,7 @@ from hacore.admin.explain.failure_findings import (
 from hacore.admin.explain.hold_findings import check_unknown_holds
 from hacore.admin.explain.move_findings import check_departure
 from hacore.admin.explain.service_outages import mark_outage
-from hacore.admin.explain.status_types import ServiceStatus, Unmonitored
+from hacore.admin.explain.status_types import MonitoringGap, ServiceStatus
 from hacore.admin.explain.stop_findings import check_stop_waits
 from hacore.admin.explain.stuck_findings import check_evacuation, check_sparing
 from hacore.admin.explain.vocabulary import (
@@ -203,7 +203,7 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Findi
             f"hacore is not online on {', '.join(absent)}, so it cannot check whether {sid} runs there already",
             "make sure that it does not",
         )
-    if service.unmonitored is Unmonitored.NO_PROCESS:
+    if service.unmonitored is MonitoringGap.NO_PROCESS:
         yield WarningCode.NOT_MONITORED(
             sid,
             f"{sid} is not monitored, because it has no process",

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Literal
 
 from hacore.admin.explain.run_evidence import ABSENT_PART_STATES, EvidenceView, select_absent
-from hacore.admin.explain.status_types import ActionStatus, PartStatus, ServiceStatus, Unmonitored
+from hacore.admin.explain.status_types import ActionStatus, MonitoringGap, PartStatus, ServiceStatus
 from hacore.core.documents.checks import (
     UNMONITORED,
     WAITING,
@@ -173,16 +173,16 @@ def _build_part(
 
 def _explain_unmonitored(
     manager: Status, resource: Resource | None, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health]
-) -> Unmonitored | None:
+) -> MonitoringGap | None:
     """Return why a failure of the service would not be noticed; None if it would."""
     reasons = {
-        Unmonitored.IGNORED: resource is not None and resource.state == "ignored",
-        Unmonitored.DISARMED: manager.disarm is not None and record.state in {"freeze", ""},
-        Unmonitored.FROZEN: record.state == "freeze",
-        Unmonitored.ERROR: record.state in {"error", UNREADABLE},
-        Unmonitored.MONITOR_FAILS: (record.state, outcome) == ("started", "unknown"),
-        Unmonitored.NO_PROCESS: record.state == "started" and is_unmonitored(parts),
-        Unmonitored.MEMBER_WITHOUT_PROCESS: record.state == "started" and has_unmonitored_part(parts),
+        MonitoringGap.IGNORED: resource is not None and resource.state == "ignored",
+        MonitoringGap.DISARMED: manager.disarm is not None and record.state in {"freeze", ""},
+        MonitoringGap.FROZEN: record.state == "freeze",
+        MonitoringGap.ERROR: record.state in {"error", UNREADABLE},
+        MonitoringGap.MONITOR_FAILS: (record.state, outcome) == ("started", "unknown"),
+        MonitoringGap.NO_PROCESS: record.state == "started" and is_unmonitored(parts),
+        MonitoringGap.MEMBER_WITHOUT_PROCESS: record.state == "started" and has_unmonitored_part(parts),
     }
     return next((reason for reason, applies in reasons.items() if applies), None)
 

@@ -116,7 +116,7 @@ class ActionStatus(Struct, frozen=True):
         return f"{name}: {self.age_s:.0f} s{limit}"
 
 
-class Unmonitored(StrEnum):
+class MonitoringGap(StrEnum):
     """Why a failure of a service would not be noticed now."""
 
     IGNORED = "ignored"
@@ -154,7 +154,7 @@ class ServiceStatus(Struct, frozen=True):
     """``starting``, ``healthy``, ``unhealthy``, or ``unknown`` if the check cannot be run; None while no check runs.
     A group has the worst health of its parts."""
     health_reason: str | None
-    unmonitored: Unmonitored | None
+    unmonitored: MonitoringGap | None
     followed: bool
     """Whether a new service was moved to its node without hacore."""
     restart: Literal["needed", "requested"] | None

@@ -12,7 +12,7 @@ from msgspec.structs import asdict
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.failure_findings import describe_failing_stop
-from hacore.admin.explain.status_types import ServiceStatus, Unmonitored
+from hacore.admin.explain.status_types import MonitoringGap, ServiceStatus
 from hacore.core.documents.checks import STARTING, UNHEALTHY
 from hacore.core.documents.instructions import (
     ArmCluster,
@@ -170,7 +170,7 @@ def find_service_state(view: ClusterView, sid: str) -> ServiceState:
     service = view.services[sid]
     if service.state in {UNREADABLE, "fence"} or (service.state and is_outdated(view)):
         return ServiceState.UNKNOWN
-    if service.unmonitored is Unmonitored.DISARMED or (service.state, service.requested) == (None, "ignored"):
+    if service.unmonitored is MonitoringGap.DISARMED or (service.state, service.requested) == (None, "ignored"):
         return ServiceState.UNMANAGED
     if may_run_after_failure(view, sid):
         return ServiceState.FAILED
@@ -238,7 +238,7 @@ def _judge_started(view: ClusterView, sid: str, service: ServiceStatus) -> Servi
     if service.running and service.health == STARTING:
         return ServiceState.STARTING
     if service.running:
-        return ServiceState.UNMONITORED if service.unmonitored is Unmonitored.NO_PROCESS else ServiceState.RUNNING
+        return ServiceState.UNMONITORED if service.unmonitored is MonitoringGap.NO_PROCESS else ServiceState.RUNNING
     if service.outcome == "unknown" or view.explain_unobserved_start(sid):
         return ServiceState.UNKNOWN
     has_failed_here = sid in view.lrms[service.node].problems and service.outcome != "success"

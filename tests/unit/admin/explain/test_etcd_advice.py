@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.etcd_findings import list_etcd_findings
-from hacore.admin.explain.findings import list_findings
-from hacore.admin.explain.request_findings import warn_of_lost_redundancy
+from hacore.admin.explain.findings import list_findings, warn_of_lost_redundancy
 from hacore.admin.machine.credentials import create_credentials
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS

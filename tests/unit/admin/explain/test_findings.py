@@ -14,8 +14,7 @@ from hacore.admin.api.goals import check_goal
 from hacore.admin.api.service_goals import reach_states
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.findings import list_findings
-from hacore.admin.explain.request_findings import find_request_warnings
+from hacore.admin.explain.findings import find_request_warnings, list_findings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
 from hacore.core.documents.document_keys import RESOURCES, RULES, UPDATE
