@@ -27,7 +27,8 @@ from hacore.admin.api.setting_edits import SettingsEditor
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader
 from hacore.admin.api.store_access import Report, describe_service, open_as_operator, read, report_nothing
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.request_findings import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
+from hacore.admin.explain.findings import warn_of_lost_redundancy
+from hacore.admin.explain.request_findings import explain_no_power_off, warn_of_quorum
 from hacore.admin.machine.relay import read_health
 from hacore.core.documents.instructions import DrainNode, MigrateService, RelocateService
 from hacore.core.documents.resources import resources_of

@@ -43,8 +43,7 @@ from hacore.admin.api.write_path import (
     write_configuration,
 )
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.findings import list_dismissible, list_findings
-from hacore.admin.explain.request_findings import find_request_warnings
+from hacore.admin.explain.findings import find_request_warnings, list_dismissible, list_findings
 from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS
 from hacore.core.documents.document_keys import DISMISSED
 from hacore.core.documents.late_mounts import read_late_mounts

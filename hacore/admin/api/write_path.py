@@ -36,7 +36,7 @@ from hacore.admin.api.hold_confirmation import Proposals
 from hacore.admin.api.store_access import StoreConnection, describe_service, update_all
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.document_repair import check_document
-from hacore.admin.explain.request_findings import find_request_warnings
+from hacore.admin.explain.findings import find_request_warnings
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import ArgumentError, RefusedError
 from hacore.core.findings.codes import WarningCode

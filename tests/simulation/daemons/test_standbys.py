@@ -62,6 +62,7 @@ class StandbyCluster(SimulatedCluster):
 
 def test_all_outputs_follow_a_missing_disk_and_the_service_is_left_alone() -> None:
     cluster = StandbyCluster(DB)
+    cluster.run(1)  # until its node has confirmed the start
     assert (cluster.can_lose_node(), cluster.list_warnings()) == (True, [])
     cluster.report(NO_DISK, "n2")
     assert [warning.code for warning in cluster.list_warnings()] == [WarningCode.STANDBY_NOT_READY]
