@@ -30,7 +30,9 @@ def mark_outage(view: ClusterView, sid: str, findings: list[Finding]) -> list[Fi
         )
     if not outage:
         outage = [_describe_state(view, sid)]
-        findings = [*outage, *(finding for finding in findings if finding.code is not WarningCode.IN_TRANSITION)]
+        # That replaces the last known transition, unless an operator can still act on it, as by aborting a move.
+        others = [finding for finding in findings if finding.code is not WarningCode.IN_TRANSITION or finding.remedy]
+        findings = [*outage, *others]
     only_waits = all(finding.code is WarningCode.WAITS_FOR_SERVICE for finding in outage)
     is_outage = not _is_passing(view, _follow_waits(view, sid) if only_waits else sid)
     cause = _find_outage_cause(view, sid, outage)
