@@ -133,6 +133,8 @@ class Mount(NamedTuple):
     """Mounts and unmounts below it propagate among the mounts of this group; 0 if it is not shared."""
     master_group: int = 0
     """The group from which they propagate to it; 0 if it is no slave."""
+    is_meant_writable: bool = True
+    """Whether this mount has the option ``rw``. It keeps that if an error makes the file system read-only."""
 
 
 def read_mounts(pid: int | str) -> list[Mount]:
@@ -162,7 +164,9 @@ def _parse_mounts(table: str) -> list[Mount]:
         refuses_root = is_of_user and "allow_other" not in flags
         is_read_only = flags[0] == "ro" or "emergency_ro" in flags  # the latter is ext4's since Linux 6.15
         ids = (int(own_id), int(parent_id), int(tags.get("shared", 0)), int(tags.get("master", 0)))
-        mounts.append(Mount(device, root, point, filesystem, source, is_read_only, is_of_user, refuses_root, *ids))
+        access = (is_read_only, is_of_user, refuses_root)
+        is_meant_writable = options_and_tags[0].startswith("rw")
+        mounts.append(Mount(device, root, point, filesystem, source, *access, *ids, is_meant_writable))
     return mounts
 
 

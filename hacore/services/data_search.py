@@ -9,6 +9,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
+
 from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import DataSources, Inspectable, ServiceError, as_service_error
 from hacore.core.operations.service import Service
@@ -21,9 +23,11 @@ from hacore.services.holds.boot_mounts import list_boot_mounts
 from hacore.services.holds.mount import NETWORK_FILESYSTEMS
 from hacore.services.holds.zfs_pool import name_pool_of
 from hacore.services.registry import describe_service
+from hacore.services.service_processes import read_record, service_file, write_service_file
 from hacore.services.workloads import printable
 
 _NODE_FILESYSTEMS = LOCAL_FILESYSTEMS - MEMORY_FILESYSTEMS
+MAX_RECORDED_PLACES = 100
 
 
 class DataSearch:
@@ -32,6 +36,7 @@ class DataSearch:
     def __init__(self, service: Service, home: Path) -> None:
         self._sid = service.sid
         self._home = home
+        self._started = service.host.started
         self._sources: list[DataSources] = []
         containers = set(service.footprints.declared)
         for driver, part in service.select(Inspectable):
@@ -55,13 +60,17 @@ class DataSearch:
                     own.add(pid)
         return own
 
+    def list_declared_places(self) -> set[str]:
+        """Return the :attr:`DataSources.places` of all parts."""
+        return {place for source in self._sources for place in source.places}
+
     def find_local(self, holds: Collection[str], earlier: Iterable[str] = ()) -> list[str]:
         """Return the places with data that neither these holds nor a shared mount cover. Raises ServiceError.
 
         ``earlier`` is a former result. Its files count while they exist, because a program may open one only briefly.
         """
         with as_service_error(self._sid):
-            declared = {place for source in self._sources for place in source.places}
+            declared = self.list_declared_places()
             written = list_written_files({pid for source in self._sources for pid in source.list_pids()})
             volumes = {place for place in declared if not place.startswith("/")}
             coverage = _Coverage(self._sid, holds)
@@ -69,7 +78,22 @@ class DataSearch:
             files = {path for path in files if Path(path).is_file() and not Path(path).is_relative_to(self._home)}
             directories = set() if coverage.lacks_pool else coverage.select_local(declared - volumes)
         others = {path for path in files if not any(map(Path(path).is_relative_to, directories))}
+        self._record_places(sorted({*directories, *others})[:MAX_RECORDED_PLACES])
         return sorted(map(printable, {*directories, *others, *volumes}))
+
+    def _record_places(self, places: list[str]) -> None:
+        """Keep the places of a service that runs here, because after its crash no process shows them."""
+        readable = [place for place in places if place.isprintable()]
+        if self._started.has(self._sid) and readable != read_recorded_places(self._home, self._sid):
+            with suppress(OSError):  # the next search tries again
+                write_service_file(service_file(self._home, self._sid, ".data"), msgspec.json.encode(readable))
+
+
+def read_recorded_places(home: Path, sid: str) -> list[str]:
+    """Return the paths that :meth:`DataSearch.find_local` has last found while the service ran on this node."""
+    with suppress(OSError):
+        return read_record(service_file(home, sid, ".data"), list[str]) or []
+    return []
 
 
 def list_moving_holds(resources: Mapping[str, Resource], sids: Iterable[str]) -> set[str]:

@@ -18,7 +18,7 @@ from hacore.services.service_processes import ServiceProcesses
 
 KEPT_SERVICES = 20
 INTERVAL_S = 30.0
-_SUFFIXES = (".log", ".log.1", ".units", ".lock")
+_SUFFIXES = (".log", ".log.1", ".units", ".data", ".lock")
 
 
 def delete_old_logs(host: LocalHost, configs: Mapping[str, Config]) -> None:

@@ -176,7 +176,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             daemon_clients.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
             if processes.is_main_alive():
                 return
-            advice = f"see `hacore logs {sid}`"
+            advice = f"see `hacore logs {sid} --node {self.node}`"
             if self._open_processes(sid).find_remaining() is not None:
                 advice = "its command must stay in the foreground"
             elif _exit_codes.get(log) in SHELL_CANNOT_RUN_CODES:

@@ -12,6 +12,7 @@ from hacore.core.evidence.observations import Observations, PackageActivity
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError
 from hacore.core.operations.footprints import SideEffectHost
 from hacore.core.operations.part_stop import PartStop
+from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.round_requests import EmitEvent
 
@@ -143,6 +144,10 @@ class ServiceHost(ABC):
     def make_public(self, reason: Reason) -> Reason:
         """Return the reason as others may see it: short, and without secrets. Does no input or output."""
         return reason.shorten()
+
+    def examine_failure(self, _job: Job, _config: Config, _part: Part, reason: Reason, /) -> Reason:
+        """Return the reason with what this node shows of its cause, before a cleanup removes that. Raises nothing."""
+        return reason
 
     def enter_stop(self, _stop: PartStop, /) -> AbstractContextManager[None]:
         """Return a context in which the drivers of this thread may extend the stop, and record their kills in it."""

@@ -6,6 +6,7 @@ reasons apart reads the code and the subject, and never the text.
 
 from __future__ import annotations
 
+import re
 from enum import StrEnum
 
 from msgspec.structs import replace
@@ -13,8 +14,15 @@ from msgspec.structs import replace
 from hacore.core.protocol.immutable import Immutable
 
 MAX_REASON_LENGTH = 300
-"""How many characters of each text of a reason are published."""
+"""How many characters of the text and of the output of a reason are published."""
+MAX_ADVICE_LENGTH = 800
+"""The same for its advice, which may have several commands. Only all of them together may be safe."""
 OUTPUT_LINES = 3
+
+_LOG_STAMP = re.compile(r"\d{4}[-/]\d\d[-/]\d\d|\d\d:\d\d:\d\d([.,]\d+)?|\[\d+\]")
+"""The date, time or process id in a line of a log."""
+_HINT_OF_MOUNT = "dmesg(1) may have more information"
+"""`mount` prints this after the line that has its error."""
 
 
 class Cause(StrEnum):
@@ -26,6 +34,8 @@ class Cause(StrEnum):
     """The subject has ended, or was found not to work. Its own output may show why."""
     UNHEALTHY = "unhealthy"
     """The subject has failed its health check."""
+    FILE_SYSTEM = "file_system"
+    """The subject has failed while a file system with its data was full, read-only or damaged."""
     REQUESTED = "requested"
     """An operator has requested the stop or the move."""
     CLUSTER_SHUTDOWN = "cluster_shutdown"
@@ -110,7 +120,8 @@ class Reason(Immutable, omit_defaults=True):
         """Return the reason in a size, and with characters, that every store accepts. The end of the output is kept."""
         lines = self.output[-MAX_REASON_LENGTH:].splitlines()
         output = "\n".join(map(shorten_reason, lines))
-        return replace(self, text=shorten_reason(self.text), output=output, advice=shorten_reason(self.advice))
+        advice = make_printable(self.advice[:MAX_ADVICE_LENGTH])
+        return replace(self, text=shorten_reason(self.text), output=output, advice=advice)
 
 
 def shorten_reason(text: str) -> str:
@@ -124,6 +135,13 @@ def make_printable(text: str) -> str:
 
 
 def select_last_lines(output: str) -> str:
-    """Return the last lines of a program's output that are not empty, for :attr:`Reason.output`."""
-    lines = [line.strip() for line in output.split("\n") if line.strip()]
-    return "\n".join(lines[-OUTPUT_LINES:])
+    """Return the last lines of a program's output that are neither empty nor repeated, for :attr:`Reason.output`."""
+    by_message: dict[str, str] = {}
+    for padded in reversed(output.split("\n")):
+        line = padded.strip()
+        if line and not line.startswith(_HINT_OF_MOUNT):
+            # A log has the same message from each attempt to start.
+            by_message.setdefault(_LOG_STAMP.sub("", line), line)
+        if len(by_message) == OUTPUT_LINES:
+            break
+    return "\n".join(reversed(by_message.values()))

@@ -115,6 +115,7 @@ class AllParts(Protocol):
     def is_aborting(self) -> bool: ...
     def get_check(self, name: str) -> Health: ...
     def explain_unhealthy(self, name: str) -> ServiceError | None: ...
+    def examine_failure(self, part: Part, problem: ServiceError) -> ServiceError: ...
     def report_problem(self, problem: Any) -> None: ...
 
 
@@ -321,8 +322,10 @@ class PartMachine(StateMachine):
             supervisor.has_start_timed_out = True
         self.is_answered = True
         self.was_tried = self.state == "stuck" or not supervisor.is_ending  # a stop includes parts that fail meanwhile
-        # A stop of the whole service raises the problem, and the end of a part after an upgrade is none.
-        if not supervisor.is_ending and (supervisor.request or not supervisor.job.follows_upgrade):
+        is_old_end = supervisor.job.follows_upgrade and not supervisor.request and self.acted_s == -inf
+        if not (supervisor.is_ending or is_old_end):  # a stop of the whole service raises the problem
+            if self.problem and self.state == "failed" and self.event != "refused":
+                self.problem = supervisor.examine_failure(self.part, self.problem)
             supervisor.report_problem(self.problem)
 
     # ------------------------------------------------------------------------------------------------------ events

@@ -73,7 +73,7 @@ class Supervisor:
         self.record_id = job.request_id
         """The request id in the service's record, under which reports are published. It may be newer than the job's."""
         self.is_start_unfinished = False
-        """Whether a worker has started the service, and no probe has found all its parts running since."""
+        """Whether a worker has started or repaired the service, and no probe has found all its parts running since."""
         self.has_start_timed_out = False
         """See the worker's fact START_TIMED_OUT."""
         self._published: Mapping[str, Health] = {}
@@ -152,6 +152,13 @@ class Supervisor:
             part for part in self.parts if part.was_tried or (part.is_answered and part.state in {"failed", "stuck"})
         )
         return min(failed, key=lambda part: part.is_restorable, default=None)
+
+    def examine_failure(self, part: Part, problem: ServiceError) -> ServiceError:
+        """Return the part's problem with what the node shows of its cause. No requested stop or move waits for that."""
+        if self.is_aborting or not self.job.wants_running:
+            return problem
+        reason = self.service.host.examine_failure(self.job, self.service.config, part, problem.reason)
+        return problem if reason is problem.reason else ServiceError(reason)
 
     def report_problem(self, problem: Any) -> None:
         self.service.host.report_problem(self.job.sid, problem)

@@ -188,7 +188,8 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
             servers = ended
         failed = servers or [container for container in ended if not service.has_completed(container)]
         if failed:
-            return [Report("failed", f"the container {failed[0].name} has ended", f"see `hacore logs {sid}`")]
+            advice = f"see `hacore logs {sid} --node {self.node}`"
+            return [Report("failed", f"the container {failed[0].name} has ended", advice)]
         alive = [container for container in record.containers if container not in ended]
         return [MainProcess(is_alive=True, pid=container.main.pid) for container in alive if container.main]
 

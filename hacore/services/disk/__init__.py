@@ -144,9 +144,9 @@ class DiskDriver(DiskUser, Inspectable, Killable):
             fault = layers[-1].find_fault(timeout_s)
         except HelperTimeoutError:
             text = f"the disk {config['disk']} has not answered within {timeout_s:g} s"
-            return [Report("silent", text, "see `dmesg`")]
+            return [Report("silent", text, f"see `dmesg` on {self.node}")]
         if fault:
-            return [Report("failed", fault, "see `lsblk -f` and `dmesg`")]
+            return [Report("failed", fault, f"see `lsblk -f` and `dmesg` on {self.node}")]
         return [Report("running", "it is active")]
 
     def observe_unstarted(self, sid: str, config: Config) -> Observations:

@@ -65,7 +65,8 @@ class Layer(ABC):
 
     def run(self, command: Sequence[str], timeout_s: float) -> str:
         """Return the output of a command. Raises :class:`ServiceError` if it fails."""
-        return run(self.sid, command, timeout_s).require_success(f"`{shlex.join(command)}` failed", self.sid)
+        result = run(self.sid, command, timeout_s, {"LC_ALL": "C.UTF-8"})  # a damaged disk is recognized by the error
+        return result.require_success(f"`{shlex.join(command)}` failed", self.sid)
 
     def unmount(self, mounts: Sequence[Mount], timeout_s: float) -> None:
         """Unmount these mounts in reverse order, each after those below it, and never lazily."""

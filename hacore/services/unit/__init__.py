@@ -275,7 +275,8 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         )
         units = reader.remember(reader.read(), update_memory)
         if failure := explain_failed_start(sid, units):
-            raise ServiceError(failure)
+            # The service may be on another node by the time that an operator reads the advice.
+            raise ServiceError(replace(failure, advice=f"{failure.advice} on {self.node}"))
         self.claim(sid, config, ())  # only now, because systemd forgets the order of a unit that is down
 
     def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:

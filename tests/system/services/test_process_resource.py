@@ -52,7 +52,7 @@ def test_service_on_a_read_only_disk_can_be_stopped_but_not_started(service: Pro
 
 def test_exited_service_is_not_running_and_leaves_no_zombie(service: ProcService) -> None:
     before = find_zombies()
-    with fails(r"proc:web: exited right after its start; see `hacore logs proc:web`"):
+    with fails(r"proc:web: exited right after its start; see `hacore logs proc:web --node node1`"):
         service.start(["true"])
     assert not service.probe()
     assert find_zombies() <= before

@@ -276,6 +276,9 @@ class ScriptedNode:
     def make_public(self, reason: Reason) -> Reason:
         return reason
 
+    def examine_failure(self, _job: Job, _config: Config, _part: Part, reason: Reason) -> Reason:
+        return reason
+
     def report_problem(self, _: str, problem: Exception) -> None:
         self.problems.append(str(problem))
 
