@@ -21,6 +21,7 @@ from hacore.admin.explain.wording import (
     find_chain,
     find_mark,
     find_takeover,
+    format_clock,
     format_moment,
     has_beginning,
     is_echo,
@@ -31,8 +32,10 @@ from hacore.admin.explain.wording import (
 from hacore.core.findings.codes import join_texts
 from hacore.node.history.cluster_history import (
     FENCING_STATES,
+    PAUSE_EVENT,
     RESET_EVENT,
     SERVICES,
+    SHUTDOWN_STOP_EVENT,
     TAKEOVER_EVENT,
     ClusterHistory,
     Entry,
@@ -56,7 +59,13 @@ FENCING_EVENTS = (
 )
 POWER_ON_EVENTS = ("power_on_withheld", "power_on_asked", "powered_on", "power_on_failed")
 EXIT_EVENTS = ("service_exited", "service_crash_looping")
-RESTART_EVENTS = (*EXIT_EVENTS, "member_failed", "operation_failed", "service_state", "changed")
+DOWN_EVENTS = (*EXIT_EVENTS, PAUSE_EVENT, SHUTDOWN_STOP_EVENT, "services_killed")
+"""After these, the service does not run until its next start."""
+RESTART_EVENTS = (*DOWN_EVENTS, "member_failed", "operation_failed", "service_state", "changed")
+_NODE_INTERRUPTIONS = {
+    SHUTDOWN_STOP_EVENT: "after a stop for the shutdown of {node}",
+    "services_killed": "after {node} had given up its services",
+}
 
 
 class Evidence(Struct, frozen=True):
@@ -304,7 +313,7 @@ def explain_service_past(history: ClusterHistory, sid: str, node: str, now_s: fl
     if not ends:
         return None
     start, *later = entries[ends[-1] :]
-    has_ended = any(entry.event in EXIT_EVENTS or {"fence", "stopped"} & {*entry.states} for entry in later)
+    has_ended = any(entry.event in DOWN_EVENTS or {"fence", "stopped"} & {*entry.states} for entry in later)
     if has_ended or (start.moved_to or start.node) != node:  # the history lags behind the state
         return Incident("", now_s, missing=["its latest start, which has not reached the history"])
     if start.moved_to:
@@ -318,25 +327,44 @@ def explain_service_past(history: ClusterHistory, sid: str, node: str, now_s: fl
         return explain_move(history, sid, previous, now_s)
     if not cause and any(previous.at_s < entry.at_s < start.at_s for entry in history.find(node, "node_started")):
         cause = f"after hacore had started on {node}"
+    if not cause and (problem := _find_problem(course, start)):  # the worker that has found the failure has started it
+        cause = f"because it had failed: {problem}"
     text = join_texts(", ", f"It was started again {when}", cause)
     missing = [] if cause else ["the reason for that start, of which there is no record"]
     return Incident(f"{text}.", start.at_s, describe_course(history, course, sid), missing)
 
 
+def _find_problem(course: Sequence[Entry], end: Entry) -> str:
+    """Return the first problem of the last incident before ``end``; "" if there is none."""
+    problems = [entry for entry in course if entry.event == "operation_failed" and entry.at_s <= end.at_s]
+    # A monitor may have had a passing error days before the crash.
+    recent = (entry for entry in problems if problems[-1].at_s - entry.at_s < INCIDENT_S)
+    return next((entry.about.get("problem", "") for entry in recent), "")
+
+
 def _explain_restart(course: Sequence[Entry]) -> str:
     """Return why a service was started again, or "". ``course`` has its entries since the start before."""
-    problem = next((entry.about.get("problem", "") for entry in course if entry.event == "operation_failed"), "")
     for entry in course:
-        is_own_part = entry.event == "member_failed" and entry.about.get("member") in entry.services
-        if entry.event in EXIT_EVENTS or is_own_part:
-            return join_texts(": ", "because it had failed", problem)
-        if entry.event == "member_failed":
-            return f"because its member {entry.about.get('member')} had failed"
-        if entry.event == "changed" and "restart_version" in entry.about:
-            return f"because {entry.user}@{entry.host} requested a restart"
-        if entry.states[:2] == ["started", "request_stop"] and entry.cause:
-            return f"after a stop: {entry.cause}"
+        if entry.event in {*EXIT_EVENTS, "member_failed"}:
+            member = entry.about.get("member")
+            subject = f"its member {member}" if member and member not in entry.services else "it"
+            return join_texts(": ", f"because {subject} had failed", _find_problem(course, entry))
+        if cause := _explain_interruption(entry):
+            return cause
     return ""
+
+
+def _explain_interruption(entry: Entry) -> str:
+    """Return how an entry has interrupted a service that had not failed; "" if it has not."""
+    if entry.event == PAUSE_EVENT:
+        return f"after it had been down for its {entry.about.get('lock')} since {format_clock(entry.at_s)}"
+    if entry.event == "changed" and "restart_version" in entry.about:
+        return f"because {entry.user}@{entry.host} requested a restart"
+    if entry.states[:2] == ["started", "request_stop"] and entry.cause:
+        return f"after a stop: {entry.cause}"
+    if "fence" in entry.states:
+        return f"after {entry.node} had been fenced"
+    return _NODE_INTERRUPTIONS.get(entry.event, "").format(node=entry.node)
 
 
 def explain_move(history: ClusterHistory, sid: str, move: Entry, now_s: float) -> Incident:

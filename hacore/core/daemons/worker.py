@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import ClassVar
 
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
-from hacore.core.protocol.job_requests import CanMigrate, Job, Outcome
+from hacore.core.protocol.job_requests import CanMigrate, Job, Outcome, Purpose
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.table import Action, Fact, Table
@@ -108,6 +108,8 @@ class Worker(StateMachine):
             return
         elif self.state == "success" and self._is_start_complete(last_state):
             yield from self._emit("service_started")
+        elif (last_state, self.state, self.job.purpose) == ("stopping", "success", Purpose.SHUTDOWN):
+            yield from self._emit("service_stopped", for_shutdown=True)
         elif kind := _END_EVENTS.get((last_state, self.state)):
             emit = self._emit_move if kind in {"move_finished", "move_failed"} else self._emit
             yield from emit(kind)

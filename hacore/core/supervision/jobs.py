@@ -259,7 +259,7 @@ class JobOperations:
         if failed := supervisor.find_failed():
             return self._conclude_failed(supervisor, failed)
         if unhealthy := supervisor.explain_unhealthy(WHOLE):
-            supervisor.report_problem(unhealthy)
+            supervisor.report_problem(supervisor.examine_failure(supervisor.parts[-1].part, unhealthy))
             return Observation("broken")
         if self._job.wants_running and not self._has_changed and supervisor.is_start_due():
             return Observation("broken", is_repairable=supervisor.is_repairable)
@@ -342,8 +342,7 @@ class JobOperations:
         self._has_changed = True
         supervisor = self._supervise(self._select_config(request.config))
         is_repair = isinstance(request, RestartMembers)
-        if not is_repair:
-            supervisor.is_start_unfinished = True
+        supervisor.is_start_unfinished = True
         needs_barrier = is_repair and self._job.shared_storage
         ports = self._host.list_server_ports() if needs_barrier else None
         service = supervisor.service

@@ -25,6 +25,8 @@ FAILOVERS, CHANGES, MOVES, NODES, SERVICES = (
 MAX_BYTES = {FAILOVERS: 128_000, CHANGES: 128_000, MOVES: 64_000, NODES: 48_000, SERVICES: 64_000}
 """By document, the most important first. Together they fit into one file of pmxcfs, which may have 1 MiB."""
 MAX_TEXT_LENGTH = 300
+MAX_SERVICES = 100
+"""How many services share an entry."""
 DAY_S = 86_400
 PROTECTED_DAYS = 40
 """A full document drops older entries first."""
@@ -41,13 +43,20 @@ DOCUMENT_BY_EVENT = {
         "node_check disarmed disarm_withdrawn rearmed cluster_shutdown cluster_resumed store_migrated",
         SERVICES: "service_state service_started service_exited service_crash_looping service_removed start_failed "
         "service_held_back already_running stop_failed operation_failed member_failed second_copy command_refused "
-        "service_unlocked operation_aborted start_aborted replica_state node_spared stop_forced",
+        "service_unlocked operation_aborted start_aborted replica_state node_spared stop_forced "
+        "stopped_for_shutdown service_paused service_unobserved",
     }.items()
     for event in events.split()
 }
 """The events that are recorded. Changes of states that belong to a failover or a move go to those documents."""
 RESET_EVENT = "node_reset"
 """Recorded after the boot: see :mod:`hacore.node.history.reset_record`."""
+SHUTDOWN_STOP_EVENT = "stopped_for_shutdown"
+"""Any other stop follows a decision or a failure, which has an entry of its own."""
+PAUSE_EVENT = "service_paused"
+"""The service is down while the operation ``lock``, such as a package upgrade, keeps hacore from starting it."""
+UNOBSERVED_EVENT = "service_unobserved"
+"""It is unknown whether the services run, because of the hang in ``problem``."""
 TAKEOVER_EVENT = "takeover"
 """``host`` has continued the store without ``node``. Its time is that of the power-off, or of the confirmation."""
 FENCING_STATES = frozenset({"fence", "recovery"})
@@ -68,6 +77,7 @@ class Entry(Struct, frozen=True, omit_defaults=True):
     revision: int = 0
     """That of the decision or change; for an event, that of the daemon's last read. It orders what clocks cannot."""
     services: list[str] = []
+    """For an entry about a node: the services that it may have interrupted."""
     node: str = ""
     """The node that the entry is about; for services, the node that they had before."""
     about: dict[str, str] = {}
@@ -115,10 +125,10 @@ class Entry(Struct, frozen=True, omit_defaults=True):
         return MOVES if self.moved_to or MOVING_STATES.intersection(self.states) else DOCUMENT_BY_EVENT[self.event]
 
 
-def shorten(value: object) -> str:
+def shorten(value: object, max_length: int = MAX_TEXT_LENGTH) -> str:
     """Return a value as a short line of printable text."""
     text = ", ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
-    text = text if len(text) <= MAX_TEXT_LENGTH else f"{text[: MAX_TEXT_LENGTH - 3]}..."
+    text = text if len(text) <= max_length else f"{text[: max_length - 3]}..."
     return make_printable(text)
 
 

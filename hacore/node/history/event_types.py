@@ -119,7 +119,7 @@ class EventType(Enum):
     cluster_resumed = "The shutdown of the cluster has ended, so the services start again.", ""
     # an LRM's work on a service
     service_starting = "The service is being started.", "sid"
-    service_started = "The service was started.", "sid"
+    service_started = "The service was started, or its failed members were.", "sid"
     service_exited = "The service ended unexpectedly; it is started again.", "sid", WARNING
     service_crash_looping = (
         "The service ended unexpectedly once more; it is tried on another node, if there is one.",
@@ -131,7 +131,10 @@ class EventType(Enum):
     start_given_up = "The start will not be tried again on this node.", "sid tries"
     start_aborted = "An operator's stop or move has ended the start or the repair.", "sid"
     service_stopping = "The service is being stopped.", "sid timeout"
-    service_stopped = "The service was stopped.", "sid"
+    service_stopped = (
+        "The service was stopped. With `for_shutdown`, that was for its node's shutdown.",
+        "sid for_shutdown",
+    )
     stop_forced = (
         "The service or a member was killed during its stop, by hacore, by systemd or by its engine.",
         "sid member reason",

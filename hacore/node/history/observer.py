@@ -28,15 +28,22 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import machine_of
 from hacore.core.manager.remedies import find_faults
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.reasons import Cause, Reason
+from hacore.core.protocol.reasons import MAX_ADVICE_LENGTH, Cause, Reason
 from hacore.core.protocol.requests import JSON, Request
 from hacore.core.protocol.round_requests import EmitEvent, RowDecision, RowFired
 from hacore.core.protocol.store_requests import Committed, Snapshot, Transact, Unavailable
 from hacore.core.protocol.table import Row, Table
-from hacore.node.history.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES, Entry, read_heartbeat_s, shorten
+from hacore.node.history.cluster_history import (
+    DOCUMENT_BY_EVENT,
+    MAX_SERVICES,
+    MOVING_STATES,
+    SHUTDOWN_STOP_EVENT,
+    Entry,
+    read_heartbeat_s,
+    shorten,
+)
+from hacore.node.history.silent_outages import SilentOutages, list_active_services, list_needing_services
 
-MAX_SERVICES = 100
-"""How many services with the same decision share an entry."""
 SILENCE = "stopped answering"
 _REQUESTED = Reason(Cause.REQUESTED, "", "an operator requested it")
 
@@ -128,6 +135,8 @@ def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fenci
             about = {"cause": cause, "boot": machine.instance.partition("/")[0] if machine else ""}
     elif states[-1] == "unknown":
         about = {"cause": f"{absence} during its update" if update_of(snapshot).node == node else absence}
+    if states[-1] in {"unknown", "fence"} and states[0] != "fence":
+        base = replace(base, services=list_active_services(snapshot, node)[:MAX_SERVICES])
     since_s = 0.0 if states[0] == "fence" else read_heartbeat_s(snapshot, node)
     return change.make_entry(replace(base, since_s=since_s), "node_state", node, about)
 
@@ -218,11 +227,10 @@ def _list_placement_reasons(sid: str, source: str, target: str, snapshot: Snapsh
             yield Reason(Cause.NODE_CHECK_FAILED, name, report.describe(name, source))
         return
     companions = dict.fromkeys((sid, *sorted(rules.companions(sid))))
-    for it in companions:
-        if it in records and records[it].maintenance_node == target:
-            yield Reason(Cause.NODE_RESUMED, target, f"{target} was resumed after a drain, and {it} returns")
-            if it == sid:
-                return
+    if any(other in records and records[other].maintenance_node == target for other in companions):
+        # The text names no service, so that all which return share one entry.
+        yield Reason(Cause.NODE_RESUMED, target, f"{target} was resumed after a drain")
+        return
     for name, rule in rules_of(snapshot).items():
         named = [it for it in companions if it in rule.resources]
         is_neutral = isinstance(rule, StartOrder) or (isinstance(rule, NodeCheck) and rule.is_expected_on(source))
@@ -242,7 +250,7 @@ REPEAT_AFTER_S = 3600.0
 
 
 class DaemonObserver:
-    """Follows one process run of a CRM or an LRM. With ``boot``, the machine's boot id, it records the start, too."""
+    """Follows one process run of a CRM or an LRM. A CRM passes ``boot``, the machine's boot id, to record its start."""
 
     def __init__(self, node: str, boot: str = "") -> None:
         self._node, self._unrecorded_boot = node, boot
@@ -255,6 +263,8 @@ class DaemonObserver:
         self._renewed_s, self._outage_events = 0.0, set[str]()
         self._failures: dict[str, Entry] = {}
         """By service: its last entry, if that is a failed operation."""
+        self._is_lrm = not boot
+        self._silent_outages = SilentOutages(node)
 
     def observe(self, request: Request[Any], answer: object, at_s: float) -> Iterable[Entry]:
         """Return the entries for a request; a false value if it has none. ``at_s`` is the time of day.
@@ -283,7 +293,9 @@ class DaemonObserver:
             (decision, decided_s), self._unconfirmed = self._unconfirmed, None
             if decision.status == status.value:
                 return self._describe(decision, decided_s, status.revision)
-        return ()
+        if not self._is_lrm:
+            return ()
+        return self._silent_outages.observe_read(snapshot, self._make_entry("", at_s, node=self._node))
 
     def _observe_row(self, fired: RowFired, at_s: float) -> list[Entry]:
         self._rows = fired.decisions or self._rows
@@ -297,14 +309,30 @@ class DaemonObserver:
 
     def _observe_event(self, emitted: EmitEvent, at_s: float) -> list[Entry]:
         event, about = emitted.event, {name: shorten(value) for name, value in emitted.fields.items()}
+        if about.pop("for_shutdown", ""):
+            event = SHUTDOWN_STOP_EVENT
         if event not in DOCUMENT_BY_EVENT or event in TRANSACTION_EVENTS or event in self._outage_events:
             return []
         if event in OUTAGE_EVENTS:
             self._outage_events.add(event)
+        if "advice" in about:
+            about["advice"] = shorten(emitted.fields["advice"], MAX_ADVICE_LENGTH)
         services, node = [about.pop("sid")] if "sid" in about else [], about.pop("node", self._node)
         since_s = self._renewed_s if event in OUTAGE_EVENTS else 0.0
         entry = self._make_entry(event, at_s, services=services, node=node, about=about, since_s=since_s)
-        return self._drop_repetition(entry) if services else [entry]
+        if not services:
+            return [replace(entry, services=self._list_interrupted(emitted)[:MAX_SERVICES])]
+        if event == "service_started":
+            self._silent_outages.observe_start(*services)
+        return self._drop_repetition(entry)
+
+    def _list_interrupted(self, emitted: EmitEvent) -> list[str]:
+        """Return the services that an event about the node ends, or keeps from working."""
+        if emitted.event in KILL_EVENTS:
+            return list(emitted.fields.get("services", ()))
+        if (emitted.event, emitted.fields.get("to")) == ("node_check", "failing"):
+            return list_needing_services(self._snapshot, self._node, emitted.fields["check"])
+        return []
 
     def _drop_repetition(self, entry: Entry) -> list[Entry]:
         (sid,) = entry.services

@@ -1,6 +1,7 @@
 """Check the property Truth: ``status``, ``why`` and the metrics show what the simulated machines do.
 
-While faults happen, a statement may be wrong for a few monitor intervals. Afterwards, it must be right.
+While faults happen, a statement may be wrong for a few monitor intervals. Afterwards, it must be right. Within the same
+time, the history must have an entry for each outage that ``status`` shows.
 
 Where a checker of this package lets something pass, a comment names the exemption.
 tests/simulation/simulator/test_exemptions.py lists and explains all of them.
@@ -10,13 +11,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.findings import list_findings
 from hacore.admin.explain.state_metrics import list_state_samples
-from hacore.admin.explain.vocabulary import ServiceState
+from hacore.admin.explain.vocabulary import ServiceState, find_service_state
 from hacore.admin.explain.why import Answer, explain
+from hacore.admin.explain.wording import is_internal
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.documents.node_reports import hangs_of
 from hacore.core.findings.codes import OFFLINE_STATES, Finding, Severity, Subject, WarningCode
@@ -24,8 +26,11 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Facility, HangingJob
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.core.protocol.properties import TRUTH
-from hacore.node.history.cluster_history import ClusterHistory
+from hacore.core.protocol.requests import Request
+from hacore.node.history.cluster_history import ClusterHistory, Entry
+from hacore.node.history.observer import DaemonObserver
 from hacore_lab.sim.faults.real_state import RealState
+from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import state_fingerprint
 
@@ -47,6 +52,8 @@ _GENERAL_CODES = frozenset(
     }
 )
 """The warnings that are about each service of the cluster, or of a node."""
+
+_OUTAGE_STATES = frozenset({ServiceState.FAILED, ServiceState.WAITING, ServiceState.UNKNOWN})
 
 
 class Untruth(NamedTuple):
@@ -99,6 +106,22 @@ class TruthChecker(RealState):
         self._wrong_since_s: dict[object, float] = {}
         self._lost_at_boot = defaultdict[str, set[str]](set)
         """By node: the services that ended with its power, and have not been there since."""
+        self._observers: dict[tuple[str, str], tuple[SimProcess, DaemonObserver]] = {}
+        """By node and kind of daemon: its last process, and what derives the entries of that."""
+        self._entries: list[Entry] = []
+        self._last_up_s: dict[str, float] = {}
+        """By service: the last sample at which it ran, and was shown as running."""
+
+    def record_history(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
+        """Derive the entries of the history from a request of a daemon or a worker, as a real node does."""
+        daemon = process.root
+        if daemon.kind not in {"crm", "lrm"}:
+            return
+        key = daemon.node.name, daemon.kind
+        if key not in self._observers or self._observers[key][0] is not daemon:
+            boot = daemon.node.boot_id if daemon.kind == "crm" else ""
+            self._observers[key] = daemon, DaemonObserver(daemon.node.name, boot)
+        self._entries += self._observers[key][1].observe(request, answer, self.sim.now)
 
     # ----------------------------------------------------------------------------------------- while faults happen
 
@@ -123,7 +146,8 @@ class TruthChecker(RealState):
         # Exemption "Lag"
         bound_s = find_lag_s(self.sim.timing)
         # Exemption "Only states during faults"
-        for untruth in self._find_wrong_states(view):
+        untruths = [*self._find_wrong_states(view), *self._find_unrecorded_outages(view)]
+        for untruth in untruths:
             key = untruth, self._mark_progress(view, untruth.subject)
             since_s = self._wrong_since_s[key] = earlier_s.get(key, now_s)
             if now_s - since_s >= untruth.patience * bound_s:
@@ -182,6 +206,28 @@ class TruthChecker(RealState):
             if service.requested == "started" and not self.is_up(sid) and not list_warnings(view, sid):
                 text = f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
                 yield Untruth(sid, text, patience=3)  # a failure needs the timeouts of a start and of its cleanup
+
+    def _find_unrecorded_outages(self, view: ClusterView) -> Iterator[Untruth]:
+        """Yield the services that have run, and are down and shown so, but whose history has nothing since then."""
+        self._last_up_s = {sid: up_s for sid, up_s in self._last_up_s.items() if sid in view.resources}
+        for sid, service in view.services.items():
+            if service.requested != "started":
+                self._last_up_s.pop(sid, None)
+            elif service.running and self.is_up(sid):
+                self._last_up_s[sid] = self.sim.now
+            elif sid in self._last_up_s and not self.is_up(sid) and find_service_state(view, sid) in _OUTAGE_STATES:
+                # Exemption "Entry of a driver"
+                has_driver_fault = any(self.find_symptoms(service.node, sid, kind) for kind in ("monitor", "stop"))
+                if not (has_driver_fault or self._has_entry_since(sid, self._last_up_s[sid])):
+                    yield Untruth(sid, f"{sid} is shown as down, but its history has no entry for that", patience=3)
+
+    def _has_entry_since(self, sid: str, up_s: float) -> bool:
+        """Whether ``hacore history SERVICE`` lists anything that may belong to an outage after ``up_s``."""
+        history = ClusterHistory(self._entries)
+        # The service is shown as running until the entry's cause has been published.
+        begin_s = up_s - SAMPLE_INTERVAL_S
+        recent = (entry for entry in self._entries if entry.at_s >= begin_s and sid in entry.services)
+        return any(entry.event != "service_started" and not is_internal(history, entry) for entry in recent)
 
     def _is_copy_reported(self, view: ClusterView, sid: str) -> bool:
         """Whether each node on which a stopped service runs has reported that it cannot stop it."""

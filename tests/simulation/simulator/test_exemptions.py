@@ -47,6 +47,10 @@ EXEMPTIONS = {
         "A service that is down needs some warning about itself, its node or the cluster. Its text is not compared "
         "with the real cause."
     ),
+    "Entry of a driver": (
+        "An outage needs no entry in the history while a fault affects the service's monitor or stop. A real node "
+        "records the driver's error, which the simulator discards."
+    ),
     "Any obstacle": (
         "An answer of `hacore why` counts as true if it names any obstacle, or if the service is removed or unmanaged."
     ),

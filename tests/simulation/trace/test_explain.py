@@ -210,7 +210,7 @@ def test_move_is_explained(case: str, tmp_path: Path) -> None:
     [
         (
             combine(DRAIN, 15, give_command("disable-node-maintenance n2")),
-            "n2 was resumed after a drain, and vm:2 returns.",
+            "n2 was resumed after a drain.",
         ),
         (combine(restrict_to("n2", strict=False), give_command("relocate vm:2 n1")), "vm:2 prefers n2 (rule home)."),
     ],

@@ -87,7 +87,7 @@ def test_failed_repair_is_tried_once(shop: ScriptedNode) -> None:
 
 
 @pytest.mark.parametrize("follows_upgrade", [False, True])
-def test_end_after_an_upgrade_is_no_problem(node: ScriptedNode, follows_upgrade: bool) -> None:
+def test_end_that_is_known_is_no_problem(node: ScriptedNode, follows_upgrade: bool) -> None:
     node.shown["db"] = ABSENT
     assert node.answer("watch", follows_upgrade=follows_upgrade) == "down"
     assert node.problems == ([] if follows_upgrade else ["ocf:db: it is not running"])

@@ -249,7 +249,7 @@ def test_member_that_a_repair_has_stopped_is_recorded_again_only_after_its_claim
     assert recorded == [{"ocf:disk", "ocf:db"}]
 
 
-def test_end_of_a_slow_start_is_reported_by_a_check_but_that_of_a_repair_is_not() -> None:
+def test_end_of_a_slow_start_is_reported_by_a_check_and_so_is_that_of_a_repair() -> None:
     node = ScriptedNode("db", "app")
     node.show_after("start app", app=[*RUNS, PendingStart()])
     assert (node.answer("started"), node.events) == ("success", ["service_starting"])
@@ -257,7 +257,7 @@ def test_end_of_a_slow_start_is_reported_by_a_check_but_that_of_a_repair_is_not(
     node.shown["app"] = RUNS
     assert (node.answer("watch"), node.events) == ("success", ["service_started"])
     node.shown["app"] = BROKEN
-    assert (node.answer("watch"), node.events) == ("success", ["member_failed"])
+    assert (node.answer("watch"), node.events) == ("success", ["member_failed", "service_started"])
 
 
 def test_timeout_of_a_start_does_not_count_for_the_next_job(shop: ScriptedNode) -> None:
