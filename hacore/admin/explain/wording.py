@@ -76,6 +76,9 @@ SENTENCES = {
     "move_failed": "{subject} could not move from {node} to {target}",
     "service_started": "{subject} started on {node}",
     "service_exited": "{subject} failed on {node}",
+    "stopped_for_shutdown": "{subject} was stopped for the shutdown of {node}",
+    "service_paused": "{subject} is down on {node} during its {lock}",
+    "service_unobserved": "the state of {subject} on {node} is unknown: {problem}",
     "service_crash_looping": "{subject} keeps failing on {node}",
     "start_failed": "{subject} could not be started on {node}",
     "start_aborted": "an operator's stop or move ended the start of {subject} on {node}",
@@ -197,7 +200,7 @@ def describe_step(history: ClusterHistory, entry: Entry) -> str:
     where = f" on {entry.moved_to}" if entry.moved_to else ""
     cause = entry.cause and f", {entry.cause}"
     rows = "; ".join(" ".join([row, *facts]) for row, facts in entry.rows)
-    subject = ", ".join(entry.services) or entry.node
+    subject = entry.node if entry.event == "node_state" else ", ".join(entry.services)
     return f"the master on {entry.host} changed {subject} from {' to '.join(entry.states)}{where}{cause} [{rows}]"
 
 

@@ -255,7 +255,8 @@ class NodeDuties(Struct, frozen=True, dict=True):
         if resource is None or record.state in _STATES_WITHOUT_JOB:
             return None
         is_watch = executed and record.state == "started"
-        busy = self.lrm_status.busy.get(sid)
+        is_paused = self.lrm_status.is_paused(sid)
+        is_arriving = record.has_moved and not (executed or tries)
         checks = dict(resource.member_health)
         if resource.health:
             checks[WHOLE] = resource.health
@@ -278,7 +279,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
             shared_storage=resource.shared_storage,
             checks=checks,
             check_version=resource.check_version,
-            follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
+            is_end_known=is_paused or is_arriving,
             holds=tuple(resource.holds),
             unrelated=self._list_unrelated(sid),
             tolerated_mounts=self._list_tolerated_mounts(record),

@@ -94,7 +94,7 @@ class Worker(StateMachine):
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
-        is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.follows_upgrade}
+        is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.is_end_known}
         follows_start = last_state in {"starting", "undoing"} or self.observation.has_start_timed_out
         if self.observation.is_aborted:
             yield from self._emit("start_aborted")
@@ -205,7 +205,7 @@ class Worker(StateMachine):
     def _report_failed_member(self) -> RequestGenerator[None]:
         if self.observation.failed_member and not self.failed_member:
             self.failed_member = self.observation.failed_member
-            if self.started or not self.job.follows_upgrade:
+            if self.started or not self.job.is_end_known:
                 yield from self._emit("member_failed", member=self.failed_member)
 
     @performs(*_UNLOCKS)

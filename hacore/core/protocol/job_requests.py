@@ -81,8 +81,9 @@ class Job(Immutable, omit_defaults=True):
     """Whether a live move has waited too long for the target's LRM, or was cancelled meanwhile."""
     is_safe_to_kill: bool = False
     """Whether the operator has declared that a kill of the service may replace a reset of its node."""
-    follows_upgrade: bool = False
-    """Whether the service was last found down during a package upgrade, so that its end is no failure."""
+    is_end_known: bool = False
+    """Whether a part that is found ended is no new failure, and gets no event. That holds if the service was last found
+    down under a lock, such as that of a package upgrade, or has not run here since it has moved."""
     holds: tuple[str, ...] = ()
     """What the operator has declared that the service holds, such as ``container:web``."""
     unrelated: tuple[str, ...] = ()

@@ -518,6 +518,7 @@ class OperationChecker(TruthChecker):
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         """Follow the decisions of masters, and the operations of workers."""
+        self.record_history(process, request, answer)
         lost = self._lost_at_boot[process.node.name]
         lost -= process.node.running  # an operator can bring a service back, too
         if type(request) is Read:

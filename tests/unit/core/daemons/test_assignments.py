@@ -277,10 +277,16 @@ def test_host_monitors_started_services_and_aborts_only_cancelled_moves() -> Non
 
 @pytest.mark.parametrize("operation", [PACKAGE_UPGRADE, "backup"])
 @pytest.mark.parametrize("is_paused", [False, True])
-def test_job_follows_an_upgrade_that_has_paused_its_service(operation: str, is_paused: bool) -> None:
+def test_end_is_known_after_an_operation_that_has_paused_the_service(operation: str, is_paused: bool) -> None:
     status = LrmStatus(busy={"proc:0": Busy(operation, is_paused=is_paused)})
     job = make_job(node_duties(STARTED, lrm_status=status), tries=2)
-    assert (job.tries, job.follows_upgrade) == (2, is_paused and operation == PACKAGE_UPGRADE)
+    assert (job.tries, job.is_end_known) == (2, is_paused)
+
+
+@pytest.mark.parametrize(("has_moved", "tries", "is_known"), [(True, 0, True), (True, 1, False), (False, 0, False)])
+def test_remains_of_a_run_before_the_move_are_no_new_failure(has_moved: bool, tries: int, is_known: bool) -> None:
+    job = make_job(node_duties(record_in("started", has_moved=has_moved)), tries=tries)
+    assert job.is_end_known == is_known
 
 
 # ------------------------------------------------------------------------------------------------------- dependents

@@ -131,7 +131,7 @@ CASES = [
     WorkerCase("stopping.busy", "request_stop", "busy", RUNS | UPGRADE_BEGINS, URGENT, STOP, STOPPED[:1]),
     WorkerCase("repairing.busy", "watch", "busy", MEMBER_FAILED | UPGRADE_BEGINS, {}, REPAIR,
                REPAIRED),
-    WorkerCase("cleaning.down", "watch", "down", BROKEN, {"follows_upgrade": True}, STOP),
+    WorkerCase("cleaning.down", "watch", "down", BROKEN, {"is_end_known": True}, STOP),
     WorkerCase("begin.error", "error", "success", RUNS, {"here": False}),
     WorkerCase("begin.wrong_node", "started", "wrong_node", job={"here": False}, events=("wrong_node",)),
     WorkerCase("begin.wrong_node", "watch", "wrong_node", RUNS, {"here": False}, events=("wrong_node",)),
@@ -349,7 +349,7 @@ MOVE = {"target": "n2", "how": "migrate"}
         ("migrate", RUNS, TO_N2, MOVE),
         ("migrate", RUNS, {"target": "n2", "is_target_overdue": True}, MOVE),
         ("relocate", LOCAL, TO_N2, MOVE | {"how": "relocate"}),
-        ("watch", BROKEN, {"crash_looping": True, "follows_upgrade": True}, {}),
+        ("watch", BROKEN, {"crash_looping": True, "is_end_known": True}, {}),
         ("started", PARTLY | {"repairable": True, "stops": False}, {}, {}),
     ],
 )
@@ -361,7 +361,7 @@ def test_last_event_has_the_details(state: str, service: dict[str, bool], job: A
 @pytest.mark.parametrize("is_start", [False, True])
 def test_member_that_an_upgrade_has_stopped_has_not_failed(is_start: bool) -> None:
     service = FakeService(broken=not is_start, repairable=True, starts_partly=is_start)
-    _, asked = run_worker("started", service, follows_upgrade=True)
+    _, asked = run_worker("started", service, is_end_known=True)
     assert (EmitEvent("member_failed", {"sid": "proc:web", "member": "proc:db"}) in asked) == is_start
 
 

@@ -86,13 +86,13 @@ def test_failed_repair_is_tried_once(shop: ScriptedNode) -> None:
     assert shop.work("watch") == ("down", "stop app, start app, stop app, stop db, stop disk")
 
 
-@pytest.mark.parametrize("follows_upgrade", [False, True])
-def test_end_that_is_known_is_no_problem(node: ScriptedNode, follows_upgrade: bool) -> None:
+@pytest.mark.parametrize("is_end_known", [False, True])
+def test_end_that_is_known_is_no_problem(node: ScriptedNode, is_end_known: bool) -> None:
     node.shown["db"] = ABSENT
-    assert node.answer("watch", follows_upgrade=follows_upgrade) == "down"
-    assert node.problems == ([] if follows_upgrade else ["ocf:db: it is not running"])
+    assert node.answer("watch", is_end_known=is_end_known) == "down"
+    assert node.problems == ([] if is_end_known else ["ocf:db: it is not running"])
     node.effects["start db"] = bool
-    node.run("started", follows_upgrade=follows_upgrade)
+    node.run("started", is_end_known=is_end_known)
     assert node.problems == ["ocf:db: it is not running"]
 
 
