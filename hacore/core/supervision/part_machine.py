@@ -102,6 +102,7 @@ class AllParts(Protocol):
     actions: Mapping[str, PartAction]
     stop_limits_s: Mapping[str, float]
     stops: Mapping[str, PartStop]
+    is_start_unfinished: bool
     has_start_timed_out: bool
     now_s: float
 
@@ -322,7 +323,7 @@ class PartMachine(StateMachine):
             supervisor.has_start_timed_out = True
         self.is_answered = True
         self.was_tried = self.state == "stuck" or not supervisor.is_ending  # a stop includes parts that fail meanwhile
-        is_old_end = supervisor.job.is_end_known and not supervisor.request and self.acted_s == -inf
+        is_old_end = supervisor.job.is_end_known and not (supervisor.request or supervisor.is_start_unfinished)
         if not (supervisor.is_ending or is_old_end):  # a stop of the whole service raises the problem
             if self.problem and self.state == "failed" and self.event != "refused":
                 self.problem = supervisor.examine_failure(self.part, self.problem)

@@ -96,6 +96,13 @@ def test_end_that_is_known_is_no_problem(node: ScriptedNode, is_end_known: bool)
     assert node.problems == ["ocf:db: it is not running"]
 
 
+def test_remains_of_an_earlier_run_are_cleaned_up_without_a_problem(node: ScriptedNode) -> None:
+    node.shown["db"] = ABSENT
+    node.restart_lrm()
+    assert node.work("started", is_end_known=True) == ("success", "stop db, start db")
+    assert (node.problems, node.events) == ([], ["service_starting", "service_started"])
+
+
 @pytest.mark.parametrize("shown", [ERROR, [Report("missing", "no idea")]])
 def test_part_without_a_clear_answer_is_unknown_and_left_running(shop: ScriptedNode, shown: Observations) -> None:
     shop.shown["db"] = shown
