@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import ClassVar
 
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
-from hacore.core.protocol.job_requests import CanMigrate, Job, Outcome
+from hacore.core.protocol.job_requests import CanMigrate, Job, Outcome, Purpose
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.table import Action, Fact, Table
@@ -94,7 +94,7 @@ class Worker(StateMachine):
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
-        is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.follows_upgrade}
+        is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.is_end_known}
         follows_start = last_state in {"starting", "undoing"} or self.observation.has_start_timed_out
         if self.observation.is_aborted:
             yield from self._emit("start_aborted")
@@ -108,6 +108,8 @@ class Worker(StateMachine):
             return
         elif self.state == "success" and self._is_start_complete(last_state):
             yield from self._emit("service_started")
+        elif (last_state, self.state, self.job.purpose) == ("stopping", "success", Purpose.SHUTDOWN):
+            yield from self._emit("service_stopped", for_shutdown=True)
         elif kind := _END_EVENTS.get((last_state, self.state)):
             emit = self._emit_move if kind in {"move_finished", "move_failed"} else self._emit
             yield from emit(kind)
@@ -203,7 +205,7 @@ class Worker(StateMachine):
     def _report_failed_member(self) -> RequestGenerator[None]:
         if self.observation.failed_member and not self.failed_member:
             self.failed_member = self.observation.failed_member
-            if self.started or not self.job.follows_upgrade:
+            if self.started or not self.job.is_end_known:
                 yield from self._emit("member_failed", member=self.failed_member)
 
     @performs(*_UNLOCKS)
