@@ -17,7 +17,7 @@ from pathlib import Path
 
 import grimp
 
-NODE_PACKAGES = ("hacore.node.runtime", "hacore.services", "hacore.proxmox")
+NODE_PACKAGES = ("hacore.node.runtime", "hacore.node.reporter", "hacore.services", "hacore.proxmox")
 """All their modules run on nodes, including those that are loaded by name or run as scripts."""
 OPERATORS_PACKAGE = "hacore.admin"
 SIMULATOR = "hacore_lab.sim.faults.campaign"
@@ -27,7 +27,10 @@ NOT_NEEDED_FOR_SAFETY = {
     "they record, report and monitor, and no safety property depends on their output": (
         "node.history.*",
         "node.trace.*",
+        "node.reporter",
+        "node.reporter.*",
         "node.reports.*",
+        "node.runtime.reporter_process",
         "node.runtime.network_watch",
         "services.agent_log",
         "linux.error_log",
@@ -45,6 +48,7 @@ NOT_NEEDED_FOR_SAFETY = {
     ),
     "they affect only when a daemon runs or restarts, and the tables are safe for each delay": (
         "linux.priority",
+        "node.runtime.daemon_memory",
         "node.runtime.daemon_sleep",
         "node.runtime.spare_process",
         "node.runtime.timing_watch",

@@ -1,34 +1,36 @@
-"""The findings from the reports that nodes write only for operators."""
+"""The findings that the nodes have made, and those that follow from comparing their reports.
+
+A new finding of one node needs no code here: see hacore/README.md#a-new-warning.
+"""
 
 from __future__ import annotations
 
 import shlex
-from collections import defaultdict
+from collections.abc import Mapping
 from shlex import quote
 
 from hacore.admin.explain.cluster_view import (
     ClusterView,
-    ServiceStatus,
 )
 from hacore.admin.explain.etcd_findings import IF_OWN_ETCD
 from hacore.admin.explain.storage_findings import check_pools
 from hacore.core.documents.disk_names import list_unstable_names
-from hacore.core.documents.names import join_names
-from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import (
-    AUTHORITY_REPORT,
-    DISK_REPORT,
-    LOST_MACHINES_REPORT,
-    MOUNTS_REPORT,
-    NETWORKS_REPORT,
-    PINS_REPORT,
-    SOFTDOG_REPORT,
-    SPACE_REPORT,
-    TASK_REPORTS,
-    UNTESTED_WATCHDOG_REPORT,
-    Autostart,
+from hacore.core.documents.findings_report import (
+    AUTHORITY,
+    LOST_PATHS,
+    REPORTER_PURPOSE,
+    UNTESTED_WATCHDOG,
+    LostPath,
+    has_inspection_failed,
+    has_run,
+    read_current_results,
+    read_findings,
     read_stable_names,
 )
+from hacore.core.documents.manager_status import ServiceRecord
+from hacore.core.documents.names import join_names
+from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.node_reports import LOST_MACHINES_REPORT, TASK_REPORTS, Autostart, hangs_of
 from hacore.core.documents.operator_documents import dismissed_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.unowned import list_unowned_autostarts
@@ -41,12 +43,14 @@ from hacore.core.findings.codes import (
     join_remedies,
 )
 from hacore.core.manager.node_lifecycle import machine_of
+from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.store_requests import Snapshot
 
 STABLE_NAMES = "a name in /dev/disk/by-id or /dev/disk/by-uuid, or that of the DRBD, LVM or multipath device"
 
 
 def check_reports(view: ClusterView) -> Findings:
+    """Yield all findings of this module."""
     for name, node in view.nodes.items():
         if node.member:
             yield from _check_node(view, name)
@@ -54,8 +58,6 @@ def check_reports(view: ClusterView) -> Findings:
         yield from _check_disk_names(view, sid)
         yield from _check_boot_starters(view, sid)
         yield from check_pools(view, sid, service.node)
-        yield from _check_space(view, sid, service)
-        yield from _check_pins(view, sid, service)
     yield from check_networks(view)
     yield from check_watchdog_tests(view)
     yield from _check_authority(view)
@@ -65,17 +67,8 @@ def check_reports(view: ClusterView) -> Findings:
 def _check_node(view: ClusterView, name: str) -> Findings:
     if view.is_online(name):
         yield from _check_safety_tasks(view.snapshot, name)
-        yield from check_mounts(view.snapshot, name)
-        if shortage := DISK_REPORT.read(view.snapshot, name):
-            yield WarningCode.DISK_FULL(
-                name, f"starts on {name} may fail", "run `df -h` and `hacore doctor` there", cause=shortage
-            )
-    if SOFTDOG_REPORT.read(view.snapshot, name):
-        yield WarningCode.WATCHDOG_FALLBACK(
-            name,
-            f"{name} lacks its hardware watchdog, and uses softdog, which cannot reset a kernel that hangs",
-            "see `hacore node watchdog` there; load the driver or name a device, then `systemctl reload hacore`",
-        )
+        yield from _check_inspections(view.snapshot, name)
+        yield from _list_own_findings(view.snapshot, name, view.manager.services)
     yield from _check_autostarts(view, name)
 
 
@@ -92,7 +85,7 @@ def _check_disk_names(view: ClusterView, sid: str) -> Findings:
             command = f"hacore set {sid} --set {setting}"
             remedy = f"to keep the disk that it uses on {record.node}, without a restart, run `{command}`"
         problem = f"{sid} may be unable to start on another node, or after a boot"
-        yield WarningCode.UNSTABLE_DISK_NAME(sid, problem, remedy, cause=found.describe())
+        yield WarningCode.UNSTABLE_DISK_NAME(sid, problem, remedy, cause=found.describe(), item=found.name)
 
 
 def _check_boot_starters(view: ClusterView, sid: str) -> Findings:
@@ -100,49 +93,20 @@ def _check_boot_starters(view: ClusterView, sid: str) -> Findings:
     for node, starters in view.boot_starters.items():
         if starter := starters.get(sid):
             problem = f"{node} may activate the disk or server of {sid} while another node uses it"
-            yield WarningCode.BOOT_STARTER(sid, problem, starter.advice, cause=starter.text)
+            yield WarningCode.BOOT_STARTER(sid, problem, starter.advice, cause=starter.text, item=node)
 
 
-def _check_space(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
-    """Yield the file systems of the service that are nearly full, as its node has measured them."""
-    if service.state != "started" or not view.is_online(service.node):
-        return
-    for full in SPACE_REPORT.read(view.snapshot, service.node).get(sid, ()):
-        yield WarningCode.DISK_NEARLY_FULL(
-            sid,
-            f"a disk of {sid} is nearly full",
-            f"on {service.node}, delete files in {full.point}, or enlarge that file system",
-            cause=f"{full.point} has used {full.percent} % of its {full.resource}",
-        )
-
-
-def _check_pins(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
-    """Yield the disks of a running service that its stop could not release."""
-    if not (service.running and view.is_online(service.node)):
-        return
-    for pinned in PINS_REPORT.read(view.snapshot, service.node).get(sid, ()):
-        yield WarningCode.DISK_PINNED(
-            sid,
-            f"{sid} could not leave {service.node} without a reset, because its disk would stay mounted",
-            f"on {service.node}, stop that container, or give it its directories with the option rslave",
-            cause=f"{pinned.point} is also mounted in the mount namespace of process {pinned.process}",
-        )
+def _list_own_findings(snapshot: Snapshot, node: str, records: Mapping[str, ServiceRecord]) -> Findings:
+    """Yield what an online node has found. The exemption of a mount counts at once, before the node has noticed it."""
+    for finding in read_findings(snapshot, node, records):
+        if finding.code is WarningCode.MOUNT_HANGING and finding.item in settings_of(snapshot).list_exempt_mounts():
+            continue
+        yield finding
 
 
 def check_mounts(snapshot: Snapshot, name: str) -> Findings:
-    """Yield a warning if the node has reported a hanging mount since its boot, and that mount is not exempt by now."""
-    reported = MOUNTS_REPORT.read(snapshot, name)
-    if not reported:
-        return
-    exempt = settings_of(snapshot).list_exempt_mounts()
-    if hanging := [point for point in reported if point not in exempt]:
-        points = quote(",".join([*exempt, *hanging]))
-        yield WarningCode.MOUNT_HANGING(
-            name,
-            f"stops and moves on {name} will fail",
-            f"reconnect it, or if no service writes there, run `hacore cluster set exempt_mounts={points}`",
-            cause=f"the server of {', '.join(hanging)} does not answer",
-        )
+    """Yield the hanging mounts of an online node."""
+    return (finding for finding in _list_own_findings(snapshot, name, {}) if finding.code is WarningCode.MOUNT_HANGING)
 
 
 def _check_autostarts(view: ClusterView, name: str) -> Findings:
@@ -160,46 +124,91 @@ def _check_autostarts(view: ClusterView, name: str) -> Findings:
                 advise_command("otherwise run", f"node dismiss {quote(hold)}"),
             ),
             cause="; ".join(autostart.cause for autostart in autostarts),
+            item=hold,
         )
 
 
 def _check_safety_tasks(snapshot: Snapshot, name: str) -> Findings:
     for report in TASK_REPORTS.values():
         for purpose, error in report.read(snapshot, name).items():
-            yield WarningCode.SAFETY_TASK_FAILED(
-                name,
-                f"{name} fails to {purpose}",
-                "run `journalctl -u hacore -p warning` there",
-                cause=f"that task has failed with {error}",
-            )
+            if purpose == REPORTER_PURPOSE:
+                yield _warn_of_silent_reporter(name)
+            else:
+                yield _warn_of_task(name, purpose, error)
+
+
+def _check_inspections(snapshot: Snapshot, name: str) -> Findings:
+    """Yield the inspections that fail or hang, unless the node's disk does, which has a finding of its own."""
+    if Facility.STATE_DISK in hangs_of(snapshot, name):
+        return
+    for result in read_current_results(snapshot, name).values():
+        if result.error:
+            yield _warn_of_task(name, result.failed_purpose, result.error)
+
+
+def _warn_of_task(node: str, purpose: str, error: str) -> Finding:
+    return WarningCode.SAFETY_TASK_FAILED(
+        node,
+        f"{node} fails to {purpose}",
+        "run `journalctl -u hacore -p warning` there",
+        cause=f"that task has failed with {error}",
+        item=purpose,
+    )
+
+
+def _warn_of_silent_reporter(node: str) -> Finding:
+    return WarningCode.SAFETY_TASK_FAILED(
+        node,
+        f"{node} fails to {REPORTER_PURPOSE}",
+        "see `journalctl -u hacore` there, and run `systemctl reload hacore`, which interrupts no service",
+        cause="its reporter hangs or does not run, so problems there may be missing from this list",
+        item=REPORTER_PURPOSE,
+    )
 
 
 def check_networks(view: ClusterView) -> Findings:
     """Yield each network in which online nodes have reached each other, and no longer do."""
-    online = [*filter(view.is_online, view.nodes)]
-    losses = defaultdict[str, dict[frozenset[str], float]](dict)
-    for node in online:
-        for path in NETWORKS_REPORT.read(view.snapshot, node) or ():
-            if path.peer in online:
-                losses[path.network][frozenset({node, path.peer})] = path.lost_at_s
-    for network, lost_at_s in sorted(losses.items()):
-        ends = sorted(frozenset[str]().union(*lost_at_s))
-        judged = [node for node in ends if network in view.manager.lost_networks.get(node, ())]
-        common = judged or sorted(frozenset.intersection(*lost_at_s))
-        cause = f"{join_names(ends)} reach each other only in another network"
-        remedy = "check its switch and its cables"
-        if len(common) == 1:
-            cause = f"{common[0]} and the other nodes reach each other only in another network"
-            remedy = f"check the cable and the interface of {common[0]}"
-        advice = join_remedies(remedy, advise_command("if that network is retired, run", f"node dismiss {network}"))
-        event = f"{min(lost_at_s.values()):.0f}"
-        yield WarningCode.NETWORK_LOST(network, f"the network {network} is lost", advice, cause, event=event)
+    reports = {node: LOST_PATHS.read(view.snapshot, node) or [] for node in node_names_of(view.snapshot)}
+    for network in sorted({path.network for paths in reports.values() for path in paths}):
+        lost = {node: [path for path in paths if path.network == network] for node, paths in reports.items()}
+        yield from _check_network(view, network, lost)
+
+
+def _check_network(view: ClusterView, network: str, lost: Mapping[str, list[LostPath]]) -> Findings:
+    """Yield the loss of the network, given the paths in it that each node has lost."""
+    online = [*filter(view.is_online, lost)]
+    observers = [node for node in online if not has_inspection_failed(view.snapshot, node, LOST_PATHS.name)]
+    pairs = [frozenset({node, path.peer}) for node in observers for path in lost[node] if path.peer in online]
+    # A node that is off still counts for the identity of the loss, as long as an online one has not seen a repair.
+    involved = {*online, *(path.peer for node in online for path in lost[node])}
+    times_s = sorted(path.lost_at_s for node in involved & lost.keys() for path in lost[node])
+    candidates = [_warn_of_network(view, network, pairs, f"{at_s:.0f}") for at_s in times_s]
+    dismissed = dismissed_of(view.snapshot)
+    for finding in candidates:
+        if finding.occurrence in dismissed:
+            yield finding  # also without a pair, because a dismissal is forgotten once its warning has ended
+            return
+    if pairs:
+        yield candidates[0]
+
+
+def _warn_of_network(view: ClusterView, network: str, pairs: list[frozenset[str]], event: str) -> Finding:
+    ends = sorted(frozenset[str]().union(*pairs))
+    judged = [node for node in ends if network in view.manager.lost_networks.get(node, ())]
+    common = judged or [node for node in ends if all(node in pair for pair in pairs)]
+    cause = f"{join_names(ends)} reach each other only in another network" if ends else ""
+    remedy = "check its switch and its cables"
+    if len(common) == 1:
+        cause = f"{common[0]} and the other nodes reach each other only in another network"
+        remedy = f"check the cable and the interface of {common[0]}"
+    advice = join_remedies(remedy, advise_command("if that network is retired, run", f"node dismiss {network}"))
+    return WarningCode.NETWORK_LOST(network, f"the network {network} is lost", advice, cause, event=event)
 
 
 def check_watchdog_tests(view: ClusterView) -> Findings:
     """Yield a warning per node, with one remedy for all of them. A node of an earlier version reports nothing."""
     # Nodes that are off count, too, because a dismissal is forgotten once its warning has ended.
-    untested = [node for node in node_names_of(view.snapshot) if UNTESTED_WATCHDOG_REPORT.read(view.snapshot, node)]
+    untested = [node for node in node_names_of(view.snapshot) if UNTESTED_WATCHDOG.read(view.snapshot, node)]
     dismissed = dismissed_of(view.snapshot)
     shown = [node for node in untested if _warn_of_watchdog(view, node, Remedy()).occurrence not in dismissed]
     remedy = join_remedies(
@@ -211,7 +220,7 @@ def check_watchdog_tests(view: ClusterView) -> Findings:
 
 
 def _warn_of_watchdog(view: ClusterView, node: str, remedy: Remedy) -> Finding:
-    identity = UNTESTED_WATCHDOG_REPORT.read(view.snapshot, node)
+    identity = UNTESTED_WATCHDOG.read(view.snapshot, node)
     machine = machine_of(view.snapshot, node)
     hardware = ""
     if machine:
@@ -240,7 +249,10 @@ def _check_lost_machines(view: ClusterView) -> Findings:
 
 
 def _check_authority(view: ClusterView) -> Findings:
-    holders = [node for node in node_names_of(view.snapshot) if AUTHORITY_REPORT.read(view.snapshot, node)]
+    has_copy = {node: AUTHORITY.read(view.snapshot, node) for node in node_names_of(view.snapshot)}
+    if any(has_copy[node] is None and has_run(view.snapshot, node) for node in has_copy):
+        return  # that node has not reported yet, as during an update
+    holders = [node for node in has_copy if has_copy[node]]
     if len(holders) == 1:
         (node,) = holders
         yield WarningCode.AUTHORITY_SINGLE_COPY(

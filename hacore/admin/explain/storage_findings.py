@@ -32,6 +32,7 @@ def check_late_mounts(view: ClusterView) -> Findings:
                     f"{sid} is not moved to {join_names(closed)}, where the same disk could be mounted again",
                     Remedy(advise_on_late_mount(mount.name, mount.sids), (f"node dismiss {quote(mount.name)}",)),
                     cause=describe_late_mount(mount.name, mount.sids, mount.node),
+                    item=mount.name,
                 )
 
 
@@ -50,5 +51,5 @@ def check_pools(view: ClusterView, sid: str, node: str) -> Findings:
     for pool in pools:
         if reason := pool_protection.explain_unprotected(pool, node, reports):
             problem = f"ZFS would let two nodes import the pool of {sid}"
-            yield WarningCode.POOL_UNPROTECTED(sid, problem, reason.advice, cause=reason.text)
+            yield WarningCode.POOL_UNPROTECTED(sid, problem, reason.advice, cause=reason.text, item=pool)
             return

@@ -85,6 +85,8 @@ class DocumentType(Struct, frozen=True):
     """Return which state or outcome in the decoded document is unknown to this version; "" if there is none."""
     required: bool = False
     """Whether nothing can be decided while the document is invalid."""
+    report: NodeReport[Any] | None = None
+    """Its declaration, if each node writes its own."""
 
     def has_key(self, key: str) -> bool:
         """Whether the document with this key is of this kind."""
@@ -165,12 +167,14 @@ _LRM_PARTS = (
     "is_stop_overdue",
 )
 _MAIN_PROCESS = "the node's main process"
+_REPORTER = "the node's reporter"
 _SHAPE_COMMANDS = "`cluster create`, `node join`, `node remove`"
 
 
 def _describe_report(report: NodeReport[Any], content: str, writer: str = "the node's LRM") -> DocumentType:
     parts = _EACH_ENTRY if report.has_entries else ()
-    return DocumentType(report.key("NODE"), report.content, writer, content, lifetime=report.lifetime, parts=parts)
+    key = report.key("NODE")
+    return DocumentType(key, report.content, writer, content, lifetime=report.lifetime, parts=parts, report=report)
 
 
 DOCUMENT_TYPES = (
@@ -317,28 +321,20 @@ DOCUMENT_TYPES = (
         node_reports.DEFECTS_REPORT, "Why the node cannot run services.", "the node's daemons; the master"
     ),
     _describe_report(node_reports.HANGS_REPORT, "What hangs on the node."),
-    _describe_report(node_reports.DISK_REPORT, "Why the disk with the node's state may refuse writes."),
-    _describe_report(node_reports.MOUNTS_REPORT, "The mounted file servers that do not answer."),
-    _describe_report(node_reports.SPACE_REPORT, "The file systems of its services that are nearly full."),
-    _describe_report(node_reports.PINS_REPORT, "The disks of its services that another mount namespace has, too."),
+    _describe_report(node_reports.FINDINGS_REPORT, "Its findings, and the facts that commands compare.", _REPORTER),
     _describe_report(node_reports.LOCAL_DATA_REPORT, "The data that services keep on the node's own disks."),
     _describe_report(node_reports.LATE_MOUNTS_REPORT, "The disks that were mounted after the start of a service."),
     _describe_report(node_reports.SEEN_DISKS_REPORT, "Whether the node sees the disks of the others' late mounts."),
-    _describe_report(node_reports.NETWORKS_REPORT, "The networks in which it no longer reaches other nodes."),
     _describe_report(node_reports.REACH_REPORT, "The nodes that it reaches in each network, and those cut off there."),
     _describe_report(node_reports.DEVICES_REPORT, "The other nodes' fence devices that fail there."),
     _describe_report(node_reports.PREREQUISITES_REPORT, "The services that it has checked, and what it lacks."),
-    _describe_report(node_reports.BOOT_STARTERS_REPORT, "What activates the disks of services when the node boots."),
-    _describe_report(node_reports.POOLS_REPORT, "The node's host id for ZFS, and its pools without multihost."),
-    _describe_report(node_reports.SOFTDOG_REPORT, "Whether the node has fallen back to softdog."),
-    _describe_report(node_reports.UNTESTED_WATCHDOG_REPORT, "The node's watchdog, if it was never tested."),
-    _describe_report(node_reports.AUTHORITY_REPORT, "Whether the node has the certificate authority."),
     _describe_report(
-        node_reports.ADDRESSES_REPORT, "The node's own addresses and gateways, which no service may take."
+        node_reports.BOOT_STARTERS_REPORT, "What activates the disks of services when the node boots.", _REPORTER
     ),
-    _describe_report(node_reports.DISK_NAMES_REPORT, "The stable names of disks that services use by an unstable one."),
-    _describe_report(node_reports.AUTOSTART_REPORT, "The containers and guests that start when the node boots."),
-    _describe_report(node_reports.LOAD_REPORT, "The size and the usage of the node and its services."),
+    _describe_report(
+        node_reports.AUTOSTART_REPORT, "The containers and guests that start when the node boots.", _REPORTER
+    ),
+    _describe_report(node_reports.LOAD_REPORT, "The size and the usage of the node and its services.", _REPORTER),
     _describe_report(node_reports.TASK_REPORTS["crm"], "Its failing tasks that safety needs.", "the node's CRM"),
     _describe_report(node_reports.TASK_REPORTS["lrm"], "Its failing tasks that safety needs."),
     _describe_report(node_reports.REPLICAS_REPORT, "The node's view of replicated data."),
@@ -346,6 +342,7 @@ DOCUMENT_TYPES = (
         node_reports.LOST_MACHINES_REPORT, "The old machines that have returned after a recovery.", "the node's CRM"
     ),
 )
+NODE_REPORTS = tuple(kind.report for kind in DOCUMENT_TYPES if kind.report)
 
 
 def find_entry(key: str) -> DocumentType | None:

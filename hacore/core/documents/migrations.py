@@ -41,13 +41,30 @@ def _migrate_to_2(documents: Documents) -> dict[str, JSON]:
     return writes
 
 
+_PREFIXES_BEFORE_3 = (
+    "addresses/",
+    "authority/",
+    "disk/",
+    "disknames/",
+    "mounts/",
+    "networks/",
+    "pins/",
+    "pools/",
+    "softdog/",
+    "space/",
+    "untested_watchdog/",
+    "upgraded/",
+)
+"""The reports that ``findings/NODE`` has replaced, and the marks against hacore 0.2.0."""
+
+
 def _migrate_to_3(documents: Documents) -> dict[str, JSON]:
-    """Drop the field ``lock`` of services, the second text of each crash, and the marks against hacore 0.2.0."""
+    """Drop the field ``lock`` of services, the second text of each crash, and the documents without a reader."""
     writes = {"resources": _convert_entries(documents.get("resources"), lambda entry: _drop_field(entry, "lock"))}
     if isinstance(status := documents.get("manager/status"), dict) and "crash_loops" in status:
         loops = _convert_entries(status["crash_loops"], lambda loop: _drop_field(loop, "first_cause"))
         writes["manager/status"] = status | {"crash_loops": loops}
-    return writes | {key: None for key in documents if key.startswith("upgraded/")}
+    return writes | {key: None for key in documents if key.startswith(_PREFIXES_BEFORE_3)}
 
 
 MIGRATIONS: tuple[Migration, ...] = (_migrate_to_2, _migrate_to_3)

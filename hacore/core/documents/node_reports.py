@@ -1,8 +1,11 @@
 """What the nodes report about themselves and their services, and how to read it.
 
 Each report is one document per node, declared as a :class:`NodeReport`. The LRM writes the reports on presence, copies,
-checks, hangs and defects with its heartbeat, because it acts on them itself.
-:mod:`hacore.node.reports.collectors` publishes the others. Two more documents are read here:
+checks, hangs and defects with its heartbeat, because it acts on them itself. Collectors publish the others: see
+:mod:`hacore.node.reports.collectors`. A report has a key of its own only if a daemon decides on it, or writes it. All
+that only operators read is in one report: see :mod:`hacore.core.documents.findings_report`.
+
+Two more documents are read here:
 
     replica/record/NAME    the nodes whose replica is current: see :mod:`hacore.core.protocol.tables.replica_table`
     lrm/NODE               among other things, why a service does not run or cannot be monitored
@@ -16,7 +19,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 from enum import Enum
-from typing import Annotated, Generic, Literal, TypeAlias, TypeVar, cast, get_origin
+from typing import Annotated, Any, Generic, Literal, TypeAlias, TypeVar, cast, get_origin
 
 import msgspec
 from msgspec import Struct, field
@@ -78,6 +81,10 @@ class NodeReport(Struct, Generic[T], frozen=True):
     prefix: str
     content: type[T]
     lifetime: Lifetime = Lifetime.MEMBERSHIP
+    is_by_service: bool = False
+    """Whether its entries belong to services, and must end with them: see :mod:`hacore.core.manager.removals`."""
+    may_quote: bool = False
+    """Whether it may have the output of a service, an agent or a check: see :mod:`hacore.core.documents.own_causes`."""
 
     @property
     def has_entries(self) -> bool:
@@ -210,32 +217,6 @@ class Autostart(Struct, frozen=True):
     advice: str
 
 
-class FullFileSystem(Struct, frozen=True):
-    """A mounted file system that has used this share of its ``space`` or its ``inodes``."""
-
-    point: str
-    resource: str
-    percent: int
-
-
-class PoolReport(Struct, frozen=True, omit_defaults=True):
-    """What a node shows of the protection that keeps two nodes from importing one pool of ZFS."""
-
-    host_id: int | None = None
-    """0 if the node has none; None if it needs none, because it has no ZFS."""
-    without_multihost: tuple[str, ...] = ()
-    """Of the pools that are imported there."""
-
-
-class LostPath(Struct, frozen=True):
-    """A network, such as ``10.0.1.0/24``, in which another node has answered, but now answers only in others."""
-
-    network: str
-    peer: str
-    lost_at_s: float
-    """The time of day."""
-
-
 class NetworkReach(Struct, frozen=True):
     """What a node's pings show of one of its networks."""
 
@@ -243,13 +224,6 @@ class NetworkReach(Struct, frozen=True):
     """The other nodes that answer there; if none does, a witness that does."""
     cut_off: list[str]
     """Those that have answered only in other networks for ``outage_s``, while another machine has answered there."""
-
-
-class PinnedDisk(Struct, frozen=True):
-    """A mount point whose disk is also mounted in the namespace of a process, such as ``812 (node_exporter)``."""
-
-    point: str
-    process: str
 
 
 class LateMountReport(Struct, frozen=True):
@@ -260,16 +234,30 @@ class LateMountReport(Struct, frozen=True):
     """Of its file system, and of the layers below. Empty if any node may be able to use the disk."""
 
 
-PRESENCE_REPORT = NodeReport("presence/", dict[str, str])
+class InspectionResult(Struct, frozen=True, omit_defaults=True):
+    """What one inspection of a node has found."""
+
+    findings: list[Any] = []
+    """Each is a ``Finding``, and is decoded by itself, because a later release may have other codes."""
+    request_ids: dict[str, str] = {}
+    """By service with a finding: the request of its record at the time of the inspection."""
+    fact: Any = None
+    failed_purpose: str = ""
+    """If the inspection fails or hangs: the words that follow "the node fails to"."""
+    error: str = ""
+    """The type of its exception."""
+
+
+PRESENCE_REPORT = NodeReport("presence/", dict[str, str], may_quote=True)
 """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
 
 Only ``absent`` permits the start. The reason for ``unknown`` is in the entry that :func:`reason_entry` names.
 """
-COPIES_REPORT = NodeReport("copies/", dict[str, CopyReport])
+COPIES_REPORT = NodeReport("copies/", dict[str, CopyReport], is_by_service=True, may_quote=True)
 """The second copies of other nodes' services, by service. A search that fails shows no copy."""
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
-CHECKS_REPORT = NodeReport[Mapping[str, CheckReport]]("checks/", dict[str, CheckReport], Lifetime.BOOT)
+CHECKS_REPORT = NodeReport[Mapping[str, CheckReport]]("checks/", dict[str, CheckReport], Lifetime.BOOT, may_quote=True)
 """The results of the node checks, by name."""
 DEFECTS_REPORT = NodeReport("defects/", dict[str, str])
 """Why the node cannot run services, by the part that fails. It outlasts a boot: only evidence of a repair ends it."""
@@ -277,51 +265,30 @@ HANG = "hang"
 """The entry of that report for an overdue hang that concerns all services of the node."""
 HANGS_REPORT = NodeReport("hangs/", dict[str, bool], Lifetime.BOOT)
 """What hangs on the node now, by service or Facility: see :func:`hangs_of`."""
-DISK_REPORT = NodeReport[str | None]("disk/", str, Lifetime.BOOT)
-"""Why the disk with the node's state may refuse writes; "" if it has room."""
-MOUNTS_REPORT = NodeReport[list[str] | None]("mounts/", list[str], Lifetime.BOOT)
-"""The mount points whose servers do not answer. That is only a warning: no node is fenced for it."""
-SPACE_REPORT = NodeReport("space/", dict[str, list[FullFileSystem]], Lifetime.BOOT)
-"""By service of the node: its file systems that are nearly full."""
-PINS_REPORT = NodeReport("pins/", dict[str, list[PinnedDisk]], Lifetime.BOOT)
-"""By service of the node: its disks that another mount namespace would keep mounted after its stop."""
-LOCAL_DATA_REPORT = NodeReport("localdata/", dict[str, list[str]])
+FINDINGS_REPORT = NodeReport("findings/", dict[str, InspectionResult])
+"""All that only operators read, by inspection. Read it with :mod:`hacore.core.documents.findings_report`."""
+LOCAL_DATA_REPORT = NodeReport("localdata/", dict[str, list[str]], is_by_service=True)
 """By service: the places with its data on the node's own disks. See hacore.core.documents.local_data."""
 LATE_MOUNTS_REPORT = NodeReport("latemounts/", dict[str, LateMountReport], Lifetime.BOOT)
 """By the name of a mount that no service owns. See hacore.core.documents.late_mounts."""
 SEEN_DISKS_REPORT = NodeReport("seendisks/", dict[str, bool], Lifetime.BOOT)
 """By UUID in those reports of the other nodes: whether a disk of this node has it."""
-NETWORKS_REPORT = NodeReport[list[LostPath] | None]("networks/", list[LostPath])
-"""The networks in which the node no longer reaches other nodes."""
 REACH_REPORT = NodeReport("reach/", dict[str, NetworkReach], Lifetime.BOOT)
 """By network, if the node has several. See judge_networks in hacore.core.manager.node_checks."""
 DEVICES_REPORT = NodeReport("devices/", dict[str, list[str]])
 """By other node with a fence device that fails this node's queries: the errors of each level; "" if it has none."""
-SOFTDOG_REPORT = NodeReport[bool | None]("softdog/", bool, Lifetime.BOOT)
-"""Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
-UNTESTED_WATCHDOG_REPORT = NodeReport[str | None]("untested_watchdog/", str)
-"""The identity of the node's watchdog, if that was never seen to reset the machine; otherwise ""."""
-AUTHORITY_REPORT = NodeReport[bool | None]("authority/", bool)
-"""Whether the node has a copy of the certificate authority."""
-AddressRole: TypeAlias = Literal["own", "gateway"]
-ADDRESSES_REPORT = NodeReport("addresses/", dict[str, AddressRole])
-"""The IP addresses that the node needs for itself, so that no service may take them."""
-DISK_NAMES_REPORT = NodeReport("disknames/", dict[str, dict[str, list[str]]], Lifetime.BOOT)
-"""By request id of a running service, and by its unstable name of a disk: that disk's stable names, the best first."""
 AUTOSTART_REPORT = NodeReport[list[Autostart] | None]("autostart/", list[Autostart])
 """What the engines start at boot, while the node has services that could own it: see hacore.core.documents.unowned."""
-BOOT_STARTERS_REPORT = NodeReport("bootstarters/", dict[str, Reason])
+BOOT_STARTERS_REPORT = NodeReport("bootstarters/", dict[str, Reason], is_by_service=True, may_quote=True)
 """By service: what activates its storage when the node boots, or why that is unknown."""
-POOLS_REPORT = NodeReport[PoolReport | None]("pools/", PoolReport)
-"""See :mod:`hacore.core.documents.pool_protection`."""
-PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str])
+PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str], is_by_service=True, may_quote=True)
 """By service: what the node lacks for a start, or why the check has had no result.
 
 Only the entry that :func:`checked_entry` names shows that there was a check.
 """
 LOAD_REPORT = NodeReport[LoadReport | None]("stats/nodes/", LoadReport)
 """The sizes and the usage of the node and its services. Figures that an operator wrote take precedence."""
-REPLICAS_REPORT = NodeReport("replica/node/", dict[str, ReplicaReport | str])
+REPLICAS_REPORT = NodeReport("replica/node/", dict[str, ReplicaReport | str], may_quote=True)
 """For operators, by name: the node's view of a replica, or why it cannot inspect the device."""
 LostMachine: TypeAlias = Literal["powered", "serving"]
 LOST_MACHINES_REPORT = NodeReport("lost/", dict[str, LostMachine])
@@ -494,13 +461,6 @@ def list_working_levels(snapshot: Snapshot, node: str) -> list[list[FenceDevice]
     reports = (DEVICES_REPORT.read(snapshot, other).get(node, ()) for other in node_names_of(snapshot))
     failing = {number for errors in reports for number, error in enumerate(errors) if error}
     return [level for number, level in enumerate(settings_of(snapshot).fencing.get(node, ())) if number not in failing]
-
-
-def read_stable_names(snapshot: Snapshot, record: ServiceRecord | None, name: str) -> list[str]:
-    """Return the stable names of the disk that a running service uses as ``name``; none if they are unknown."""
-    if record is None or not record.running:
-        return []
-    return DISK_NAMES_REPORT.read(snapshot, record.node).get(record.request_id, {}).get(name, [])
 
 
 def hangs_of(snapshot: Snapshot, node: str) -> dict[HangSubject, bool]:

@@ -17,22 +17,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from hacore.core.documents import node_reports
+from hacore.core.documents.document_catalog import NODE_REPORTS
 from hacore.core.documents.document_keys import STATUS, lrm_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
 
 OMITTED = "see `hacore status` for the cause"
 
-_QUOTING_DOCUMENTS = (
-    STATUS,
-    lrm_key(""),
-    node_reports.BOOT_STARTERS_REPORT.prefix,
-    node_reports.CHECKS_REPORT.prefix,
-    node_reports.COPIES_REPORT.prefix,
-    node_reports.PREREQUISITES_REPORT.prefix,
-    node_reports.PRESENCE_REPORT.prefix,
-    node_reports.REPLICAS_REPORT.prefix,
-)
+_QUOTING_DOCUMENTS = (STATUS, lrm_key(""), *(report.prefix for report in NODE_REPORTS if report.may_quote))
 """The prefixes of the documents that may quote a service, its agent or a check."""
 _OWN_FIELDS = ("advice", "risk", "held_back", "power")
 """The ends of the names of the fields in these documents that quote none."""

@@ -10,16 +10,16 @@ from collections import defaultdict
 from collections.abc import Mapping
 from shlex import quote
 
+from hacore.core.documents.findings_report import POOLS, PoolReport
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import POOLS_REPORT, PoolReport
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.store_requests import Snapshot
 
 
 def read_pool_reports(snapshot: Snapshot) -> dict[str, PoolReport]:
     """Return the reports by node; also of a node that is off, because it will return. Raises DocumentError."""
-    return {node: report for node in node_names_of(snapshot) if (report := POOLS_REPORT.read(snapshot, node))}
+    return {node: report for node in node_names_of(snapshot) if (report := POOLS.read(snapshot, node))}
 
 
 def explain_unprotected(pool: str, node: str, reports: Mapping[str, PoolReport]) -> Reason | None:

@@ -21,6 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.findings_report import has_inspection_failed
 from hacore.core.documents.lrm_status import LrmStatus, is_from_this_boot, lrm_of
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, ServiceRecord, status_of
 from hacore.core.documents.node_reports import (
@@ -139,8 +140,12 @@ def list_unowned_autostarts(snapshot: Snapshot, resources: Mapping[str, Resource
 def has_other_starter(snapshot: Snapshot, resources: Mapping[str, Resource], node: str, at_s: float) -> bool:
     """Whether the node has reported that something else than hacore may start a service there, or use its disk.
 
-    A second copy counts if it was a warning at the time of day ``at_s``. Raises DocumentError.
+    A second copy counts if it was a warning at the time of day ``at_s``. So does a search for starters that has ceased
+    to work, because its last report may lack one. Raises DocumentError.
     """
+    searches = (BOOT_STARTERS_REPORT, AUTOSTART_REPORT)
+    if any(has_inspection_failed(snapshot, node, report.prefix) for report in searches):
+        return True
     lrm = lrm_of(snapshot, node)
     suspects = {*BOOT_STARTERS_REPORT.read(snapshot, node)}
     reasons = [(sid, problem.reason) for sid, problem in lrm.problems.items()]

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from hacore.core.documents.document_catalog import NODE_REPORTS
 from hacore.core.documents.document_keys import lrm_key, machine_key
 from hacore.core.documents.manager_status import (
     NOT_RUNNING_STATES,
@@ -22,13 +23,9 @@ from hacore.core.documents.manager_status import (
     drop_entries,
     get_service_id,
 )
-from hacore.core.documents.node_reports import (
-    BOOT_STARTERS_REPORT,
-    COPIES_REPORT,
-    LOCAL_DATA_REPORT,
-    PREREQUISITES_REPORT,
-)
 from hacore.core.manager.round_state import RoundState
+
+_REPORTS_BY_SERVICE = [report for report in NODE_REPORTS if report.is_by_service]
 
 
 def mark_obsolete_entries(round_state: RoundState) -> None:
@@ -53,7 +50,7 @@ def _find_obsolete(round_state: RoundState) -> Iterator[tuple[str, set[str]]]:
             yield lrm_key(node), sids
             continue
         yield lrm_key(node), _select_removed(round_state, sids)
-        for report in BOOT_STARTERS_REPORT, COPIES_REPORT, LOCAL_DATA_REPORT, PREREQUISITES_REPORT:
+        for report in _REPORTS_BY_SERVICE:
             key = report.key(node)
             yield key, round_state.cache.list_reported(round_state.snapshot, key) - known
 

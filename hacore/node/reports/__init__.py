@@ -1,1 +1,1 @@
-"""What a node reports and records for operators and for placement. No safety property depends on it."""
+"""What the daemons report and log, and what they share with the reporter. No safety property depends on it."""

@@ -6,7 +6,7 @@ import struct
 from collections.abc import Iterator
 from ipaddress import ip_address
 
-from hacore.core.documents.node_reports import AddressRole
+from hacore.core.documents.findings_report import AddressRole
 from hacore.linux import netlink, procfs
 
 

@@ -1,4 +1,4 @@
-"""Report what would activate the storage of a service on this node: an entry in fstab, say, or another service."""
+"""Find what would activate the storage of a service on this node: an entry in fstab, say, or another service."""
 
 from __future__ import annotations
 
@@ -6,13 +6,10 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT
 from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.service import Service
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.node.reports.collectors import Collector
 from hacore.services.disk_overlaps import find_overlaps
 from hacore.services.local_host import LocalHost
 
@@ -39,22 +36,3 @@ def _explain_starters(service: Service) -> Reason | None:
         return Reason(Cause.OTHER, service.sid, text, advice="fix that, and run `hacore doctor` there")
     refusal = starters.explain(service.sid)
     return Reason(Cause.OTHER, service.sid, "; ".join(starters.found), advice=refusal.advice) if refusal else None
-
-
-class BootStarterCollector(Collector[dict[str, Reason]]):
-    """Searches for all services, because the danger comes from the nodes on which they do not run."""
-
-    report = BOOT_STARTERS_REPORT
-    interval_s = 60.0
-
-    def __init__(self, home: Path) -> None:
-        self._home = home
-
-    def is_needed(self, duties: NodeDuties, published: dict[str, Reason] | None) -> bool:
-        return bool(duties.resources or published)
-
-    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
-        return duties is not collected and collected.resources.keys() != duties.resources.keys()
-
-    def collect(self, duties: NodeDuties) -> dict[str, Reason]:
-        return find_boot_starters(self._home, duties.node, duties.resources)

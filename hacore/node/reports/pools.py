@@ -1,14 +1,12 @@
-"""Reports this node's host id, and its pools without multihost: see :mod:`hacore.core.documents.pool_protection`."""
+"""Reads this node's host id, and its pools without multihost: see :mod:`hacore.core.documents.pool_protection`."""
 
 from __future__ import annotations
 
 import shutil
 from contextlib import suppress
 
-from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.node_reports import POOLS_REPORT, PoolReport
+from hacore.core.documents.findings_report import PoolReport
 from hacore.core.operations.driver import ServiceError
-from hacore.node.reports.collectors import Collector
 from hacore.services.holds.zfs_pool import ZfsPool, list_imported_pools, read_host_id
 
 
@@ -22,16 +20,3 @@ def read_pool_report(*, shares_machine: bool) -> PoolReport:
     host_id = read_host_id()
     is_relevant = bool(host_id or shutil.which("zpool")) and not shares_machine
     return PoolReport(host_id if is_relevant else None, tuple(lacking))
-
-
-class PoolCollector(Collector[PoolReport]):
-    """Reports also without a service that has a pool, because `hacore add` compares the host ids of all nodes."""
-
-    report = POOLS_REPORT
-    interval_s = 10.0
-
-    def __init__(self, *, shares_machine: bool) -> None:
-        self._shares_machine = shares_machine
-
-    def collect(self, _duties: NodeDuties) -> PoolReport:
-        return read_pool_report(shares_machine=self._shares_machine)

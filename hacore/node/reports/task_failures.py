@@ -4,12 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import closing
+from typing import Protocol
 
 from hacore.core.protocol.store_requests import Committed
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.stores import Store, StoreError
 
 RETRY_INTERVAL_S = 5.0
+
+
+class FallibleTask(Protocol):
+    """Work in the background, such as a :class:`BackgroundTask`."""
+
+    @property
+    def failure(self) -> str:
+        """The name of the type of its last exception; "" while it works."""
 
 
 class TaskFailurePublisher:
@@ -23,7 +32,7 @@ class TaskFailurePublisher:
         """None while the store may have anything, such as the report of an earlier process run."""
         self._writer = BackgroundTask(self._write, key, expected=(StoreError,))
 
-    def observe(self, tasks: Mapping[str, BackgroundTask]) -> None:
+    def observe(self, tasks: Mapping[str, FallibleTask]) -> None:
         """Begin a write if the failures of these tasks, by their purpose, are not published. Does not wait."""
         self._failures = {purpose: task.failure for purpose, task in tasks.items() if task.failure}
         if self._failures != self._published:

@@ -9,7 +9,7 @@ import signal
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Generic, TypeVar
 
@@ -26,15 +26,16 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
-from hacore.linux.procfs import call_libc, die_with_parent
-from hacore.linux.tasks import BackgroundTask, Task
+from hacore.linux.procfs import die_with_parent
+from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, open_store, read_timing, state_path
 from hacore.node.history.event_types import WARNING
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.history_writer import HistoryWriter
 from hacore.node.reports.log import Log, Notifier, StoreHealth
-from hacore.node.reports.task_failures import TaskFailurePublisher
+from hacore.node.reports.task_failures import FallibleTask, TaskFailurePublisher
+from hacore.node.runtime.daemon_memory import use_one_arena
 from hacore.node.runtime.daemon_sleep import Sleeper
 from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.supervisor import INSTANCE_VARIABLE
@@ -43,9 +44,6 @@ from hacore.node.trace.recorder import Trace
 from hacore.services.registry import SERVICE_TYPES
 
 D = TypeVar("D", bound=Daemon)
-
-M_ARENA_MAX = -8
-"""See man 3 mallopt."""
 
 
 @contextmanager
@@ -56,9 +54,7 @@ def become_daemon(name: str, directory: Path, node: str, init_pid: int) -> Itera
     """
     faulthandler.enable()  # otherwise a crash in a library leaves no line in the journal
     die_with_parent(init_pid)
-    # With an arena per thread, an LRM grew by 1 MiB every 25 minutes: findings/threads-keep-tables-of-interned-names.sh
-    with suppress(AttributeError):  # only glibc has such arenas
-        call_libc("mallopt", M_ARENA_MAX, 1)
+    use_one_arena()
     home = state_path(directory, node)
     make_private_directory(home)
     SERVICE_TYPES.load_all()  # a broken type is reported for each service that has it
@@ -89,7 +85,7 @@ class DaemonHost(ABC, Generic[D]):
         self.trace = Trace(self.home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
         self.trace.write_start(daemon.timing, self.instance)
         self.history = HistoryWriter(observer, self.home, self.connect_as_operator, self.warn)
-        self.safety_tasks: dict[str, BackgroundTask] = {}
+        self.safety_tasks: dict[str, FallibleTask] = {}
         """The tasks whose failure is a warning, by their purpose: the words that follow "the node fails to"."""
         self._task_failures = TaskFailurePublisher(TASK_REPORTS[daemon.name].key(daemon.node), self.connect_as_node)
         self.has_lost_thread = False

@@ -1,4 +1,4 @@
-"""The LRM's process on a real node: its watchdog, workers, searches and reports, and the kill of its services."""
+"""The LRM's process on a real node: its watchdog, workers and searches, and the kill of its services."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.document_keys import MEMBERS
+from hacore.core.documents.findings_report import REPORTER_PURPOSE
 from hacore.core.operations.driver import Part
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import (
@@ -36,31 +37,20 @@ from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.watchdog_requests import CloseWatchdog, KeepAlive, OpenWatchdog, ResumeWatchdog
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.history.observer import DaemonObserver
-from hacore.node.reports.boot_starters import BootStarterCollector
-from hacore.node.reports.collectors import (
-    AutostartCollector,
-    Collector,
-    DeviceCollector,
-    DiskCollector,
-    DiskNameCollector,
-    LoadCollector,
-    ReportPublisher,
-    list_plain_collectors,
-)
+from hacore.node.reports.collectors import Collector, DeviceCollector, ReportPublisher
 from hacore.node.reports.data_watch import LocalDataCollector
-from hacore.node.reports.disk_space import SpaceCollector
 from hacore.node.reports.monitoring import CheckRunner
 from hacore.node.reports.mount_watch import LateMountCollector, SeenDiskCollector
-from hacore.node.reports.pinned_disks import PinCollector
-from hacore.node.reports.pools import PoolCollector
 from hacore.node.reports.prerequisites import PrerequisiteCollector
+from hacore.node.reports.state_disk import StateDiskWatch
 from hacore.node.runtime.condition_keeper import ConditionKeeper
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.identity_keeper import IdentityKeeper
 from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.mount_keeper import MountKeeper
-from hacore.node.runtime.network_watch import NetworkCollector, ReachCollector
+from hacore.node.runtime.network_watch import ReachCollector
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
+from hacore.node.runtime.reporter_process import ReporterWatch, take_pulse_pipe
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.node.runtime.timer_keeper import TimerKeeper
@@ -101,7 +91,7 @@ class LrmHost(DaemonHost[Lrm]):
         self.identities = IdentityKeeper(lrm, self.workers, self.instance, self.connect_as_node)
         self.workers.disk_guard = self.identities
         killer = self.killer = ServiceKiller(self.workers)
-        self.safety_tasks = killer.safety_tasks | self.timers.safety_tasks | self.mounts.safety_tasks
+        self.safety_tasks |= killer.safety_tasks | self.timers.safety_tasks | self.mounts.safety_tasks
         self.conditions: ConditionKeeper | None = None
         if has_systemd() and not self.config.is_local:  # the nodes of a local cluster share one systemd
             self.conditions = ConditionKeeper(self.workers, self._get_current_duties)
@@ -110,10 +100,11 @@ class LrmHost(DaemonHost[Lrm]):
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
         checks = self.checks = CheckRunner(node, self.sleeper.check_news)
         self.cleanup = BackgroundTask(self._delete_old_logs, "cleanup")
-        self.disk = DiskCollector(home)
-        collectors = self._list_collectors(directory, timing)
-        self.publishers = [ReportPublisher(collector, self.connect_as_node) for collector in collectors]
-        self._nodes_revision = 0
+        self.disk = StateDiskWatch(home)
+        self.reporter = ReporterWatch(take_pulse_pipe())
+        self.safety_tasks[REPORTER_PURPOSE] = self.reporter
+        self.publishers: list[ReportPublisher[Any]] = []
+        self._add_collectors(timing)
         self.handlers |= self.peers.handlers
         self.handlers |= {
             OpenWatchdog: lambda request: self.watchdog.open(request.deadline_s),
@@ -134,28 +125,28 @@ class LrmHost(DaemonHost[Lrm]):
             CollectCheckResults: checks.collect_results,
         }
 
-    def _list_collectors(self, directory: Path, timing: Timing) -> list[Collector[Any]]:
+    def _add_collectors(self, timing: Timing) -> None:
+        """Add the collectors that cannot run in the reporter, each with its reason."""
         home = self.home
         reach = ReachCollector(home, timing.outage_s, lambda: self.daemon.snapshot)
-        collectors: list[Collector[Any]] = [
-            self.disk,
-            BootStarterCollector(home),
-            DeviceCollector(home),
-            DiskNameCollector(),
-            LateMountCollector(home),
-            LocalDataCollector(home),
-            LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
-            self.replicas,
-            PinCollector(home),
-            PoolCollector(shares_machine=self.config.is_local),
-            SeenDiskCollector(home),
-            PrerequisiteCollector(home, self.identities, reach.list_lost_networks),
-            SpaceCollector(home),
-            *list_plain_collectors(directory, home, self.config),
-        ]
-        if not self.config.is_local:  # the nodes of a local cluster never boot, and have no network
-            collectors += AutostartCollector(home), NetworkCollector(home), reach
-        return collectors
+        # It checks disks with the identities in this process's memory, and addresses with the last pings.
+        self._add_collector(PrerequisiteCollector(home, self.identities, reach.list_lost_networks))
+        if not self.config.is_local:  # the nodes of a local cluster have no network
+            self._add_collector(reach)
+        # It also claims replicas, without which their writes would stay suspended.
+        self._add_collector(self.replicas)
+        # Leases and takeovers depend on it, so an outdated report could reset a node.
+        self._add_collector(DeviceCollector(home))
+        # Only these hold back a move that loses data. Their readers cannot tell an outdated report from a current one.
+        self._add_collector(LocalDataCollector(home), "search for data that a move would leave behind")
+        self._add_collector(LateMountCollector(home), "search for disks that its services have mounted")
+        self._add_collector(SeenDiskCollector(home), "search for the disks that other nodes have mounted")
+
+    def _add_collector(self, collector: Collector[Any], safety_purpose: str = "") -> None:
+        publisher = ReportPublisher(collector, self.connect_as_node)
+        self.publishers.append(publisher)
+        if safety_purpose:
+            self.safety_tasks[safety_purpose] = publisher.task
 
     def _require_current(self, parts: Iterable[Part]) -> None:
         starting = list(parts)
@@ -202,6 +193,7 @@ class LrmHost(DaemonHost[Lrm]):
 
     def follow_round(self) -> None:
         self.checks.start_prepared()
+        self.reporter.observe(has_store=self.daemon.quorate)
         if self.daemon.quorate:
             duties = self.daemon.duties
             self.workers.follow(duties)
@@ -213,12 +205,9 @@ class LrmHost(DaemonHost[Lrm]):
             if self.conditions:
                 self.conditions.observe()
             self.cleanup.start_if_due(old_logs.INTERVAL_S)
-            nodes_revision = self.daemon.snapshot[MEMBERS].revision
+            self.disk.probe_if_due()
             for publisher in self.publishers:
-                if nodes_revision != self._nodes_revision:  # `hacore node add` deletes the node's reports
-                    publisher.forget_published()
-                publisher.observe(duties)
-            self._nodes_revision = nodes_revision
+                publisher.observe(duties, self.daemon.snapshot[MEMBERS].revision)
 
     def has_news(self, sleep: Sleep) -> bool:
         has_outcome = any(map(sleep.is_ended_by, self.workers.peek_outcomes()))

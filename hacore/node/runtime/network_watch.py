@@ -1,10 +1,7 @@
-"""Reports the networks in which this node reaches the others, and those in which it no longer does.
+"""Reports the networks in which this node reaches the others, and the nodes that are cut off there.
 
-A second network lets the nodes keep their services while the first one fails, so its own failure shows nowhere. Not
-every subnet that two nodes have is such a network: a firewall may block it, or each node may have its own bridge. So a
-network counts only if a peer has answered there before, and is lost only while that peer answers in another one.
-
-That is only a warning. For placement, the master's ``judge_networks`` needs to know which node is cut off.
+For placement, the master's ``judge_networks`` needs to know which node that is. The warning about a lost network has
+its own evidence: see :mod:`hacore.node.reporter.inspections.lost_paths`.
 """
 
 from __future__ import annotations
@@ -17,18 +14,15 @@ from pathlib import Path
 from typing import TypeAlias
 from urllib.parse import urlsplit
 
-import msgspec
-
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import NETWORKS_REPORT, REACH_REPORT, LostPath, NetworkReach
+from hacore.core.documents.node_reports import REACH_REPORT, NetworkReach
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.node_checks import judge_networks
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux import netlink
-from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.clock import now_s
 from hacore.linux.error_log import ErrorLog
-from hacore.linux.file_access import replace_private
 from hacore.node.reports.collectors import Collector
 from hacore.node.runtime.lease_messages import PeerDirectory, ping_peers
 
@@ -42,24 +36,6 @@ CONNECT_TIMEOUT_S = 1.5
 Addresses: TypeAlias = Mapping[str, Collection[str]]
 """By peer."""
 Reach: TypeAlias = dict[str, NetworkReach]
-Paths: TypeAlias = dict[str, dict[str, float]]
-"""By peer, and by network in which it has ever answered: since when it no longer does, as a time of day; else 0."""
-
-
-def update_paths(known: Paths, networks: Collection[str], answers: Addresses, at_s: float) -> Paths:
-    """Return the paths after the peers have answered at these addresses. ``networks`` are this node's subnets."""
-    paths = {}
-    for peer, addresses in answers.items():
-        earlier = known.get(peer, {})
-        paths[peer] = dict(earlier)
-        if not addresses:  # the peer may be off, which shows nothing about a network
-            continue
-        for network in sorted({*networks, *earlier}):
-            if _select_peers({peer: addresses}, network):
-                paths[peer][network] = 0.0
-            elif network in earlier:
-                paths[peer][network] = earlier[network] or at_s
-    return paths
 
 
 class CutOffWatch:
@@ -79,8 +55,8 @@ class CutOffWatch:
         self.has_suspects = False
         report = {}
         for network in sorted(networks):
-            reached = _select_peers(answers, network)
-            silent = (peer for peer in _select_peers(listed, network) if peer not in reached)
+            reached = select_peers(answers, network)
+            silent = (peer for peer in select_peers(listed, network) if peer not in reached)
             cut_off = []
             for peer in silent:
                 if not (reached and answers[peer]):  # the switch may have failed, or the peer may be off
@@ -135,64 +111,35 @@ class ReachCollector(Collector[Reach]):
 
     def _probe(self, duties: NodeDuties) -> Reach:
         directory = PeerDirectory.load(self._home)
-        own_networks = _list_networks()
+        own_networks = list_own_networks()
         addresses = {node: listener.addresses for node, listener in directory.listeners.items()}
         if len(own_networks) <= 1 and not duties.status.lost_networks:  # only a ping can end a verdict
             addresses = {}
         # Where no node lists an address, no ping could end a verdict. So the report leaves such a network out.
-        networks = [network for network in own_networks if _select_peers(addresses, network)]
+        networks = [network for network in own_networks if select_peers(addresses, network)]
         listed = {peer: addresses[peer] for peer in addresses.keys() - {duties.node}}
-        answers = _ping(directory, duties.node, lambda answers: _have_answered(listed, answers)) if listed else {}
-        silent = [name for name in networks if _select_peers(listed, name) and not _select_peers(answers, name)]
+        answers = (
+            ping_all_addresses(directory, duties.node, lambda answers: _have_answered(listed, answers))
+            if listed
+            else {}
+        )
+        silent = [name for name in networks if select_peers(listed, name) and not select_peers(answers, name)]
         if silent:  # only then, because etcd logs each connection that ends without a handshake
             answers = {**answers, **_reach_witnesses(self._get_snapshot(), silent)}
         report = self._watch.observe(networks, listed, answers, now_s())
         for network in _list_verdicts(duties):
             # A network manager may remove the node's address while a cable is out. That must not end the verdict.
             has_address = any(ip_network(own).overlaps(ip_network(network)) for own in own_networks)
-            if not has_address and _select_peers(listed, network):
+            if not has_address and select_peers(listed, network):
                 report[network] = NetworkReach([], [])
         return report
-
-
-class NetworkCollector(Collector[list[LostPath]]):
-    """Pings the other nodes at all their addresses. The paths are kept in a file, so that a boot hides no loss."""
-
-    report = NETWORKS_REPORT
-    interval_s = PING_INTERVAL_S
-
-    def __init__(self, home: Path) -> None:
-        self._home = home
-        self._file = home / "paths.json"
-
-    def collect(self, duties: NodeDuties) -> list[LostPath] | None:
-        directory = PeerDirectory.load(self._home)
-        if not directory.listeners:
-            return None
-        known = self._load()
-        networks = _list_networks()
-        if len(set(networks).union(*known.values())) <= 1:
-            return []
-
-        def update(answers: Addresses) -> Paths:
-            return update_paths(known, networks, answers, time_of_day_s())
-
-        paths = update(_ping(directory, duties.node, lambda answers: not _list_lost(update(answers))))
-        if paths != known:
-            replace_private(self._file, msgspec.json.encode(paths))
-        return _list_lost(paths)
-
-    def _load(self) -> Paths:
-        with suppress(FileNotFoundError, msgspec.DecodeError):
-            return msgspec.json.decode(self._file.read_bytes(), type=Paths)
-        return {}
 
 
 def _list_verdicts(duties: NodeDuties) -> list[str]:
     return duties.status.lost_networks.get(duties.node, [])
 
 
-def _ping(directory: PeerDirectory, node: str, is_complete: Callable[[Addresses], bool]) -> Addresses:
+def ping_all_addresses(directory: PeerDirectory, node: str, is_complete: Callable[[Addresses], bool]) -> Addresses:
     """Return the addresses at which the other nodes answer. One lost packet must not count as a lost network."""
     answers: dict[str, set[str]] = {peer: set() for peer in directory.listeners if peer != node}
     for _ in range(PINGS):
@@ -221,16 +168,13 @@ def _have_answered(listed: Addresses, answers: Addresses) -> bool:
     return all({*addresses}.issubset(answers[peer]) for peer, addresses in listed.items())
 
 
-def _select_peers(addresses: Addresses, network: str) -> list[str]:
+def select_peers(addresses: Addresses, network: str) -> list[str]:
     """Return the peers that have one of these addresses in the network."""
     subnet = ip_network(network)
     return sorted(peer for peer, own in addresses.items() if any(ip_address(address) in subnet for address in own))
 
 
-def _list_networks() -> set[str]:
+def list_own_networks() -> set[str]:
+    """Return the subnets of this machine's addresses."""
     interfaces = (ip_interface((own.ip, own.prefix_length)) for own in netlink.list_all_addresses())
     return {str(own.network) for own in interfaces if not (own.is_loopback or own.is_link_local)}
-
-
-def _list_lost(paths: Paths) -> list[LostPath]:
-    return [LostPath(network, peer, at_s) for peer in paths for network, at_s in paths[peer].items() if at_s]

@@ -1,7 +1,7 @@
 """The command lines with which a node starts its own processes, after ``python -m hacore``.
 
     -C DIR daemon node NAME --joined LOCK HOME
-    -C DIR daemon crm|lrm NAME --parent PID
+    -C DIR daemon crm|lrm|reporter NAME --parent PID
     -C DIR daemon watchdog NAME [--parent PID] [--record FD FD] [--spare]
 
 These processes run as long as the machine, so each loads only its own program, and none loads :mod:`hacore.admin.cli`.
@@ -17,13 +17,19 @@ from types import ModuleType
 
 from hacore.core.errors import HacoreError
 
-PROGRAMS = ("supervisor", "crm_host", "lrm_host", "multiplexer_host")
-"""The modules of this package that the processes run."""
+PROGRAMS = (
+    "runtime.supervisor",
+    "runtime.crm_host",
+    "runtime.lrm_host",
+    "runtime.multiplexer_host",
+    "reporter.reporter_host",
+)
+"""The modules below ``hacore.node`` that the processes run."""
 
 
 def load_program(name: str) -> ModuleType:
     """Import one of :data:`PROGRAMS`."""
-    return import_module(f"hacore.node.runtime.{name}")
+    return import_module(f"hacore.node.{name}")
 
 
 def run_program(words: list[str]) -> bool:
@@ -31,14 +37,16 @@ def run_program(words: list[str]) -> bool:
     try:
         match words:
             case ["-C", directory, "daemon", "node", node, "--joined", lock, home]:
-                load_program("supervisor").NodeSupervisor(Path(directory), node, Path(home)).run(int(lock))
+                load_program("runtime.supervisor").NodeSupervisor(Path(directory), node, Path(home)).run(int(lock))
             case ["-C", directory, "daemon", "crm", node, "--parent", init_pid]:
-                load_program("crm_host").run_crm(Path(directory), node, int(init_pid))
+                load_program("runtime.crm_host").run_crm(Path(directory), node, int(init_pid))
             case ["-C", directory, "daemon", "lrm", node, "--parent", init_pid]:
-                load_program("lrm_host").run_lrm(Path(directory), node, int(init_pid))
+                load_program("runtime.lrm_host").run_lrm(Path(directory), node, int(init_pid))
+            case ["-C", directory, "daemon", "reporter", node, "--parent", init_pid]:
+                load_program("reporter.reporter_host").run_reporter(Path(directory), node, int(init_pid))
             case ["-C", directory, "daemon", "watchdog", node, *options]:
                 init, record = _read_numbers(options, "--parent", 1), _read_numbers(options, "--record", 2)
-                run = load_program("multiplexer_host").run_watchdog_mux
+                run = load_program("runtime.multiplexer_host").run_watchdog_mux
                 run(Path(directory), node, *init, descriptors=record, is_spare="--spare" in options)
             case _:
                 return False

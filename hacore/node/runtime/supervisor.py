@@ -12,6 +12,8 @@ because only an LRM stops the frozen services.
 After an orderly exit, a daemon stays down while another process holds the lock ``DAEMON.hold``; an update does that for
 the LRM. A daemon that has crashed is always restarted: it may have been guarding services.
 
+The reporter is no daemon: it starts after them, is killed after the last LRM, and nothing ever waits for it.
+
 The process starts as :mod:`hacore.node.runtime.joining`. This module uses neither the store nor the configuration.
 """
 
@@ -36,6 +38,7 @@ from hacore.linux.procfs import become_subreaper, reap
 from hacore.linux.systemd_status import SystemdNotifier
 from hacore.linux.tasks import Task
 from hacore.node.reports.service_logs import keep_logs_capped
+from hacore.node.runtime.reporter_process import PULSE_VARIABLE, ReporterProcess
 from hacore.node.runtime.spare_process import SpareProcess
 
 DAEMONS = ("watchdog", "crm", "lrm")
@@ -99,6 +102,7 @@ class NodeSupervisor:
         self.started_s: dict[str, float] = {}
         self.spare: SpareProcess | None = None
         """Replaces a killed multiplexer."""
+        self.reporter = ReporterProcess(partial(self._start, "reporter"))
 
     @property
     def is_shutting_down(self) -> bool:
@@ -143,6 +147,8 @@ class NodeSupervisor:
             if arrived:
                 self._handle_signal(arrived.si_signo)
             self._stop_next()
+            if not self._needs_daemons and "lrm" not in self.pids:
+                self.reporter.kill()
         if self.spare:
             os.kill(self.spare.pid, signal.SIGKILL)
             os.waitpid(self.spare.pid, 0)
@@ -150,6 +156,8 @@ class NodeSupervisor:
     def _start_daemons(self, lock: ProcessLock) -> None:
         self._start_due()
         self._start_spare()
+        if not self.stop_request:
+            self.reporter.start_if_due()
 
     def _start_due(self) -> None:
         for daemon in DAEMONS:
@@ -200,11 +208,18 @@ class NodeSupervisor:
         if spare_input is not None:
             options.append("--spare")
         is_urgent = daemon == "watchdog" and spare_input is None
-        prepare = partial(_prepare_daemon, is_urgent=is_urgent, ignores_requests=daemon != "watchdog")
+        prepare = partial(_prepare_daemon, is_urgent=is_urgent, ignores_requests=daemon in {"crm", "lrm"})
+        descriptors = [*(inherited or list_passed_sockets())]
+        environment = dict(os.environ)
+        if daemon == "lrm":
+            environment[REQUEST_VARIABLE] = self.stop_request
+        if daemon in self.reporter.pipe_ends:
+            descriptors.append(self.reporter.pipe_ends[daemon])
+            environment[PULSE_VARIABLE] = str(descriptors[-1])
         process = subprocess.Popen(
             own_command(self.directory, "daemon", daemon, self.node, "--parent", str(os.getpid()), *options),
-            pass_fds=inherited or list_passed_sockets(),
-            env={**os.environ, REQUEST_VARIABLE: self.stop_request} if daemon == "lrm" else None,
+            pass_fds=descriptors,
+            env=environment,
             stdin=subprocess.DEVNULL if spare_input is None else spare_input,
             preexec_fn=prepare,  # noqa: PLW1509 - it takes no locks
         )
@@ -224,6 +239,10 @@ class NodeSupervisor:
                 self.spare = None
                 if is_killed:
                     _report_death("watchdog", -code)
+            if self.reporter.pid == pid:
+                self.reporter.pid = None
+                if is_killed:
+                    _report_death("reporter", -code)
             for daemon in [name for name, known in self.pids.items() if known == pid]:
                 del self.pids[daemon]
                 self.exit_codes[daemon] = code

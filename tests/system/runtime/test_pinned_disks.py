@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from hacore.linux import procfs
-from hacore.node.reports.pinned_disks import find_pins
+from hacore.node.reporter.inspections.pinned_disks import find_pins
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 
 NEIGHBORS = {

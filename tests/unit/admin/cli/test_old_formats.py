@@ -9,6 +9,7 @@ import pytest
 
 from hacore.admin.api.setup.backup import make_documents, read_backup
 from hacore.admin.api.update import update_node
+from hacore.core.documents.document_catalog import find_entry
 from hacore.core.documents.document_keys import FORMAT_KEY, RESOURCES, RULES, STATUS
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.stored_format import can_migrate, make_format_documents
@@ -76,7 +77,9 @@ def test_migration_changes_only_its_own_documents(cluster: FakeCluster, release:
     load_store(cluster.store, release)
     records = cluster.records
     written = {key for step in take_steps(cluster.store) for key in step.writes}
-    assert {key for key in written if not key.startswith("upgraded/")} <= {FORMAT_KEY, STATUS, RESOURCES, RULES}
+    known = {key for key in written if find_entry(key) and not key.startswith("upgraded/")}
+    assert known <= {FORMAT_KEY, STATUS, RESOURCES, RULES}
+    assert [key for key in cluster.snapshot().documents if not find_entry(key)] == [], "no document lacks a reader"
     assert cluster.records == records
     assert not can_migrate(cluster.snapshot())
 

@@ -6,9 +6,12 @@ import pytest
 
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import STATUS, machine_key
-from hacore.core.documents.node_reports import UNTESTED_WATCHDOG_REPORT
+from hacore.core.documents.findings_report import (
+    UNTESTED_WATCHDOG,
+)
 from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.node_lifecycle import MachineBoot
+from tests.support.reported import report_fact
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster
 
 
@@ -16,7 +19,7 @@ from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster
 def untested(cluster: FakeCluster) -> None:
     for node in NODES:
         boot(cluster, node, "first boot", node)
-        cluster.put(UNTESTED_WATCHDOG_REPORT.key(node), "i6300ESB timer")
+        cluster.write(**report_fact(node, UNTESTED_WATCHDOG, "i6300ESB timer"))
 
 
 def boot(cluster: FakeCluster, node: str, instance: str, firmware_id: str) -> None:
@@ -38,7 +41,7 @@ def test_nodes_share_one_problem_whose_command_ends_it(cluster: FakeCluster) -> 
 
 
 def test_passed_test_ends_the_warning(cluster: FakeCluster) -> None:
-    cluster.put(UNTESTED_WATCHDOG_REPORT.key("node2"), "")
+    cluster.write(**report_fact("node2", UNTESTED_WATCHDOG, ""))
     assert list_untested(cluster) == ["node1", "node3"]
 
 
@@ -52,6 +55,6 @@ def test_dismissal_outlasts_a_boot(cluster: FakeCluster) -> None:
 
 def test_dismissal_covers_no_other_watchdog_or_machine(cluster: FakeCluster) -> None:
     cluster.run_ok("node dismiss node1 node2 node3")
-    cluster.put(UNTESTED_WATCHDOG_REPORT.key("node1"), "Software Watchdog")
+    cluster.write(**report_fact("node1", UNTESTED_WATCHDOG, "Software Watchdog"))
     boot(cluster, "node2", "second boot", "new mainboard")
     assert list_untested(cluster) == ["node1", "node2"]

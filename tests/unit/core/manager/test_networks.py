@@ -69,7 +69,7 @@ def test_verdict(earlier, reports, expected):
 def test_verdict_ends_when_the_nodes_no_longer_list_an_address_in_the_network(tmp_path, monkeypatch):
     listeners = {node: Listener(addresses, 1) for node, addresses in SWITCH_DOWN.items()}
     PeerDirectory(listeners=listeners).save(tmp_path)
-    monkeypatch.setattr(network_watch, "_list_networks", lambda: {OWN, CLIENTS})
+    monkeypatch.setattr(network_watch, "list_own_networks", lambda: {OWN, CLIENTS})
     monkeypatch.setattr(network_watch, "ping_peers", lambda *_: {"beta": PeerReport(["10.0.0.2"], set())})
     report = ReachCollector(tmp_path, 8.0, lambda: Snapshot({}, 0)).collect(NodeDuties.of_started("gamma", {}))
     assert judge_networks(LOST, {"gamma": report}) == {}

@@ -11,19 +11,26 @@ from hacore.admin.explain.reported_findings import check_networks
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, STATUS
+from hacore.core.documents.findings_report import (
+    LOST_PATHS,
+)
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import Status
 from hacore.core.documents.node_list import Listener
-from hacore.core.documents.node_reports import NETWORKS_REPORT, Lack
+from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.manager.node_checks import judge_networks
 from hacore.core.protocol.store_requests import Document, Snapshot
+from hacore.node.config.machine import Config
+from hacore.node.reporter.inspection import InspectedNode
+from hacore.node.reporter.inspections import lost_paths
 from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.runtime import network_watch
 from hacore.node.runtime.lease_messages import PeerDirectory, PeerReport
-from hacore.node.runtime.network_watch import NetworkCollector, ReachCollector
+from hacore.node.runtime.network_watch import ReachCollector
+from tests.support.reported import report_fact
 
 OWN = "10.0.0.0/24"
 CLIENTS = "198.51.100.0/24"
@@ -56,7 +63,8 @@ class Site:
         self.collectors = {node: self.make_collector() for node in nodes}
         self._node = ""
         monkeypatch.setattr(network_watch, "now_s", lambda: self.now_s)
-        monkeypatch.setattr(network_watch, "_list_networks", lambda: {*self.networks[self._node]})
+        for module in (network_watch, lost_paths):
+            monkeypatch.setattr(module, "list_own_networks", lambda: {*self.networks[self._node]})
         monkeypatch.setattr(network_watch, "ping_peers", self._ping)
         monkeypatch.setattr(socket, "create_connection", self._connect)
 
@@ -286,16 +294,16 @@ def test_no_node_has_lost_the_network_if_both_reach_the_witness(two_nodes):
 def test_two_nodes_without_a_witness_in_the_network_only_get_the_warning(two_nodes, url):
     if url is not None:
         two_nodes.etcd_urls["witness"] = url
-    collector = NetworkCollector(two_nodes.home)
-    assert collector.collect(two_nodes.enter("alpha")) == []
+    inspection = lost_paths.NetworkInspection(InspectedNode("alpha", two_nodes.home, two_nodes.home, Config()))
+    assert inspection.read(two_nodes.enter("alpha")) == []
     two_nodes.unplugged.add("gamma")
     two_nodes.run()
     assert two_nodes.reports["alpha"][OWN].reached == ["gamma"]
     assert two_nodes.verdicts == {}
     assert two_nodes.connections == []
-    paths = collector.collect(two_nodes.enter("alpha"))
+    paths = inspection.read(two_nodes.enter("alpha"))
     status = dump(Status(nodes={"alpha": "online", "gamma": "online"}))
-    documents = {MEMBERS: ["alpha", "gamma"], STATUS: status, NETWORKS_REPORT.key("alpha"): dump(paths)}
+    documents = {MEMBERS: ["alpha", "gamma"], STATUS: status, **report_fact("alpha", LOST_PATHS, paths)}
     snapshot = Snapshot({key: Document(value, 1) for key, value in documents.items()}, 1)
     (warning,) = check_networks(ClusterView(snapshot, 0.0))
     assert (warning.subject, warning.cause) == (CLIENTS, "alpha and gamma reach each other only in another network")

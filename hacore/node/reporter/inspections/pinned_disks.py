@@ -1,4 +1,4 @@
-"""Report the disks of this node's services that another mount namespace would keep mounted after their stop.
+"""Finds the disks of this node's services that another mount namespace would keep mounted after their stop.
 
 A container that was started with a view of a directory above the disk has its own copy of the mount. The service's stop
 then fails, so a move would fail, too, and a shutdown would end in a reset. That is only a warning.
@@ -9,18 +9,16 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.node_reports import PINS_REPORT, PinnedDisk
+from hacore.core.findings.codes import Finding, Findings, WarningCode
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search, procfs
 from hacore.linux.procfs import Mount
-from hacore.node.reports.collectors import Collector
-from hacore.node.reports.disk_space import list_disk_mounts
+from hacore.node.reporter.held_mounts import list_writable_mounts
+from hacore.node.reporter.inspection import InspectedNode, Inspection
 from hacore.services.data_search import DataSearch
 from hacore.services.local_host import open_service
-from hacore.services.registry import describe_service
 
 
 def find_pins(disk: Mount, own: Sequence[Mount], tables: Mapping[int, Sequence[Mount]]) -> Iterator[int]:
@@ -40,31 +38,38 @@ def find_pins(disk: Mount, own: Sequence[Mount], tables: Mapping[int, Sequence[M
             yield pid
 
 
-class PinCollector(Collector[dict[str, list[PinnedDisk]]]):
+def warn_of_pin(sid: str, node: str, point: str, process: str) -> Finding:
+    """Return the warning about a process such as ``812 (node_exporter)``."""
+    return WarningCode.DISK_PINNED(
+        sid,
+        f"{sid} could not leave {node} without a reset, because its disk would stay mounted",
+        f"on {node}, stop that container, or give it its directories with the option rslave",
+        cause=f"{point} is also mounted in the mount namespace of process {process}",
+        item=point,
+    )
+
+
+class PinInspection(Inspection):
     """Searches the other mount namespaces for the disks of the services that run here."""
 
-    report = PINS_REPORT
-    interval_s = 20.0
+    purpose = "search other mount namespaces for the disks of its services"
 
-    def __init__(self, home: Path) -> None:
-        self._home = home
+    def __init__(self, node: InspectedNode) -> None:
+        super().__init__(node)
         self._excused: set[tuple[str, int]] = set()
         """The services, each with a process that ends before its disk is unmounted."""
 
-    def collect(self, duties: NodeDuties) -> dict[str, list[PinnedDisk]]:
-        disks = {sid: mounts for sid in _list_running(duties) if (mounts := _list_disks(duties, sid))}
+    def find(self, duties: NodeDuties) -> Findings:
+        disks = {sid: mounts for sid in _list_running(duties) if (mounts := list_writable_mounts(duties, sid))}
         if not disks:
-            return {}
+            return
         tables = dict(procfs.read_genuine_mount_tables())
         own = tables.pop(os.getpid())
         self._excused = {(sid, pid) for sid, pid in self._excused if pid in tables}
-        report: dict[str, list[PinnedDisk]] = {}
         for sid, mounts in disks.items():
             for mount in mounts:
                 if strangers := self._select_strangers(duties, sid, [*find_pins(mount, own, tables)]):
-                    pinned = PinnedDisk(mount.point, process_search.describe(strangers[0]))
-                    report.setdefault(sid, []).append(pinned)
-        return report
+                    yield warn_of_pin(sid, duties.node, mount.point, process_search.describe(strangers[0]))
 
     def _select_strangers(self, duties: NodeDuties, sid: str, pids: Collection[int]) -> list[int]:
         """Return the processes that belong neither to the service, nor to one that stops before it."""
@@ -79,8 +84,8 @@ class PinCollector(Collector[dict[str, list[PinnedDisk]]]):
     def _select_owned(self, duties: NodeDuties, sid: str, pids: Collection[int]) -> set[int]:
         resource = duties.resources[sid]
         with suppress(ServiceError, OSError):
-            service = open_service(sid, resource.config, self._home, duties.node, resource.holds)
-            return DataSearch(service, self._home).select_own(pids)
+            service = open_service(sid, resource.config, self.node.home, duties.node, resource.holds)
+            return DataSearch(service, self.node.home).select_own(pids)
         return set()
 
 
@@ -94,8 +99,3 @@ def _add_dependents(duties: NodeDuties, sid: str) -> list[str]:
 
 def _list_running(duties: NodeDuties) -> list[str]:
     return [sid for sid, record in duties.local_records if record.running and sid in duties.resources]
-
-
-def _list_disks(duties: NodeDuties, sid: str) -> list[Mount]:
-    resource = duties.resources[sid]
-    return list_disk_mounts([*describe_service(sid, resource.config).holds, *resource.holds])
