@@ -11,6 +11,13 @@ from hacore.admin.explain.findings import list_findings
 from hacore.core.documents.checks import UNMONITORED
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
+from hacore.core.documents.findings_report import (
+    AUTHORITY,
+    LOST_PATHS,
+    POOLS,
+    UNTESTED_WATCHDOG,
+    LostPath,
+)
 from hacore.core.documents.lrm_status import JobWait
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.shape import ETCD_KEY
@@ -21,6 +28,12 @@ from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import WHOLE
 from hacore.core.protocol.store_requests import Document, Snapshot
+from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
+from hacore.node.reporter.inspections.hanging_mounts import warn_of_hanging_mounts
+from hacore.node.reporter.inspections.pinned_disks import warn_of_pin
+from hacore.node.reporter.inspections.state_space import warn_of_state_disk
+from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
+from tests.support.reported import report_fact, report_findings
 from tests.unit.admin.cli.fake_cluster import NODES, make_check_report, make_report, resource
 
 WEB, NOW_S, GIB = "proc:web", 1_000_000.0, 2**30
@@ -112,7 +125,10 @@ def make_rule(kind: str, **fields: object) -> dict[str, Any]:
 
 def lose_network(*paths: tuple[str, str]) -> dict[str, Any]:
     """Return the reports of nodes that no longer reach a peer in SECOND_NETWORK."""
-    return {f"networks/{node}": [{"network": SECOND_NETWORK, "peer": peer, "lost_at_s": NOW_S}] for node, peer in paths}
+    documents = {}
+    for node, peer in paths:
+        documents |= report_fact(node, LOST_PATHS, [LostPath(SECOND_NETWORK, peer, NOW_S)])
+    return documents
 
 
 def make_etcd(problem: str = "", expiry_s: float = 2e9, **observed: Any) -> EtcdHealth:
@@ -155,7 +171,9 @@ EXAMPLES = {
     **{code: Example(view={"etcd": health}) for code, health in ETCD_EXAMPLES.items()},
     WarningCode.MACHINE_OUTDATED: Example(view={"outdated_machine": ("this machine is outdated", "join again")}),
     WarningCode.LOST_MACHINE_RETURNED: Example({"lost/node2": {"node1": "powered"}}),
-    WarningCode.AUTHORITY_SINGLE_COPY: Example({"authority/node1": True, "authority/node2": False}),
+    WarningCode.AUTHORITY_SINGLE_COPY: Example(
+        report_fact("node1", AUTHORITY, True) | report_fact("node2", AUTHORITY, False)
+    ),
     WarningCode.PAIR_WITHOUT_FENCE_DEVICE: Example({PAIR_KEY: True}),
     WarningCode.FENCE_DEVICE_FAILED: Example({"devices/node2": {"node1": ["fence_x status timed out"]}}),
     WarningCode.NODE_WITHOUT_VOTE: Example(
@@ -170,11 +188,13 @@ EXAMPLES = {
     WarningCode.NODE_SHUTTING_DOWN: Example(lrm={"mode": "shutdown"}),
     WarningCode.NODE_HANGING: Example({"hangs/node1": {WEB: False}}),
     WarningCode.CRASH_LOOP: Example(status={"crash_loops": {WEB: {"crashes": 2, "is_looping": True}}}),
-    WarningCode.MOUNT_HANGING: Example({"mounts/node1": ["/mnt/backup"]}),
+    WarningCode.MOUNT_HANGING: Example(report_findings("node1", *warn_of_hanging_mounts("node1", ["/mnt/backup"], []))),
     WarningCode.AUTOSTART_UNOWNED: Example(
         {"autostart/node1": [{"names": ["guest:db"], "cause": "libvirt starts it at boot", "advice": "disable that"}]}
     ),
-    WarningCode.DISK_FULL: Example({"disk/node1": "/var/lib/hacore has less than 200 MiB free"}),
+    WarningCode.DISK_FULL: Example(
+        report_findings("node1", warn_of_state_disk("node1", "/var/lib/hacore has less than 200 MiB free"))
+    ),
     WarningCode.SAFETY_TASK_FAILED: Example({"tasks/lrm/node1": {"search for shared storage": "KeyError"}}),
     WarningCode.REPORT_OUTDATED: Example({agent_lock_key("node1"): Lock().to_document()}),
     WarningCode.NODE_MAINTENANCE: Example(status={"maintenance": ["node1"]}),
@@ -235,10 +255,8 @@ EXAMPLES = {
     WarningCode.TIMER_FAILING: Example(
         {f"timer/{WEB}": {"job": "web.service", "holder": "node1", "stamp_s": 1, "next_run_at_s": None}}
     ),
-    WarningCode.DISK_NEARLY_FULL: Example(
-        {"space/node1": {WEB: [{"point": "/srv/web", "resource": "space", "percent": 93}]}}
-    ),
-    WarningCode.DISK_PINNED: Example({"pins/node1": {WEB: [{"point": "/srv/web", "process": "812 (exporter)"}]}}),
+    WarningCode.DISK_NEARLY_FULL: Example(report_findings("node1", warn_of_full_disk(WEB, "node1", "/srv/web", 93))),
+    WarningCode.DISK_PINNED: Example(report_findings("node1", warn_of_pin(WEB, "node1", "/srv/web", "812 (exporter)"))),
     WarningCode.NEED_UNMET: Example(FAILING_CHECK),
     WarningCode.NETWORK_LOST: Example(lose_network(("node1", "node2"), ("node3", "node1"))),
     WarningCode.STORE_IMPAIRED: Example(view={"extenders": dict.fromkeys(NODES, NODES)}),
@@ -246,8 +264,8 @@ EXAMPLES = {
     WarningCode.BLOCKS_MAINTENANCE: Example(nodes={"node1": "maintenance"}),
     WarningCode.IN_TRANSITION: in_state("request_start"),
     WarningCode.NODES_UNCHECKED: Example(nodes={"node2": "unknown"}),
-    WarningCode.WATCHDOG_FALLBACK: Example({"softdog/node1": True}),
-    WarningCode.WATCHDOG_UNTESTED: Example({"untested_watchdog/node1": "i6300ESB timer"}),
+    WarningCode.WATCHDOG_FALLBACK: Example(report_findings("node1", warn_of_softdog("node1"))),
+    WarningCode.WATCHDOG_UNTESTED: Example(report_fact("node1", UNTESTED_WATCHDOG, "i6300ESB timer")),
     WarningCode.MOVE_CANCELLED: Example(record={"state": "migrate", "target": "node2", "cancellation": "it hangs"}),
     WarningCode.MOVE_INTERRUPTED: Example(
         record={"failed_target": "node2", "was_stopped_for_move": True}, status={"failures": {"node2": {WEB: 1}}}
@@ -256,7 +274,7 @@ EXAMPLES = {
         {"bootstarters/node2": {WEB: dump(Reason(Cause.OTHER, WEB, "/etc/fstab mounts it", advice="remove that"))}}
     ),
     WarningCode.POOL_UNPROTECTED: Example(
-        {"pools/node1": {"without_multihost": ["tank"]}}, config={"holds": ["pool:tank"]}
+        report_fact("node1", POOLS, {"without_multihost": ["tank"]}), config={"holds": ["pool:tank"]}
     ),
     WarningCode.UNSTABLE_DISK_NAME: Example(
         config={
