@@ -54,6 +54,7 @@ PROCESSES = {
     "multiplexer": "* daemon watchdog *",
     "CRM": "* daemon crm *",
     "LRM": "* daemon lrm *",
+    "reporter": "* daemon reporter *",
     **{f"trace writer of {name}": f"*trace_file.py */{name}.jsonl *" for name in ("watchdog", "crm", "lrm")},
 }
 """The name of each process, by the first of these patterns that matches its command line."""

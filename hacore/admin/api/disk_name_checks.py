@@ -16,7 +16,7 @@ from hacore.core.documents.disk_names import (
     list_directories,
     list_unstable_names,
 )
-from hacore.core.documents.node_reports import read_stable_names
+from hacore.core.documents.findings_report import DISK_NAMES, read_stable_names
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 from hacore.node.config.machine import load_config
@@ -84,4 +84,6 @@ def adopt_corrections(
                 f"{sid} uses {names[0]} on {record.node}, and {name} is no known name of that disk; use the former, "
                 "or add --restart now to change the disk, and then accept it as `hacore status` shows"
             )
+        elif record and record.running and not restart:
+            DISK_NAMES.require_current(view.snapshot, [record.node], sid)
     return apply_corrections(old, verified)

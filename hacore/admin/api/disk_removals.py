@@ -18,8 +18,8 @@ from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.disk_names import is_unstable, split_disk
+from hacore.core.documents.findings_report import DISK_NAMES, read_stable_names
 from hacore.core.documents.names import join_names
-from hacore.core.documents.node_reports import read_stable_names
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.resources import STORAGE_HOLDS
 from hacore.core.documents.rule_compiler import compile_rules
@@ -203,6 +203,12 @@ def _is_kept(view: ClusterView, sid: str, old: _Storage, kept: Sequence[_Storage
     return any(_is_same_or_corrected(view, sid, old.name, name) for name in names)
 
 
+def _fails_to_report_names(view: ClusterView, sid: str) -> bool:
+    """Whether the service runs on a node that should have reported which disks it uses."""
+    record = view.manager.services.get(sid)
+    return record is not None and record.running and DISK_NAMES.is_missing(view.snapshot, record.node)
+
+
 def _is_same_or_corrected(view: ClusterView, sid: str, old: str, new: str) -> bool:
     """Whether the new name means the disk of the old one, or replaces a name that has meant no certain disk."""
     from hacore.services.holds.volume_group import parse_volume_path
@@ -212,6 +218,8 @@ def _is_same_or_corrected(view: ClusterView, sid: str, old: str, new: str) -> bo
         return True
     if is_unstable(old):  # only the service's node can show which disk that is
         names = read_stable_names(view.snapshot, view.manager.services.get(sid), old)
+        if not names and _fails_to_report_names(view, sid):
+            return is_unstable(new)
         return not names or is_among(new, names) or is_unstable(new)  # the last has a refusal with better advice
     try:
         old_devices = {read_number(path) for path in list_devices(sid, old)}

@@ -6,6 +6,8 @@ from pathlib import Path
 
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.store_access import describe_service
+from hacore.core.documents.findings_report import POOLS
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.pool_protection import explain_unprotected, read_pool_reports
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import RefusedError
@@ -34,6 +36,8 @@ def refuse_unprotected_pools(directory: Path, draft: Draft, sid: str) -> None:
             if reason := explain_unprotected(pool, node, reports):
                 risk = f"ZFS would let two nodes import the pool {pool}"
                 raise RefusedError(f"{sid} is refused, because {risk}: {reason.text}; {reason.advice}")
+    others = (node for node in node_names_of(draft.snapshot) if node != config.node)
+    POOLS.require_current(draft.snapshot, others, sid)
 
 
 def _list_pool_holds(sid: str, resource: Resource) -> set[str]:

@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.machine.relay import read_health
+from hacore.core.documents.findings_report import ADDRESSES, AddressRole
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import ADDRESSES_REPORT, AddressRole
 from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.core.protocol.store_requests import Snapshot
@@ -57,7 +57,7 @@ def list_cluster_addresses(cluster: StoreConnection, snapshot: Snapshot) -> dict
     if config.node or config.store.is_local:
         reserved |= list_local_addresses()
     for node in node_names_of(snapshot):
-        reserved |= _describe_roles(ADDRESSES_REPORT.read(snapshot, node), node)
+        reserved |= _describe_roles(ADDRESSES.read(snapshot, node) or {}, node)
     return reserved
 
 

@@ -84,7 +84,7 @@ class CrmHost(DaemonHost[Crm]):
         )
         self.generations = GenerationWatch(directory, crm.node, self.store, self.fencing.list_powered)
         self.peers.receive_notice = self.generations.receive_notice
-        self.safety_tasks = self.generations.safety_tasks
+        self.safety_tasks |= self.generations.safety_tasks
         self.timing_watch = TimingWatch(directory, crm.node, crm.timing, init_pid)
         self.shape = ShapeKeeper(directory)
         self.notify_process = NotifyProcess(directory, crm.node)

@@ -5,11 +5,14 @@ from pathlib import Path
 
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.importing.pacemaker import translate_cib
-from hacore.core.documents.node_reports import ADDRESSES_REPORT
+from hacore.core.documents.findings_report import (
+    ADDRESSES,
+)
 from hacore.node.reports.addresses import find_reserved_addresses
 from tests.support.cibs import list_refused, make_cib, primitive
 from tests.support.cluster_operator import expect_error, quote
 from tests.support.own_namespaces import in_own_namespaces, run_shell
+from tests.support.reported import report_fact
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 NETWORK = """
@@ -53,7 +56,7 @@ def test_own_addresses_and_gateways_are_refused_but_virtual_ones_are_adopted(tmp
         is_refused = bool(list_refused(translate_cib(Path("cib.xml"), cib.encode())))
         assert is_refused == (address not in VIRTUAL)
 
-    cluster.put(ADDRESSES_REPORT.key("node2"), find_reserved_addresses())
+    cluster.write(**report_fact("node2", ADDRESSES, find_reserved_addresses()))
     run_shell("ip address del 198.51.100.2/24 dev back; ip address add 198.51.100.1/24 dev back")
     with expect_error(ErrorKind.REFUSED, "198.51.100.2", quote("an address of") + " node2"):
         add(ip="198.51.100.2/24")

@@ -30,8 +30,8 @@ from hacore.admin.machine.credentials import (
 )
 from hacore.admin.machine.etcd_setup import has_etcd_authority_of, prepare_etcd
 from hacore.admin.machine.template import format_witness_config
+from hacore.core.documents.findings_report import AUTHORITY
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.documents.shape import endpoints_of, etcd_urls_of, find_host
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.evidence.observations import EtcdMember
@@ -138,7 +138,7 @@ def _finish(directory: Path, name: str, report: Report, *, has_joined: bool) -> 
         record_in_history(directory, f"joined as the node {name}", name)
     setup = start_node(directory, voters, report)
     # Until then, `hacore status` would advise the join that has just succeeded.
-    await_documents(directory, lambda seen: seen[AUTHORITY_REPORT.key(name)].value, REPORT_TIMEOUT_S)
+    await_documents(directory, lambda seen: AUTHORITY.read(seen, name), REPORT_TIMEOUT_S)
     if any(warning.code is WarningCode.AUTHORITY_SINGLE_COPY for warning in setup.warnings):
         return summarise(directory, voters)  # the warning may be older than this node's report
     return setup

@@ -10,11 +10,14 @@ import pytest
 from hacore import Cluster
 from hacore.admin.api.redundancy import check_redundancy
 from hacore.core.documents.document_keys import RESOURCES
-from hacore.core.documents.node_reports import DISK_NAMES_REPORT
+from hacore.core.documents.findings_report import (
+    DISK_NAMES,
+)
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.services.holds.mount import MountHold
 from tests.support.cibs import list_refused, make_cib, primitive, translate
 from tests.support.needs import needs
+from tests.support.reported import report_fact
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 pytestmark = pytest.mark.usefixtures("no_wait_for_searches")
@@ -40,7 +43,7 @@ def stored(cluster: FakeCluster) -> FakeCluster:
     cluster.put(RESOURCES, {SID: {"node": "node2", "config": make_config(UNSTABLE)}})
     cluster.settle(rounds=8)
     names = {UNSTABLE: [STABLE, "/dev/disk/by-id/SHARED"]}
-    cluster.put(DISK_NAMES_REPORT.key("node2"), {cluster.records[SID]["request_id"]: names})
+    cluster.write(**report_fact("node2", DISK_NAMES, {cluster.records[SID]["request_id"]: names}))
     return cluster
 
 
@@ -100,8 +103,8 @@ def test_stored_name_blocks_nothing(stored: FakeCluster) -> None:
 
 def test_status_advises_the_name_that_the_node_of_the_service_has_reported(stored: FakeCluster) -> None:
     assert f"hacore set {SID} --set {DEVICE}={STABLE}" in stored.list_warnings("unstable_disk_name")[SID]
-    stored.put(DISK_NAMES_REPORT.key("node2"), {"an earlier request": {UNSTABLE: [OTHER]}})
-    stored.put(DISK_NAMES_REPORT.key("node1"), {stored.records[SID]["request_id"]: {UNSTABLE: [OTHER]}})
+    stored.write(**report_fact("node2", DISK_NAMES, {"an earlier request": {UNSTABLE: [OTHER]}}))
+    stored.write(**report_fact("node1", DISK_NAMES, {stored.records[SID]["request_id"]: {UNSTABLE: [OTHER]}}))
     assert OTHER not in stored.list_warnings("unstable_disk_name")[SID]
 
 
@@ -129,7 +132,7 @@ def test_correction_to_another_disk_takes_a_restart(stored: FakeCluster, monkeyp
 
 
 def test_correction_that_no_node_confirms_is_an_ordinary_change(stored: FakeCluster) -> None:
-    stored.put(DISK_NAMES_REPORT.key("node2"), None)
+    stored.write(**report_fact("node2", DISK_NAMES, None))
     stored.apply(stored.run_ok("export").replace(UNSTABLE, STABLE))
     assert stored.resources[SID]["version"] == 1
 

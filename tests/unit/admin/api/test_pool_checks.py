@@ -7,8 +7,11 @@ from pathlib import Path
 import pytest
 
 from hacore.core.documents.document_keys import RESOURCES
-from hacore.core.documents.node_reports import POOLS_REPORT
+from hacore.core.documents.findings_report import (
+    POOLS,
+)
 from hacore.services.holds import zfs_pool
+from tests.support.reported import report_fact
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 
@@ -24,7 +27,7 @@ from tests.unit.admin.cli.fake_cluster import FakeCluster
 def test_add_refuses_a_pool_if_two_standbys_have_one_host_id(cluster: FakeCluster, words: str) -> None:
     cluster.mark_updated()
     for node in ("node2", "node3"):
-        cluster.put(POOLS_REPORT.key(node), {"host_id": 7})
+        cluster.write(**report_fact(node, POOLS, {"host_id": 7}))
     assert "node2 and node3 have the same host id" in cluster.run_refused(f"add {words} --node node1")
 
 
@@ -45,6 +48,6 @@ def test_stored_pool_has_a_warning_and_can_be_changed(cluster: FakeCluster) -> N
     cluster.mark_updated()
     cluster.put(RESOURCES, {"disk:a": {"node": "node2", "config": {"disk": "zfs:tank"}}})
     cluster.settle()
-    cluster.put(POOLS_REPORT.key("node2"), {"host_id": 7, "without_multihost": ["tank"]})
+    cluster.write(**report_fact("node2", POOLS, {"host_id": 7, "without_multihost": ["tank"]}))
     assert "multihost=off" in cluster.list_warnings("pool_unprotected")["disk:a"]
     cluster.run_ok("set disk:a --set start_timeout=99")

@@ -21,9 +21,11 @@ from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.store_requests import Unavailable
 from hacore.node.config.machine import URLS_FILE, Config, load_config
+from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.etcd.member import free_port
 from tests.support.finding_examples import Example
+from tests.support.reported import report_findings
 from tests.support.web_hook import collect_posts
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, pretend_local_cluster
 
@@ -54,7 +56,8 @@ class Site:
                 self.watches[node].step()
 
     def set_warning(self, *, is_present: bool) -> None:
-        self.cluster.put("softdog/node2", is_present or None)
+        findings = [warn_of_softdog("node2")] if is_present else []
+        self.cluster.write(**report_findings("node2", *findings))
 
     def list_messages(self) -> list[tuple[str, str]]:
         """Return the type and the sender of each message."""

@@ -12,7 +12,10 @@ from hacore.admin.cli import configuration_commands, service_commands
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS, STATUS, UPDATE
-from hacore.core.documents.node_reports import REPLICAS_REPORT, UNTESTED_WATCHDOG_REPORT, record_key
+from hacore.core.documents.findings_report import (
+    UNTESTED_WATCHDOG,
+)
+from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Unavailable
 from hacore.services.service_processes import service_file
@@ -29,6 +32,7 @@ from tests.support.cluster_operator import (
 )
 from tests.support.clusters.process_cluster import operate
 from tests.support.fence_agent import write_fence_agent
+from tests.support.reported import report_fact
 from tests.unit.admin.cli.fake_cluster import NODES, ONLINE, FakeCluster, make_record, make_report, resource
 from tests.unit.admin.cli.healthy_host import HealthyHost
 
@@ -225,7 +229,7 @@ def test_dismissal(cluster: FakeCluster, operator: Operator) -> None:
 
 
 def test_dismissal_of_untested_watchdogs(cluster: FakeCluster, operator: Operator) -> None:
-    cluster.put(UNTESTED_WATCHDOG_REPORT.key("node1"), "softdog")
+    cluster.write(**report_fact("node1", UNTESTED_WATCHDOG, "softdog"))
     assert select_subjects(operator.list_warnings(), WarningCode.WATCHDOG_UNTESTED) == ["node1"]
     operator.dismiss_untested_watchdogs(operator.status())
     assert not select_subjects(operator.list_warnings(), WarningCode.WATCHDOG_UNTESTED)

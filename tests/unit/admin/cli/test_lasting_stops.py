@@ -7,6 +7,8 @@ import pytest
 from hacore.core.documents.document_keys import RESOURCES, machine_key
 from hacore.core.operations.driver import NoSuchServiceError, ServiceError, Starters
 from hacore.core.operations.service import Service
+from hacore.node.reporter.inspections.hanging_mounts import warn_of_hanging_mounts
+from tests.support.reported import report_findings
 from tests.unit.admin.cli.fake_cluster import FakeCluster, resource
 
 FIRST, APP, DB = "proc:first", "proc:app", "proc:db"
@@ -97,11 +99,15 @@ def test_restart_is_refused_if_this_machine_would_refuse_the_start(
         ordered.run_ok(f"restart {FIRST} --dry-run")
 
 
+def hang_mount(cluster: FakeCluster, node: str) -> None:
+    cluster.write(**report_findings(node, *warn_of_hanging_mounts(node, ["/mnt/backup"], [])))
+
+
 @pytest.mark.parametrize("command", [f"move {DB} node1 --restart", f"move {DB} node1", "node drain node3"])
 @pytest.mark.parametrize(("node", "victim"), [("node3", DB), ("node2", APP)])
 def test_move_is_refused_while_a_mount_hangs(ordered: FakeCluster, command: str, node: str, victim: str) -> None:
     settle(ordered, f"cluster rule needs {APP} --requires {DB}")
-    ordered.put(f"mounts/{node}", ["/mnt/backup"])
+    hang_mount(ordered, node)
     refusal = ordered.run_refused(command)
     assert f"{victim} would stay down" in refusal
     assert "`hacore cluster set exempt_mounts=/mnt/backup`" in refusal
@@ -114,7 +120,7 @@ def test_hanging_mount_permits_moves_that_need_no_flush(cluster: FakeCluster) ->
     services = {APP: resource("node1", shared_storage=False), DB: resource("node1", "stopped")}
     cluster.put(RESOURCES, {**services, "vm:100": resource("node1", config={})})
     settle(cluster)
-    cluster.put("mounts/node1", ["/mnt/backup"])
+    hang_mount(cluster, "node1")
     assert "would stay down" in cluster.run_refused("move vm:100 node2 --restart")
     for sid in (APP, DB, "vm:100"):
         cluster.run_ok("move", sid, "node2")
@@ -122,6 +128,6 @@ def test_hanging_mount_permits_moves_that_need_no_flush(cluster: FakeCluster) ->
 
 
 def test_mount_that_hung_before_the_boot_prevents_no_move(ordered: FakeCluster) -> None:
-    ordered.put("mounts/node3", ["/mnt/backup"])
+    hang_mount(ordered, "node3")
     ordered.put(machine_key("node3"), {})
     ordered.run_ok(f"move {DB} node1")

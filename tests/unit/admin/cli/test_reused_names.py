@@ -27,7 +27,7 @@ def remove_node3(cluster: FakeCluster, release: str) -> None:
 
 @pytest.mark.parametrize("release", ["0.3.0", "this"])
 def test_node_inherits_no_report(cluster: FakeCluster, release: str) -> None:
-    reports = {"softdog/": True, "authority/": True, "addresses/": {"192.0.2.3": "own"}, "stats/nodes/": {"size": SIZE}}
+    reports = {"findings/": {"authority": {"fact": True}}, "autostart/": [], "stats/nodes/": {"size": SIZE}}
     for prefix, report in reports.items():
         cluster.put(f"{prefix}node2", report)
         cluster.put(f"{prefix}node3", report)

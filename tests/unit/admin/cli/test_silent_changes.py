@@ -8,8 +8,11 @@ from pathlib import Path
 import pytest
 
 from hacore import Cluster
-from hacore.core.documents.node_reports import DISK_NAMES_REPORT
+from hacore.core.documents.findings_report import (
+    DISK_NAMES,
+)
 from hacore.core.errors import RefusedError
+from tests.support.reported import report_fact
 from tests.unit.admin.cli.fake_cluster import RESOURCES, FakeCluster, run_hacore
 
 DATA, DUMPS = "/dev/disk/by-id/DATA", "/dev/disk/by-id/DUMPS"
@@ -199,7 +202,7 @@ def test_change_that_keeps_the_disk_needs_no_option(cluster: FakeCluster, old: s
 def test_unstable_name_is_corrected_without_the_option_unless_the_disk_differs(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"disk:db": {"node": "node2", "config": {"disk": "/dev/sdx:/srv/db"}}})
     cluster.settle(rounds=8)
-    cluster.put(DISK_NAMES_REPORT.key("node2"), {cluster.records["disk:db"]["request_id"]: {"/dev/sdx": [DATA]}})
+    cluster.write(**report_fact("node2", DISK_NAMES, {cluster.records["disk:db"]["request_id"]: {"/dev/sdx": [DATA]}}))
     change = "set disk:db --no-check --restart now --disk"
     assert "would lose the disk /dev/sdx" in cluster.run_refused(f"{change} {DUMPS}:/srv/db")
     assert cluster.change(f"{change} {DATA}:/srv/db").changed

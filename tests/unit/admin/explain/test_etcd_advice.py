@@ -15,16 +15,20 @@ from hacore.admin.explain.request_findings import warn_of_lost_redundancy
 from hacore.admin.machine.credentials import create_credentials
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS
-from hacore.core.documents.node_reports import AUTHORITY_REPORT
+from hacore.core.documents.findings_report import (
+    AUTHORITY,
+)
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.findings.codes import WarningCode
 from hacore.node.config.machine import Config
 from hacore.node.config.store_backends import EtcdBackend, StoreBackend
-from hacore.node.reports.collectors import list_plain_collectors
+from hacore.node.reporter.inspection import InspectedNode
+from hacore.node.reporter.inspections.machine_facts import AuthorityInspection
 from hacore_lab.local.sqlite import SqliteBackend
 from tests.support.etcd.stand_in import write_store_config
 from tests.support.finding_examples import LAST_TO_RUN, Example
+from tests.support.reported import report_fact
 from tests.unit.admin.cli.conftest import cluster
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster
 
@@ -180,14 +184,16 @@ def test_node_of_a_pair_needs_no_other_node_for_its_lease() -> None:
 
 @pytest.mark.parametrize(("holders", "warned"), [("", []), ("node1 node2", []), ("node2 removed", ["node2"])])
 def test_copies_of_the_authority_count_on_members(holders: str, warned: list[str]) -> None:
-    reports = {f"authority/{node}": node in holders for node in (*NODES, "removed")}
+    reports = {}
+    for node in (*NODES, "removed"):
+        reports |= report_fact(node, AUTHORITY, node in holders)
     assert [it.subject for it in Example(reports).list_findings()] == warned
 
 
 def test_node_reports_its_copy_of_the_authority(tmp_path: Path) -> None:
     def collect(store: StoreBackend) -> list[bool | None]:
-        collectors = list_plain_collectors(tmp_path, tmp_path, Config(store=store))
-        return [it.collect(NodeDuties.of_started("node1", ())) for it in collectors if it.report is AUTHORITY_REPORT]
+        inspection = AuthorityInspection(InspectedNode("node1", tmp_path, tmp_path, Config(store=store)))
+        return [inspection.read(NodeDuties.of_started("node1", ()))] if inspection.is_needed() else []
 
     etcd = EtcdBackend(("https://10.0.0.1:2379",), ca="ca.pem")
     assert (collect(SqliteBackend()), collect(etcd)) == ([], [False])

@@ -11,7 +11,9 @@ from hacore.core.documents.notices import Notice, Notification
 from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
+from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from tests.support.finding_examples import EXAMPLES, NODE1_LOST, NOW_S, WEB, Example, in_state
+from tests.support.reported import report_findings
 from tests.unit.admin.cli.fake_cluster import NODES, make_report
 from tests.unit.admin.explain.problem_examples import DEAD, FAILED_JOB, LOST_DISK
 
@@ -104,7 +106,8 @@ def test_nothing_ends_while_the_states_are_unknown() -> None:
 
 
 def test_problems_that_begin_together_share_a_message_under_the_worst() -> None:
-    both = replace(LOST_DISK, documents={**LOST_DISK.documents, "softdog/node2": True})
-    messages = list_messages([(Example({"softdog/node2": True}), 20), (both, 60)])
+    softdog = report_findings("node2", warn_of_softdog("node2"))
+    both = replace(LOST_DISK, documents={**LOST_DISK.documents, **softdog})
+    messages = list_messages([(Example(softdog), 20), (both, 60)])
     assert [(message.level, message.title.endswith("(and 1 more)")) for message in messages] == [("critical", True)]
     assert "softdog" in messages[0].body

@@ -19,6 +19,7 @@ from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact
 from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Votes
+from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from hacore.node.runtime.lease_messages import PeerDirectory
 from tests.support.etcd.stand_in import write_store_config
 from tests.support.finding_examples import (
@@ -37,6 +38,7 @@ from tests.support.finding_examples import (
     make_rule,
     with_copy,
 )
+from tests.support.reported import report_findings
 from tests.unit.admin.cli.conftest import cluster
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, resource
 from tests.unit.admin.explain.problem_examples import ADDRESSES, DEAD, FAILED_JOB, GONE, LOST_DISK, SLOW, UP, probe
@@ -160,7 +162,8 @@ def test_dead_machine_needs_no_replacement_yet() -> None:
 
 
 def test_separate_causes_stay_separate_and_past_events_come_last() -> None:
-    documents = {**with_copy("stopped").documents, "softdog/node2": True, **lose_network(("node2", "node3"))}
+    softdog = report_findings("node2", warn_of_softdog("node2"))
+    documents = {**with_copy("stopped").documents, **softdog, **lose_network(("node3", "node2"))}
     problems = list_problems(replace(EXAMPLES[WarningCode.SERVICE_ERROR], documents=documents))
     codes = ["service_error", "watchdog_fallback", "network_lost", "second_copy_ended"]
     assert [problem.code for problem in problems] == codes
