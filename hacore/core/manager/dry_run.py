@@ -2,7 +2,8 @@
 
 A plan runs the master's rounds on a copy of the documents, with LRMs that always succeed. A node check passes where it
 has no report. First the rounds run until nothing changes any more. Then the change is made, and what follows from it is
-the plan. Automatic rebalancing is left out, because it depends on loads that will have changed by the time it happens.
+the plan, including the returns that only follow after a delay. Automatic rebalancing is left out, because it depends on
+loads that will have changed by the time it happens.
 
 Commands refuse a change before they write it, if the master would hold it back. The daemons do not depend on these
 refusals: see :mod:`hacore.core.manager.admission`.
@@ -19,7 +20,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.compiled_rules import find_newly_ignored
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import RESOURCES, SETTINGS, lrm_key
+from hacore.core.documents.document_keys import RESOURCES, SETTINGS, STATUS, lrm_key
 from hacore.core.documents.lrm_status import LrmStatus, agent_lock_of
 from hacore.core.documents.manager_status import ServiceRecord, status_of
 from hacore.core.documents.node_list import node_names_of
@@ -53,6 +54,7 @@ from hacore.core.manager.queries import (
     list_managed,
     read_state,
 )
+from hacore.core.manager.remedies import select_faults
 from hacore.core.manager.round import decide
 from hacore.core.manager.round_state import Event, NodeObservations, RoundState
 from hacore.core.manager.standbys import Prospect, Readiness, Standby
@@ -81,7 +83,7 @@ class Plan(Struct, frozen=True):
     stranded: Mapping[str, str]
     """Services that would stay on a node in maintenance, or would not be recovered from a lost one, and why."""
     nodes: Mapping[str, str]
-    """The node of each service at the end."""
+    """The node of each service at the end, without the delayed returns that would also happen without the change."""
     infeasible: Mapping[str, list[str]]
     """Rules that could not be followed, by id, and the reasons."""
     converged: bool
@@ -141,9 +143,12 @@ def plan(
     on_failed_nodes = {sid for sid, record in before.records.items() if record.node in failed_nodes}
     stranded_before = _find_stranded(before, find_blocked_services(before)).keys() - on_failed_nodes
     changed, events, converged = _run_until_idle(change(before.snapshot), failed_nodes, describe)
-    if converged and status_of(changed).failures:
-        unrelated = find_delayed_returns(before).keys() - {event.fields.get("sid") for event in events}
-        changed, later, converged = _run_until_idle(changed, failed_nodes, describe, after_delays=True)
+    status = status_of(changed)
+    unrelated: dict[str, str] = {}
+    if converged and (status.failures or status.list_crashing()):
+        stable = with_documents(changed, {STATUS: dump(replace(status, crash_loops={}))})
+        changed, later, converged = _run_until_idle(stable, failed_nodes, describe, after_delays=True)
+        unrelated = _find_unrelated_returns(before, status_of(changed).services, events)
         events += tuple(event for event in later if event.fields.get("sid") not in unrelated)
     after = read_state(changed)
     records = sorted(after.records.items())
@@ -161,7 +166,7 @@ def plan(
         events,
         unplaced,
         stranded | _find_futile_recoveries(standbys, after, recovered) | _find_unattended_starts(snapshot, starts),
-        {sid: record.node for sid, record in records},
+        {sid: record.node for sid, record in records} | unrelated,
         after.rules.infeasible,
         converged,
         shortages=describe_shortages(blocked),
@@ -171,6 +176,18 @@ def plan(
         doubtful_starts=_find_doubtful_starts(standbys, after, recovered),
         without_standby=tuple(sid for sid in unready if sid in recovered),
     )
+
+
+def _find_unrelated_returns(
+    before: RoundState, last_records: Mapping[str, ServiceRecord], events: Sequence[Event]
+) -> dict[str, str]:
+    """Return the services whose delayed return the change and its ``events`` do not affect, and their present nodes."""
+    affected = {event.fields.get("sid") for event in events}
+    return {
+        sid: before.records[sid].node
+        for sid, node in find_delayed_returns(before).items()
+        if sid not in affected and sid in last_records and last_records[sid].node == node
+    }
 
 
 def _find_doubtful_starts(standbys: Mapping[str, Standby], after: RoundState, recovered: Set[str]) -> dict[str, str]:
@@ -271,7 +288,7 @@ def _run_until_idle(
 ) -> tuple[Snapshot, tuple[Event, ...], bool]:
     """Run rounds until nothing changes any more; return the documents, the events, and whether that was reached.
 
-    ``after_delays``: nodes that have failed recently are no longer avoided.
+    ``after_delays``: nodes that have failed recently are no longer avoided, and their failures are forgotten.
     """
     events: list[Event] = []
     cache = DecisionCache()
@@ -281,7 +298,10 @@ def _run_until_idle(
     for _ in range(MAX_ROUNDS + 2 * len(view.rules.required_by)):  # each link of a chain stops, and starts
         observations = _observe_nodes(view, frozenset(failed_nodes))
         if after_delays:
-            observations = replace(observations, overcome_failures=view.status.node_failures())
+            failures = view.status.node_failures()
+            # Without the memory of a fault that the nodes share, the master would fence a node that it spares.
+            forgotten = failures - select_faults(view.status.failures)
+            observations = replace(observations, overcome_failures=failures, forgotten_failures=forgotten)
         if not observations.online:
             return snapshot, tuple(events), True  # without a master nothing changes
         master = view.status.master if view.status.master in observations.online else min(observations.online)

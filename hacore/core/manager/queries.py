@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from hacore.core.documents.manager_status import UNREADABLE, NodeFailure, ServiceRecord
+from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.service_facts import Describer, collect_named_facts
 from hacore.core.manager.admission import Holdings
@@ -36,16 +36,14 @@ from hacore.core.manager.round_state import NodeObservations, RoundState
 from hacore.core.manager.standbys import Readiness
 from hacore.core.protocol.store_requests import Snapshot
 
+MAX_PASSES = 10
+"""For how many moves in a row, each of which the one before has made possible, a forecast looks ahead."""
 
-def read_state(
-    snapshot: Snapshot, cache: DecisionCache | None = None, overcome: frozenset[NodeFailure] = frozenset()
-) -> RoundState:
-    """Return the documents as a master would begin a round with them. Raises DocumentError.
 
-    ``overcome``: failures that no longer keep services away, in addition to those that the master has published.
-    """
+def read_state(snapshot: Snapshot, cache: DecisionCache | None = None) -> RoundState:
+    """Return the documents as a master would begin a round with them. Raises DocumentError."""
     state = RoundState.from_snapshot("", snapshot, NodeObservations(), cache)
-    state.observations = NodeObservations(overcome_failures=overcome.union(state.status.overcome_failures))
+    state.observations = NodeObservations(overcome_failures=frozenset(state.status.overcome_failures))
     return state
 
 
@@ -175,13 +173,22 @@ def find_shared_nodes(view: RoundState) -> dict[str, str]:
 
 
 def find_delayed_returns(view: RoundState) -> dict[str, str]:
-    """Return the services that only a recent failure keeps from a better node, and that node."""
+    """Return the services that the master is going to move once its delays have ended, and the node of each.
+
+    The delays are a recent failure of a node, of a start or of a move; a crash loop; and a start that takes long. They
+    also hold back the services that follow a delayed one, or need its place. So the node may have had no failure.
+    """
     status = view.status
-    if not status.failures:
+    starting = {sid for sid, record in view.records.items() if record.state == "started" and view.has_slow_start(sid)}
+    if not (status.failures or status.list_crashing() or starting):
         return {}
-    chosen = _choose_nodes(read_state(view.snapshot, overcome=status.node_failures()), status.services)
-    later = {sid: node for sid, node in chosen.items() if node in status.failures and node != status.services[sid].node}
-    now = _choose_nodes(read_state(view.snapshot), later) if later else {}
+    undelayed = read_state(view.snapshot)
+    undelayed.status.failures = {}
+    undelayed.status.crash_loops = {}
+    for sid in starting:
+        undelayed.set_record(sid, replace(undelayed.records[sid], running=True))
+    later = _foresee_moves(undelayed, ())
+    now = _foresee_moves(read_state(view.snapshot), starting) if later else {}
     return {
         sid: node
         for sid, node in later.items()
@@ -189,17 +196,41 @@ def find_delayed_returns(view: RoundState) -> dict[str, str]:
     }
 
 
-def _choose_nodes(view: RoundState, sids: Collection[str]) -> dict[str, str]:
-    """Return the master's choice of a node for each of the started ``sids``."""
-    returning = {
-        sid for sid in view.resources if view.placement.wants_failback(sid) and view.placement.can_start_again(sid)
-    }
-    returning -= view.placement.crashing
-    return {
-        sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
-        for sid, record in view.records.items()
-        if sid in sids and record.state == "started" and sid in view.resources and not view.is_move_held(sid)
-    }
+def _foresee_moves(view: RoundState, starting: Collection[str]) -> dict[str, str]:
+    """Perform the master's own moves in the view, and return the last node of each service that has left its own.
+
+    ``starting``: the services that do not fail back, because their start is under way.
+    """
+    placement = view.placement
+    first_nodes = {sid: view.records[sid].node for sid in sorted(view.records) if _may_be_moved(view, sid)}
+    in_order = sorted(first_nodes, key=view.budget.rank)
+    for _ in range(MAX_PASSES):
+        has_changed = False
+        for sid in in_order:
+            record = view.records[sid]
+            is_delayed = sid in placement.crashing or sid in starting
+            failback = placement.wants_failback(sid) and placement.can_start_again(sid) and not is_delayed
+            node = choose_node("stay", sid, record, placement, failback=failback)
+            if node not in {"", record.node}:
+                home = "" if node == record.maintenance_node else record.maintenance_node
+                view.set_record(sid, replace(record, node=node, maintenance_node=home))
+                has_changed = True
+        if not has_changed:
+            break
+    return {sid: view.records[sid].node for sid, node in first_nodes.items() if view.records[sid].node != node}
+
+
+def _may_be_moved(view: RoundState, sid: str) -> bool:
+    """Whether the service is started on a working node, and a drain or a rule may give it a reason to leave."""
+    record = view.records[sid]
+    if (
+        record.state != "started"
+        or sid not in view.resources
+        or view.node_state(record.node) not in HEALTHY_NODE_STATES
+    ):
+        return False
+    is_bound = record.maintenance_node != "" or sid in view.rules.affected_services
+    return (is_bound or record.node not in view.placement.online) and not view.is_move_held(sid)
 
 
 def find_conflicts(view: RoundState, describe: Describer) -> dict[str, str]:
