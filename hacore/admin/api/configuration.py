@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api.cluster_settings import list_settings, nest_timing
+from hacore.admin.api.config_versions import note_change
 from hacore.admin.api.file_text import format_key
 from hacore.admin.api.file_words import (
     drop_own_rules,
@@ -229,6 +230,13 @@ class Draft(Configuration):
             new = self.services.get(sid, old)
             if (new.health, new.member_health) != (old.health, old.member_health):
                 self.services[sid] = replace(new, check_version=old.check_version + 1)
+
+    def note_config_changes(self) -> None:
+        """Apply :func:`note_change` to the services that have another definition or version."""
+        for sid, old in self.old.services.items():
+            new = self.services.get(sid, old)
+            if (new.config, new.version) != (old.config, old.version):
+                self.services[sid] = note_change(self.before, sid, old, new)
 
     def follow_needed_mounts(self) -> None:
         """Note that the added services need all their mounts, and forget those of the removed ones."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, Literal
 
@@ -17,6 +17,7 @@ from hacore.admin.api.arguments import (
 )
 from hacore.admin.api.change_checks import check_rules_are_followed
 from hacore.admin.api.check_advice import advise_health_checks
+from hacore.admin.api.config_versions import forget_failed_starts
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.control import follow, read_view
 from hacore.admin.api.disk_removals import refuse_disk_removals
@@ -49,11 +50,12 @@ from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS
 from hacore.core.documents.document_keys import DISMISSED
 from hacore.core.documents.late_mounts import read_late_mounts
 from hacore.core.documents.manager_status import status_of
-from hacore.core.documents.names import check_node, check_sid
+from hacore.core.documents.names import check_node, check_sid, join_names
 from hacore.core.documents.node_reports import reports_on_new_service
 from hacore.core.documents.operator_documents import dismissed_of
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.resources import Resource, ServiceConfig, resources_of
+from hacore.core.documents.stored_format import list_outdated_nodes
 from hacore.core.documents.unowned import add_dismissals, dismiss_autostarts, list_unowned_autostarts, unowned_of
 from hacore.core.errors import NotFoundError, OperationFailedError, RefusedError, WaitTimeoutError
 from hacore.core.findings.codes import Finding, WarningCode
@@ -61,6 +63,8 @@ from hacore.core.manager.dry_run import (
     UNSTABLE_STATES,
     check_stable,
 )
+from hacore.core.manager.standbys import select_failed_starts
+from hacore.core.protocol import previous_release
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 
@@ -70,9 +74,19 @@ MAX_FIRST_START_WAIT_S = 5.0
 """How long ``add`` waits for the start of a service, after which its node can examine it."""
 ADMISSION_TIMEOUT_S = 30.0
 """How long ``change`` waits for the master to admit a configuration that the other nodes must search for."""
+DISMISSAL_FEATURE = "the dismissal of failed starts"
 OVERRIDE_ADVICE = "if you are sure that it runs on no other node, add --no-check"
 START_REFUSALS = frozenset({WarningCode.SERVICE_ERROR, WarningCode.SHUT_DOWN})
 """The findings under which the requested state started would not start a service."""
+_DEFINITION_FIELDS = (
+    "config",
+    "version",
+    "restart_version",
+    "added_versions",
+    "earlier_configs",
+    "equal_versions",
+    "standby_version",
+)
 
 
 class Addition(Applied, frozen=True, kw_only=True):
@@ -273,9 +287,11 @@ class ServiceEditor(StoreConnection):
     def dismiss(self, names: Sequence[str], *, dry_run: bool = False) -> list[str]:
         """End warnings: the past events of a service, a lost network, a node's untested watchdog, or side effects.
 
+        The failed starts of a service no longer count against its standbys afterwards, also for placement and plans.
         A side effect, such as ``mount:/backup``, then belongs to none of the services that have its warning. For a
         container or guest that starts at boot, these are all services with a command or a unit.
-        Returns these services, and the other names. Raises NotFoundError for a name that is in no such warning.
+        Returns these services, and the other names. Raises NotFoundError for a name that is in no such warning,
+        and RefusedError for failed starts until all nodes are updated.
         """
 
         def list_events(snapshot: Snapshot) -> list[Finding]:
@@ -288,11 +304,16 @@ class ServiceEditor(StoreConnection):
 
         seen = read(self.store)
         subjects = {event.subject for event in list_events(seen) if event.occurrence not in dismissed_of(seen)}
-        held = [name for name in names if name not in subjects]
+        failed = select_failed_starts(status_of(seen), resources_of(seen)).keys() & names
+        if failed:
+            _check_master_can_dismiss(seen, min(failed))
+        held = [name for name in names if name not in subjects | failed]
         released = self._dismiss_holds(held, dry_run=dry_run) if held else []
+        if failed:
+            write_configuration(self, partial(_dismiss_failed_starts, failed), dry_run=dry_run)
         if subjects.intersection(names) and not dry_run:
             update(self.store, DISMISSED, add_events)
-        return sorted({*released, *subjects.intersection(names)})
+        return sorted({*released, *failed, *subjects.intersection(names)})
 
     def _dismiss_holds(self, names: Sequence[str], *, dry_run: bool) -> list[str]:
         def note(new: Draft) -> None:
@@ -311,6 +332,22 @@ class ServiceEditor(StoreConnection):
 
         draft = write_configuration(self, note, dry_run=dry_run)
         return sorted(sid for sid, resource in draft.services.items() if resource != draft.old.services[sid])
+
+
+def _check_master_can_dismiss(snapshot: Snapshot, sid: str) -> None:
+    """Raise RefusedError while a node may become master whose placement would ignore the dismissal of failed starts."""
+    outdated = list_outdated_nodes(snapshot)
+    if outdated and DISMISSAL_FEATURE in previous_release.MISSING_FEATURES:
+        raise RefusedError(
+            f"the failed starts of {sid} cannot be dismissed, because hacore on {join_names(outdated)} has not "
+            "reported that it supports that; update and start hacore on all nodes first: see "
+            "`hacore node update --help`"
+        )
+
+
+def _dismiss_failed_starts(sids: Iterable[str], new: Draft) -> None:
+    for sid in sids:
+        new.services[sid] = forget_failed_starts(get_configured(new.services, sid))
 
 
 def _conclude_service(cluster: StoreConnection, draft: Draft, sid: str, *, has_new_checks: bool = False) -> Applied:
@@ -368,9 +405,8 @@ def _needs_admission(view: ClusterView, sid: str, options: ServiceOptions) -> bo
 
 
 def _copy_definition(source: Resource, target: Resource) -> Resource:
-    """Return ``target`` with the fields of ``source`` that the master admits."""
-    fields = ("config", "version", "restart_version", "added_versions")
-    return replace(target, **{name: getattr(source, name) for name in fields})
+    """Return ``target`` with the fields of ``source`` that the master admits, and those that follow from them."""
+    return replace(target, **{name: getattr(source, name) for name in _DEFINITION_FIELDS})
 
 
 def _await_admission(cluster: StoreConnection, sid: str, draft: Draft) -> None:
@@ -388,7 +424,9 @@ def _await_admission(cluster: StoreConnection, sid: str, draft: Draft) -> None:
         if current.holds == written.holds:
             current = replace(current, holds=previous.holds)
         if current.version != written.version:  # a restart was requested meanwhile
-            new.services[sid] = replace(current, config=previous.config)
+            new.services[sid] = replace(
+                current, config=previous.config, equal_versions=[], standby_version=previous.standby_version
+            )
         else:
             new.services[sid] = _copy_definition(previous, current)
 

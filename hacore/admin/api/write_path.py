@@ -86,6 +86,7 @@ def write_configuration(
         draft.count_check_changes()
         draft.forget_identities()
         if not is_undo:
+            draft.note_config_changes()
             draft.forget_figures()
             draft.keep_running_definitions()
         for key, value in draft.writes.items():
@@ -194,11 +195,11 @@ def conclude(
 
 
 def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
-    """Whether the service should run, and runs with an older version than this one."""
+    """Whether the service should run, and needs a restart to run with this configuration."""
     record = view.manager.services.get(sid) if resource.state == "started" and resource.version else None
     if record is None or not record.running or record.state not in RESTARTABLE_STATES:
         return False
-    return view.lrms[record.node].versions.get(sid, 0) < resource.version
+    return resource.needs_restart(view.lrms[record.node].versions.get(sid, 0))
 
 
 def warn_of_services(draft: Draft, sids: Iterable[str]) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.names import join_names
-from hacore.core.findings.codes import Finding, Findings, WarningCode, join_remedies
+from hacore.core.findings.codes import Finding, Findings, WarningCode, advise_command, join_remedies
 from hacore.core.manager.standbys import Prospect, Readiness, Standby
 from hacore.core.protocol.reasons import Reason
 
@@ -40,6 +40,9 @@ def _describe_unready(sid: str, unready: Mapping[str, Standby], *, is_any_left: 
     cause = "; ".join(f"on {join_names(nodes)}, {reason.describe(sid)}" for reason, nodes in nodes_by_reason.items())
     fixes = dict.fromkeys(reason.advice or "fix that there" for reason in nodes_by_reason)
     remedy = join_remedies(*fixes, f"then run `hacore drill {sid}`")
+    if any(standby.prospect is Prospect.START_FAILED for standby in unready.values()):
+        dismissal = advise_command("to count failed starts as repaired without an outage, run", f"node dismiss {sid}")
+        remedy = join_remedies(remedy, dismissal)
     if is_any_left:
         warning = WarningCode.STANDBY_NOT_READY(sid, f"{sid} cannot fail over to {join_names(unready)}", remedy, cause)
     else:

@@ -123,6 +123,29 @@ class CrashLoop(Struct, frozen=True, omit_defaults=True):
     """Whether no start has followed the last crash yet."""
 
 
+class Outage(Struct, frozen=True, omit_defaults=True):
+    """The failed starts of a service since it has last worked: see hacore.core.manager.failed_starts."""
+
+    last_node: str = ""
+    """The node on which it has ended unasked, or for a restart, after a run with its present configuration."""
+    faults: dict[str, list[str]] = {}
+    """By the code and subject of a reason: the nodes on which a start has failed in that way."""
+    new_nodes: list[str] = []
+    """Those of these nodes that had no failed start from an earlier outage."""
+    outdated_request_id: str = ""
+    """The start that was under way when the configuration was changed. Its failure shows nothing about its node."""
+
+
+class FailureContext(Struct, frozen=True, omit_defaults=True):
+    """The circumstances of a service's entries in ``Status.failed_starts``. The defaults are those of 0.4.0's."""
+
+    standby_version: int = 0
+    check_version: int | None = None
+    """Like ``standby_version``, that of the service's configuration at that time; None if it is unknown."""
+    outage: Outage | None = None
+    """None once the service works again."""
+
+
 class ObsoleteEntries(Struct, frozen=True):
     """The services whose entries in one revision of a node's report do not count: see hacore.core.manager.removals."""
 
@@ -207,7 +230,9 @@ class Status(Struct, omit_defaults=True):
     obsolete_entries: dict[str, ObsoleteEntries] = {}
     """By the key of the report."""
     failed_starts: dict[str, dict[str, Reason | None]] = {}
-    """By service and node: why its last start there has failed. See hacore.core.manager.standbys."""
+    """By service and node: why its last start there has failed. See hacore.core.manager.failed_starts."""
+    failure_contexts: dict[str, FailureContext] = {}
+    """By service that has such an entry, or an outage."""
     lost_networks: dict[str, list[str]] = {}
     """By node: the networks in which only the other nodes reach each other. See ``judge_networks``."""
     old_heartbeats: dict[str, int] = {}
@@ -285,6 +310,7 @@ def working_copy(status: Status) -> Status:
         nodes=dict(status.nodes),
         services=dict(status.services),
         maintenance=list(status.maintenance),
+        failure_contexts=dict(status.failure_contexts),
         disarm=status.disarm and replace(status.disarm),
     )
 

@@ -95,6 +95,15 @@ _get_limited = attrgetter(*(limit.name for limit in _SERVICE_LIMITS))
 _DEFAULT_LIMITS = tuple(limit.default for limit in _SERVICE_LIMITS)
 
 
+class EarlierConfig(Struct, frozen=True):
+    """One version of a service's configuration, with which the service may still run."""
+
+    version: int
+    standby_version: int
+    secret_digest: str
+    """Of the settings that take effect at a start. It would confirm a guessed password, so outputs mask it."""
+
+
 class Resource(ServiceConfig, omit_defaults=True):
     """The entry of one service in the document ``resources``: its configuration, and the progress of changes."""
 
@@ -114,6 +123,16 @@ class Resource(ServiceConfig, omit_defaults=True):
     """What a command is about to declare, while it waits for the node to report whether the service has that."""
     check_version: int = 0
     """Increases with each change of its health checks, so that a command can tell their results from older ones."""
+    earlier_configs: list[EarlierConfig] = []
+    """The oldest first, so that a command can recognize a change that is taken back. Traces hide them."""
+    equal_versions: list[int] = []
+    """Versions that start the service in the same way. They count only if ``version`` is among them."""
+    standby_version: int = 0
+    """A failed start counts against its node only while this is as it was then.
+
+    A change of what a start depends on gives it a new value, and so does `hacore node dismiss`. A change that is taken
+    back restores it.
+    """
 
     def __post_init__(self) -> None:
         if _get_limited(self) != _DEFAULT_LIMITS:  # daemons check each service after each move
@@ -133,6 +152,18 @@ class Resource(ServiceConfig, omit_defaults=True):
         """Whether an operator has declared that its node may kill it, and stay up. See hacore.core.evidence.reset."""
         policy = settings.if_isolated if self.if_isolated == "default" else self.if_isolated
         return policy == "kill"
+
+    def has_config_of(self, started_version: int) -> bool:
+        """Whether a start with this version is known to have used the present settings."""
+        return started_version >= self.version or {started_version, self.version}.issubset(self.equal_versions)
+
+    def needs_restart(self, started_version: int) -> bool:
+        """Whether a service that was started with this version has other settings, or its restart is requested."""
+        return started_version < self.restart_version or not self.has_config_of(started_version)
+
+    def is_part_new(self, part: str, started_version: int) -> bool:
+        """Whether a service that was started with this version lacks the part."""
+        return self.added_versions.get(part, 0) > started_version and not self.has_config_of(started_version)
 
     def part_ids(self) -> list[str]:
         """The members of a group, in start order. Only for display, because traces hide the configuration."""

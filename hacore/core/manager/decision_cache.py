@@ -47,7 +47,7 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.capacity import Budget, make_budget
 from hacore.core.manager.placement.filters import Placement
-from hacore.core.manager.standbys import Standbys
+from hacore.core.manager.standbys import Standbys, select_failed_starts
 from hacore.core.protocol.description_requests import ServiceFacts
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.service_results import Busy
@@ -177,7 +177,7 @@ class DecisionCache(DocumentCache):
             self.find_unowned(snapshot, status),
             status.failures,
             status.list_crashing(),
-            Standbys(rules, resources, reports, frozenset(booted), status.failed_starts),
+            Standbys(rules, resources, reports, frozenset(booted), select_failed_starts(status, resources)),
             self._find_lasting_nodes(snapshot, status),
             read_late_mounts(snapshot, reports, status.services, self.resources(snapshot)),
             read_local_data(snapshot, reports, resources),

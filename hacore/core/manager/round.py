@@ -28,7 +28,7 @@ from hacore.core.documents.node_reports import DEFECTS_REPORT, REACH_REPORT
 from hacore.core.documents.operator_documents import Command
 from hacore.core.documents.resources import admitted_of
 from hacore.core.documents.validation import keep_unread_parts
-from hacore.core.manager import commands, disarm_steps, nodes, power_steps, removals, services
+from hacore.core.manager import commands, disarm_steps, failed_starts, nodes, power_steps, removals, services
 from hacore.core.manager.admission import admit
 from hacore.core.manager.commands import find_due_stops
 from hacore.core.manager.decision_cache import DecisionCache
@@ -162,11 +162,12 @@ def run_round(round_state: RoundState) -> Decision:
     commands.forget_awaited_nodes(round_state)
     disarm_steps.step(round_state)
     round_state.note_moves()
-    round_state.note_failed_starts()
+    failed_starts.update(round_state)
     judge_stuck_nodes(round_state)
     if round_state.status.disarm is None and not observations.repeated:
         _rebalance(round_state)
     _step_services(round_state)
+    failed_starts.end_outages(round_state)
     commands.refuse_unhandled(round_state)
     power_steps.step_all(round_state)
     commands.cancel_futile_moves(round_state)

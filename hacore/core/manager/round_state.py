@@ -41,10 +41,8 @@ from hacore.core.manager import remedies
 from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
 from hacore.core.manager.placement.capacity import Budget
 from hacore.core.manager.placement.filters import Placement
-from hacore.core.manager.standbys import Prospect
 from hacore.core.protocol.description_requests import ServiceFacts
 from hacore.core.protocol.locks import FENCING_OWNER
-from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.round_requests import RowDecision
 from hacore.core.protocol.store_requests import Snapshot, Votes
@@ -52,8 +50,6 @@ from hacore.core.protocol.table import CompiledTable, Match
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 
 MAX_REFUSALS = 10
-MAX_START_REASONS = 100
-"""How many failed starts are kept with their reason. Those of a thousand services would not fit into the status."""
 NO_LRM = LrmStatus()
 
 OWN_COMMAND_ID = 0
@@ -388,36 +384,6 @@ class RoundState(Struct, dict=True):
         counts = self.status.failures.get(node, {})
         self.status.failures = {**self.status.failures, node: {**counts, sid: counts.get(sid, 0) + 1}}
 
-    def note_failed_starts(self) -> None:
-        """Record the starts that have failed. Even one attempt counts, because a drill waits for no second one."""
-        for node, lrm in sorted(self.lrms.items()):
-            for sid, problem in lrm.problems.items():
-                record = self.records.get(sid)
-                if not (record and record.node == node) or node in self.status.failed_starts.get(sid, ()):
-                    continue
-                has_given_up = record.state == "started" and self.get_answer(record) == "failed"
-                has_failed = has_given_up or (problem.tries > 0 and not record.running)
-                # A reported lack explains the failure, and unlike this record it ends with the repair.
-                if has_failed and self.placement.standbys.judge(sid, node).prospect < Prospect.LIKELY_LACK:
-                    self._add_failed_start(sid, node, problem.reason)
-        self._forget_explained_starts()
-
-    def _forget_explained_starts(self) -> None:
-        """Remove the failed starts whose cause their node has since reported as a lack, such as a replaced disk."""
-        for sid, failures in self.status.failed_starts.items():
-            for node, failure in failures.items():
-                if failure is None:
-                    continue
-                standby = self.placement.standbys.judge(sid, node)
-                if standby.prospect >= Prospect.LIKELY_LACK and standby.reason.text == failure.text:
-                    self.forget_failed_start(sid, node)
-
-    def _add_failed_start(self, sid: str, node: str, reason: Reason) -> None:
-        failed = self.status.failed_starts
-        has_room = sum(map(len, failed.values())) < MAX_START_REASONS
-        kept = reason if has_room else None
-        self.status.failed_starts = failed | {sid: failed.get(sid, {}) | {node: kept}}
-
     def forget_failed_start(self, sid: str, node: str) -> None:
         failed = self.status.failed_starts
         if node in failed.get(sid, ()):
@@ -440,11 +406,6 @@ class RoundState(Struct, dict=True):
         }
         self.status.failures = {node: counts for node, counts in failures.items() if counts}
         self.status.overcome_failures = sorted(self.status.node_failures() & self.observations.overcome_failures)
-        for sid, nodes in self.status.failed_starts.items():
-            is_removed = sid not in self.resources and sid not in self.records
-            for node in nodes:
-                if is_removed or node not in self.node_names:
-                    self.forget_failed_start(sid, node)
 
     def configure(self, sid: str, **changes: str) -> None:
         """Change the service's configuration."""

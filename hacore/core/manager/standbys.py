@@ -1,8 +1,8 @@
 """The rule for standbys: a node is ready for a service only on evidence.
 
 Two sources count. Each node checks what the services need, such as a disk, and publishes ``prerequisites/<node>``. And
-the master records where the last start of a service has failed. Without a check of the present configuration from the
-node's present boot, the answer is unknown.
+the master records where the last start of a service has failed: see :mod:`hacore.core.manager.failed_starts`. Without a
+check of the present configuration from the node's present boot, the answer is unknown.
 
 The status, the metrics, plans and placement all ask :meth:`Standbys.judge`. The answer only ranks and excludes the
 targets of a move, and a service that is down is tried on any node, as the last choice. A running service is stopped
@@ -17,6 +17,7 @@ from enum import IntEnum, StrEnum, auto
 from msgspec import Struct
 
 from hacore.core.documents.compiled_rules import NO_RULES, CompiledRules
+from hacore.core.documents.manager_status import FailureContext, Status
 from hacore.core.documents.node_reports import Lack, checked_entry
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.reasons import Cause, Reason
@@ -97,7 +98,7 @@ class Standbys(Struct, frozen=True):
     booted: frozenset[str] = frozenset()
     """The nodes that have booted since their report."""
     failed_starts: Mapping[str, Mapping[str, Reason | None]] = {}
-    """See ``Status.failed_starts``."""
+    """The result of :func:`select_failed_starts`."""
 
     def judge(self, sid: str, node: str) -> Standby:
         """Return whether the node is ready for the service."""
@@ -146,6 +147,24 @@ class Standbys(Struct, frozen=True):
         if any(not other.startswith("ip:") for other in others):
             return Prospect.LIKELY_LACK if lack.is_per_node else Prospect.UNDECIDED
         return Prospect.LIKELY_LACK if lack.has_earlier_parts else Prospect.CERTAIN_LACK
+
+
+def select_failed_starts(status: Status, resources: Mapping[str, Resource]) -> dict[str, dict[str, Reason | None]]:
+    """Return ``Status.failed_starts`` without those that are dismissed, or had another configuration."""
+    selected = {}
+    for sid in sorted(status.failed_starts.keys() & resources.keys()):
+        failures = status.failed_starts[sid]
+        context = status.failure_contexts.get(sid, FailureContext())
+        if context.check_version not in {None, resources[sid].check_version}:
+            # A wrong health check explains no other failure, such as a missing program.
+            failures = {node: reason for node, reason in failures.items() if not _is_from_health_check(reason)}
+        if failures and context.standby_version == resources[sid].standby_version:
+            selected[sid] = failures
+    return selected
+
+
+def _is_from_health_check(failure: Reason | None) -> bool:
+    return failure is not None and failure.code is Cause.UNHEALTHY
 
 
 def _explain_failed_start(sid: str, failure: Reason | None) -> Reason:

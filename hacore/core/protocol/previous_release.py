@@ -14,7 +14,7 @@ from hacore.core.protocol.requests import JSON
 VERSION = "0.4.0"
 FORMAT = 2
 """The format that its daemons report."""
-MISSING_FEATURES = frozenset({"the setting local_data"})
+MISSING_FEATURES = frozenset({"the setting local_data", "the dismissal of failed starts"})
 """What a configuration can use, but 0.4.0 lacks. Commands refuse that until all nodes are updated."""
 MIGRATION_DELAY_S = 30.0
 """How long the master waits after the last update. The command of 0.4.0 that has performed it still reads the store."""

@@ -47,6 +47,8 @@ for kind in BUILT_IN_TYPES:
     for settings in find_driver(f"{kind}:100").settings:
         for key in settings.__struct_encode_fields__:
             features.append(f"the key {key.removesuffix('_s')} of the type {kind}")
+if "standby_version" in find("Resource", "resources").__struct_fields__:
+    features.append("the dismissal of failed starts")
 print(json.dumps(features))
 """
 LIST_INVALID = """

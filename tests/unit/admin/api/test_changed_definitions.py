@@ -1,6 +1,7 @@
 """A service is changed only if the master admits its new definition, which must run on no other node."""
 
 from collections.abc import Iterator
+from hashlib import sha256
 from typing import Any
 from unittest.mock import Mock
 
@@ -16,7 +17,8 @@ from tests.unit.admin.cli.fake_cluster import NODES, RESOURCES, FakeCluster
 SID = "unit:web"
 OTHER, THIRD = {"unit": "other.service"}, {"unit": "third.service"}
 OLD = {SID: {"node": "node1"}}
-NEW = {SID: {"node": "node1", "config": OTHER, "version": 1}}
+EARLIER = {"version": 0, "standby_version": 0, "secret_digest": sha256(b"{}").hexdigest()}
+NEW = {SID: {"node": "node1", "config": OTHER, "version": 1, "earlier_configs": [EARLIER], "standby_version": 1}}
 
 
 def run_round(cluster: FakeCluster, answers: dict[str, str], sid: str = SID) -> None:

@@ -1,0 +1,187 @@
+"""Which failed starts count against a standby: see :mod:`hacore.core.manager.standbys`.
+
+A failed start counts against its node until the service has run there, or until one of these ends it:
+
+- **The fault was the service's own,** as with a bad release or a full disk. That is decided when the service works
+  again, and only for the failures of that outage. The evidence is that the same fault has occurred on the node on which
+  it works now, or both on the node that had run it and on another one. Faults are the same if their codes and subjects
+  are.
+- **The configuration was changed,** or an operator has dismissed the failure: see ``Resource.standby_version``. A
+  changed health check ends only the failures of a health check.
+- **The node has reported a lack** that explains the failure, because that report ends with the repair.
+
+No safety property depends on this module.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from hacore.core.documents.manager_status import FailureContext, Outage, ServiceRecord
+from hacore.core.manager.round_state import RoundState
+from hacore.core.manager.standbys import Prospect, select_failed_starts
+from hacore.core.protocol.reasons import Reason
+
+MAX_START_REASONS = 100
+"""How many failed starts are kept with their reason. Those of a thousand services would not fit into the status."""
+_ENDED_ANSWERS = frozenset({"down", "failed"})
+
+
+def update(state: RoundState) -> None:
+    """Record the new failed starts, and remove those that no longer count. Precedes the steps of the services."""
+    _forget_removed(state)
+    _note_ended_runs(state)
+    _note_failures(state)
+    _forget_corrected(state)
+    _forget_explained(state)
+
+
+def end_outages(state: RoundState) -> None:
+    """Remove the failures of the services that work again, if the fault was their own. Follows their steps."""
+    crashing = state.status.list_crashing()  # a start that succeeds does not show that such a service works
+    for sid, context in state.status.failure_contexts.items():
+        record = state.records.get(sid)
+        if context.outage and record and _runs(state, record) and sid not in crashing:
+            for node in _list_blameless_nodes(state, sid, context.outage):
+                state.forget_failed_start(sid, node)
+            _set_outage(state, sid, None)
+    state.status.failure_contexts = {
+        sid: context
+        for sid, context in state.status.failure_contexts.items()
+        if context.outage or sid in state.status.failed_starts
+    }
+
+
+def _list_blameless_nodes(state: RoundState, sid: str, outage: Outage) -> list[str]:
+    """Return the nodes whose last start has failed in this outage, because of a fault of the service itself."""
+    own_faults = set()
+    for fault, nodes in outage.faults.items():
+        # A node that was broken before would have failed anyway, so it does not excuse the last one.
+        others = set(nodes).intersection(outage.new_nodes) - {outage.last_node}
+        if state.records[sid].node in nodes or (outage.last_node in nodes and others):
+            own_faults.add(fault)
+    blameless = []
+    for node in outage.new_nodes:
+        faults = {fault for fault, nodes in outage.faults.items() if node in nodes}
+        if reason := state.status.failed_starts.get(sid, {}).get(node):
+            faults = {_name_fault(reason)}
+        if faults <= own_faults:
+            blameless.append(node)
+    return blameless
+
+
+def _name_fault(reason: Reason) -> str:
+    """Return the key of ``Outage.faults`` for a reason."""
+    return f"{reason.code} {reason.subject}"
+
+
+def _runs(state: RoundState, record: ServiceRecord) -> bool:
+    return record.running and state.get_answer(record) == "success"
+
+
+def _has_present_config(state: RoundState, sid: str) -> bool:
+    """Whether the service was last started with the settings that it has now."""
+    started_version = state.lrm(state.records[sid].node).versions.get(sid, 0)
+    return sid in state.resources and state.resources[sid].has_config_of(started_version)
+
+
+def _get_context(state: RoundState, sid: str) -> FailureContext:
+    if sid in state.status.failure_contexts:
+        return state.status.failure_contexts[sid]
+    if sid in state.status.failed_starts or sid not in state.resources:
+        return FailureContext()
+    return FailureContext(state.resources[sid].standby_version, state.resources[sid].check_version)
+
+
+def _get_outage(state: RoundState, sid: str) -> Outage:
+    return _get_context(state, sid).outage or Outage()
+
+
+def _set_outage(state: RoundState, sid: str, outage: Outage | None) -> None:
+    state.status.failure_contexts[sid] = replace(_get_context(state, sid), outage=outage)
+
+
+def _forget_removed(state: RoundState) -> None:
+    """Remove the entries of services and nodes that no longer exist."""
+    status = state.status
+    known = state.resources.keys() | state.records.keys()
+    for sid, failures in status.failed_starts.items():
+        for node in failures:
+            if sid not in known or node not in state.node_names:
+                state.forget_failed_start(sid, node)
+    status.failure_contexts = {sid: context for sid, context in status.failure_contexts.items() if sid in known}
+
+
+def _note_ended_runs(state: RoundState) -> None:
+    """Begin an outage for each service that its LRM reports to have ended."""
+    for sid, record in state.records.items():
+        has_ended = record.running and state.get_answer(record) in _ENDED_ANSWERS
+        if has_ended and _get_context(state, sid).outage is None and _has_present_config(state, sid):
+            _set_outage(state, sid, Outage(last_node=record.node))
+
+
+def _note_failures(state: RoundState) -> None:
+    """Record the starts that have failed. Even one attempt counts, because a drill waits for no second one."""
+    for node, lrm in sorted(state.lrms.items()):
+        for sid, problem in lrm.problems.items():
+            record = state.records.get(sid)
+            if not (record and record.node == node) or record.request_id == _get_outage(state, sid).outdated_request_id:
+                continue
+            has_given_up = record.state == "started" and state.get_answer(record) == "failed"
+            has_failed = has_given_up or (problem.tries > 0 and not record.running)
+            # A reported lack explains the failure, and unlike this record it ends with the repair.
+            if has_failed and state.placement.standbys.judge(sid, node).prospect < Prospect.LIKELY_LACK:
+                _add_failure(state, sid, node, problem.reason)
+
+
+def _add_failure(state: RoundState, sid: str, node: str, reason: Reason) -> None:
+    """Record a failed start. One from an earlier outage keeps its reason, because no start has shown its repair."""
+    failed = state.status.failed_starts
+    failures = failed.get(sid, {})
+    outage = _get_outage(state, sid)
+    fault = _name_fault(reason)
+    faults = outage.faults | {fault: sorted({*outage.faults.get(fault, ()), node})}
+    new_nodes = outage.new_nodes if node in failures else sorted({*outage.new_nodes, node})
+    _set_outage(state, sid, replace(outage, faults=faults, new_nodes=new_nodes))
+    last = failures.get(node)
+    if node not in failures:
+        has_room = sum(map(len, failed.values())) < MAX_START_REASONS
+        state.status.failed_starts = failed | {sid: failures | {node: reason if has_room else None}}
+    elif last and _name_fault(last) != fault and node in new_nodes:
+        state.status.failed_starts = failed | {sid: failures | {node: reason}}
+
+
+def _forget_corrected(state: RoundState) -> None:
+    """Remove the failed starts that are dismissed, or had another configuration."""
+    status = state.status
+    counting = select_failed_starts(status, state.resources)
+    for sid in sorted(state.resources.keys() & {*status.failed_starts, *status.failure_contexts}):
+        resource = state.resources[sid]
+        record = state.records.get(sid)
+        if record and _runs(state, record) and not _has_present_config(state, sid):
+            continue  # the change may yet be taken back, and then the failures count again
+        context = _get_context(state, sid)
+        outage = context.outage
+        if outage and context.standby_version != resource.standby_version:
+            outage = Outage(outdated_request_id=_find_begun_start(state, record))
+        for node in status.failed_starts.get(sid, {}).keys() - counting.get(sid, {}).keys():
+            state.forget_failed_start(sid, node)
+        status.failure_contexts[sid] = FailureContext(resource.standby_version, resource.check_version, outage)
+
+
+def _find_begun_start(state: RoundState, record: ServiceRecord | None) -> str:
+    """Return the request id of a start that the LRM may have begun; "" if there is none."""
+    if record is None or record.state != "started" or record.running:
+        return ""
+    return "" if record.request_id in state.lrm(record.node).waits else record.request_id
+
+
+def _forget_explained(state: RoundState) -> None:
+    """Remove the failed starts whose cause their node has since reported as a lack, such as a replaced disk."""
+    for sid, failures in state.status.failed_starts.items():
+        for node, failure in failures.items():
+            if failure is None:
+                continue
+            standby = state.placement.standbys.judge(sid, node)
+            if standby.prospect >= Prospect.LIKELY_LACK and standby.reason.text == failure.text:
+                state.forget_failed_start(sid, node)
