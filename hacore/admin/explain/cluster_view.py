@@ -621,7 +621,7 @@ class ClusterView(Struct, frozen=True, dict=True):
             parts = dict.fromkeys(resource.list_part_ids(sid), Health(WAITING))  # a group that has ended has no report
         members = []
         for part in dict.fromkeys(resource.list_part_ids(sid)):
-            is_new = resource.added_versions.get(part, 0) > started_version
+            is_new = resource.is_part_new(part, started_version)
             members.append(_build_part(part, exits[member_key(sid, part)], record, outcome, parts, is_new=is_new))
         return members
 
@@ -935,7 +935,7 @@ def _find_pending_restart(
         return None
     if started_version < resource.restart_version:
         return "requested"
-    return "needed" if started_version < resource.version else None
+    return "needed" if resource.needs_restart(started_version) else None
 
 
 def _advise_on_failure(sid: str, reason: Reason | None) -> str:

@@ -58,7 +58,18 @@ MAX_DIFFERENCES = 20
 """How many values of one change are recorded."""
 WHOLE_RULE, MAX_RULE_LENGTH = "old and new", 2000
 """A rule is recorded as a whole in this field, because its keys in the cluster file depend on several stored values."""
-BOOKKEEPING_FIELDS = frozenset({"version", "added_versions", "searched_version", "check_version", "proposed_holds"})
+BOOKKEEPING_FIELDS = frozenset(
+    {
+        "version",
+        "added_versions",
+        "searched_version",
+        "check_version",
+        "proposed_holds",
+        "earlier_configs",
+        "equal_versions",
+        "standby_version",
+    }
+)
 """The fields of a service that commands write for the daemons."""
 
 
