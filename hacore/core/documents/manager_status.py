@@ -132,6 +132,8 @@ class Outage(Struct, frozen=True, omit_defaults=True):
     """By the code and subject of a reason: the nodes on which a start has failed in that way."""
     new_nodes: list[str] = []
     """Those of these nodes that had no failed start from an earlier outage."""
+    has_failed_after_start: bool = False
+    """Whether it has given up on a node on which its start had succeeded, so that another start proves little."""
     outdated_request_id: str = ""
     """The start that was under way when the configuration was changed. Its failure shows nothing about its node."""
 

@@ -38,18 +38,36 @@ def update(state: RoundState) -> None:
 
 def end_outages(state: RoundState) -> None:
     """Remove the failures of the services that work again, if the fault was their own. Follows their steps."""
-    crashing = state.status.list_crashing()  # a start that succeeds does not show that such a service works
     for sid, context in state.status.failure_contexts.items():
-        record = state.records.get(sid)
-        if context.outage and record and _runs(state, record) and sid not in crashing:
+        if context.outage and _works_again(state, sid, context.outage):
             for node in _list_blameless_nodes(state, sid, context.outage):
                 state.forget_failed_start(sid, node)
+            _set_outage(state, sid, None)
+        elif context.outage and _may_have_worked(state.records.get(sid), context.outage):
             _set_outage(state, sid, None)
     state.status.failure_contexts = {
         sid: context
         for sid, context in state.status.failure_contexts.items()
         if context.outage or sid in state.status.failed_starts
     }
+
+
+def _works_again(state: RoundState, sid: str, outage: Outage) -> bool:
+    """Whether the service runs. In a crash loop, that counts only if it has passed a check that it kept failing."""
+    if sid not in state.records or sid not in state.resources or not _runs(state, state.records[sid]):
+        return False
+    loop = state.status.crash_loops.get(sid)
+    if loop is None or not loop.is_looping:
+        return True
+    resource = state.resources[sid]
+    return bool(resource.health or resource.member_health) and not outage.has_failed_after_start
+
+
+def _may_have_worked(record: ServiceRecord | None, outage: Outage) -> bool:
+    """Whether an operator moves the service from a node on which it has not failed, before its start is recorded."""
+    if record is None or not record.is_commanded:
+        return False
+    return all(record.node not in nodes for nodes in outage.faults.values())
 
 
 def _list_blameless_nodes(state: RoundState, sid: str, outage: Outage) -> list[str]:
@@ -142,6 +160,8 @@ def _add_failure(state: RoundState, sid: str, node: str, reason: Reason) -> None
     fault = _name_fault(reason)
     faults = outage.faults | {fault: sorted({*outage.faults.get(fault, ()), node})}
     new_nodes = outage.new_nodes if node in failures else sorted({*outage.new_nodes, node})
+    if state.records[sid].running:
+        outage = replace(outage, has_failed_after_start=True)
     _set_outage(state, sid, replace(outage, faults=faults, new_nodes=new_nodes))
     last = failures.get(node)
     if node not in failures:

@@ -19,7 +19,6 @@ from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 DB = "ct:1"
 NODES = ("n1", "n2", "n3")
-CHECK = {"command": "check", "interval_s": 1.0, "retries": 2, "start_period_s": 3.0}
 
 
 class FailingCluster(SimulatedCluster):
@@ -91,17 +90,6 @@ def test_failures_end_if_the_node_that_had_run_it_has_failed_too(is_restarted: b
     cluster.assert_nothing_is_left()
 
 
-def test_rollback_of_a_release_that_fails_its_health_check() -> None:
-    cluster = FailingCluster()
-    cluster.change(DB, health=CHECK)
-    cluster.run(5)
-    cluster.services.never_healthy.update((node, DB) for node in NODES)
-    cluster.wait_for_failures("n1", "n2")
-    cluster.services.never_healthy.clear()
-    cluster.wait_until(120, lambda: not cluster.list_unready())
-    assert cluster.is_running(DB)
-
-
 def test_failure_of_only_the_node_that_had_run_it_keeps_counting() -> None:
     cluster = FailingCluster()
     cluster.break_starts("n1")
@@ -156,18 +144,6 @@ def test_correction_ends_the_failures_and_its_reversal_restores_them() -> None:
     cluster.set_config(restart=True, command="corrected")
     cluster.run(10)
     cluster.assert_nothing_is_left()
-
-
-def test_start_that_was_under_way_at_the_correction_does_not_count() -> None:
-    cluster = FailingCluster()
-    cluster.change(DB, health=CHECK, max_restart=0)
-    cluster.run(5)
-    cluster.services.never_healthy.update({("n1", DB), ("n2", DB)})
-    cluster.wait_for_node(DB, "n2", 120)
-    cluster.set_config(command="corrected")
-    cluster.services.never_healthy.discard(("n1", DB))
-    cluster.wait_until(120, lambda: cluster.read_record(DB).get("running"))
-    assert cluster.list_unready() == []
 
 
 def test_dismissal_needs_no_outage_and_the_next_failure_counts_again() -> None:

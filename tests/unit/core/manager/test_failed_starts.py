@@ -20,8 +20,8 @@ UNMOUNTED = Reason(Cause.FAILED, "mount:/srv", "its process 17 has ended")
 class FailingState(ClusterState):
     """The master decides once after each report of an LRM."""
 
-    def report(self, node: str, lrm: LrmStatus) -> None:
-        self.status.services[WEB] = ServiceRecord("started", node, REQUEST_ID)
+    def report(self, node: str, lrm: LrmStatus, *, is_running: bool = False) -> None:
+        self.status.services[WEB] = ServiceRecord("started", node, REQUEST_ID, running=is_running)
         self.resources.setdefault(WEB, Resource(node)).node = node
         self.lrms = {name: LrmStatus("active") for name in NODES} | {node: lrm}
         self.status = status_of(self.apply())
@@ -71,6 +71,40 @@ def test_outage_lasts_until_the_crash_loop_has_ended() -> None:
     assert cluster.list_failed() == ["n2"]
     cluster.status.crash_loops = {}
     cluster.start("n1")
+    assert cluster.list_failed() == []
+
+
+@pytest.mark.parametrize(("was_healthy", "failed"), [(False, []), (True, ["n2"])])
+def test_passed_health_check_ends_the_outage_unless_it_has_passed_before(was_healthy: bool, failed: list[str]) -> None:
+    cluster = FailingState()
+    cluster.resources[WEB] = Resource("n1", health={"tcp": "80"})
+    cluster.status.crash_loops = {WEB: CrashLoop(3, is_looping=True)}
+    cluster.fail("n1", UNHEALTHY)
+    given_up = LrmStatus("active", results={REQUEST_ID: "failed"}, problems={WEB: Problem(UNHEALTHY, 0.0)})
+    cluster.report("n2", given_up, is_running=was_healthy)
+    cluster.start("n1")
+    assert cluster.list_failed() == failed
+
+
+def test_rollback_of_a_release_that_fails_its_health_check() -> None:
+    cluster = FailingState()
+    cluster.resources[WEB] = Resource("n1", health={"tcp": "80"})
+    cluster.report("n1", LrmStatus("active", results={REQUEST_ID: "down"}), is_running=True)
+    cluster.status.crash_loops = {WEB: CrashLoop(3, is_looping=True)}
+    cluster.fail("n1", UNHEALTHY)
+    cluster.fail("n2", UNHEALTHY)
+    assert cluster.list_failed() == ["n1", "n2"]
+    cluster.start("n3")
+    assert (cluster.list_failed(), cluster.status.failure_contexts) == ([], {})
+
+
+def test_start_that_was_under_way_at_the_correction_does_not_count() -> None:
+    cluster = FailingState()
+    cluster.fail("n1", EXITED)
+    cluster.resources[WEB].standby_version += 1
+    cluster.report("n2", LrmStatus("active"))
+    cluster.fail("n2", EXITED)
+    cluster.start("n3")
     assert cluster.list_failed() == []
 
 
