@@ -444,6 +444,7 @@ def dismiss(names: tuple[str, ...] = argument(metavar="NAME...", required=True),
       hacore node dismiss mount:/mnt/backup
 
     With a service, this ends the warnings about its past: a second copy, a failed run of its timer, or a failed move.
+    Its failed starts then no longer count against its standbys, so dismiss these only after the repair.
     With a network such as 10.0.1.0/24, it ends the warning that this network is lost. The next such event warns again.
     With a node, it ends the warning that the node's watchdog is untested.
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.names import join_names
 from hacore.core.findings.codes import Finding, Findings, WarningCode
-from hacore.core.findings.phrases import join_remedies
+from hacore.core.findings.phrases import advise_command, join_remedies
 from hacore.core.manager.standbys import Prospect, Readiness, Standby
 from hacore.core.protocol.reasons import Reason
 
@@ -37,12 +37,15 @@ def check_standbys(view: ClusterView) -> Findings:
 def _describe_unready(sid: str, unready: Mapping[str, Standby], *, is_any_left: bool) -> Finding:
     nodes_by_reason = defaultdict[Reason, list[str]](list)
     for node, standby in unready.items():
-        nodes_by_reason[standby.reason].append(node)
+        nodes_by_reason[replace(standby.reason, advice="")].append(node)  # advice may name its node
     cause = "; ".join(f"on {join_names(nodes)}, {reason.describe(sid)}" for reason, nodes in nodes_by_reason.items())
-    fixes = dict.fromkeys(reason.advice or "fix that there" for reason in nodes_by_reason)
-    remedy = join_remedies(*fixes, f"then run `hacore drill {sid}`")
+    fixes = [unready[nodes[0]].reason.advice or "fix that there" for nodes in nodes_by_reason.values()]
+    remedy = join_remedies(*dict.fromkeys(fixes), f"then run `hacore drill {sid}`")
+    if any(standby.prospect is Prospect.START_FAILED for standby in unready.values()):
+        dismissal = advise_command("to count failed starts as repaired without an outage, run", f"node dismiss {sid}")
+        remedy = join_remedies(remedy, dismissal)
     if is_any_left:
         warning = WarningCode.STANDBY_NOT_READY(sid, f"{sid} cannot fail over to {join_names(unready)}", remedy, cause)
     else:
         warning = WarningCode.NO_STANDBY(sid, f"{sid} has no standby", remedy, cause)
-    return replace(warning, failure=next(iter(nodes_by_reason)))
+    return replace(warning, failure=next(iter(unready.values())).reason)

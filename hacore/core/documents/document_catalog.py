@@ -140,6 +140,7 @@ _STATUS_PARTS = (
     "spared",
     "obsolete_entries",
     "failed_starts",
+    "failure_contexts",
     "left_running",
     "declared_holds",
     "power/*",
