@@ -11,7 +11,8 @@ from xml.sax.saxutils import quoteattr
 
 from hacore.admin.api.redundancy import Redundancy, check_redundancy
 from hacore.admin.importing.pacemaker import translate_cib
-from hacore.admin.importing.translation import Fidelity, Translation
+from hacore.admin.importing.remarks import Fidelity
+from hacore.admin.importing.translation import Translation
 
 
 def xml(tag: str, *children: str, **attributes: object) -> str:

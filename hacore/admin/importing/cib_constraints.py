@@ -15,7 +15,7 @@ from hacore.admin.importing.cib_model import Bond, Cib, CibRelation, NodeScore, 
 from hacore.linux.clock import time_of_day_s
 
 PROMOTED = {"master", "promoted"}
-RULE_HELP = "see `hacore cluster rule --help`"
+RULE_HELP = "write a rule with the same purpose into this file; `hacore cluster rule --help` lists the kinds"
 _PRIMARY_KEYS = {"first", "node", "value"}
 """The attributes of a constraint that name no resource which it restricts.
 

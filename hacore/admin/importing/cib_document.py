@@ -17,7 +17,8 @@ from xml.parsers import expat
 from msgspec import Struct, field
 
 from hacore.admin.api.limits import MAX_SERVICES
-from hacore.admin.importing.translation import Element, MalformedSourceError, Origin, Translation
+from hacore.admin.importing.remarks import Origin
+from hacore.admin.importing.translation import Element, MalformedSourceError, Translation
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.protocol.requests import JSON
@@ -27,6 +28,8 @@ INFINITY = 1_000_000
 SECRETS_DIRECTORY = "/etc/hacore/secrets"
 CIBSECRET = "lrm://"
 """Stands for a value that Pacemaker keeps outside the CIB."""
+CORRECTION_ADVICE = "correct or delete it in a copy of the CIB, and import that; this file is written without it"
+OPTION_ADVICE = "hacore runs without it, so give its value directly to any agent or script that reads it from the CIB"
 MAX_DEPTH = 50
 MAX_NAME_LENGTH = 63
 _UNITS_S = {"": 1, "s": 1, "sec": 1, "ms": 0.001, "msec": 0.001, "m": 60, "min": 60, "h": 3600, "hr": 3600}
@@ -176,17 +179,21 @@ class CibElement(Element, _Values, Struct):
 
     def refuse_unread(self) -> None:
         """Give a verdict to all in it that has not been read."""
-        advice = "if it matters, see `hacore add --help`, `hacore cluster rule --help` and `hacore export`"
         for element, name in dict.fromkeys(self.list_unread()):
             if name == "description":
                 text = "its description is not copied, because it may contain a password; use the key comment"
                 element.differ("description", text)
+            elif element.tag == "nvpair" and name == "value":
+                option = element.attributes.get("name")
+                element.refuse("unknown", f"the value of {option} is invalid", CORRECTION_ADVICE)
             elif name:
-                element.refuse("unknown", f"its attribute {name} is unknown or invalid", advice)
+                element.refuse("unknown", f"its attribute {name} is unknown or invalid", CORRECTION_ADVICE)
             elif element.find("rule"):
                 element.refuse("rule", "rule expressions are out of scope", "set fixed values in this file")
+            elif element.tag == "nvpair":
+                element.refuse("unknown", f"hacore has no option {element.attributes.get('name')}", OPTION_ADVICE)
             else:
-                element.refuse("unknown", "hacore has no equivalent", advice)
+                element.refuse("unknown", f"hacore has no equivalent of <{element.tag}> here", OPTION_ADVICE)
 
     def extract_secrets(self, entry: tuple[str, ...], owner: str, parameters: Mapping[str, str]) -> dict[str, JSON]:
         """Return its parameters with a reference to a file in place of each password, and record these files."""

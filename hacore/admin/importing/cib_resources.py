@@ -120,7 +120,7 @@ def _read_collection(cib: Cib, element: CibElement) -> None:
     """Judge a group or a clone by its content, and tie the members of a group."""
     kinds = {primitive.kind for primitive in cib.by_id[element.id]}
     if kinds == {"refused"}:
-        element.leave_out("content", "all resources in it are refused", "see the remarks on these")
+        element.leave_out("content", "all resources in it are refused", "resolve their remarks, and import again")
     elif kinds <= {"check", "stonith", "refused"}:
         element.dismiss("it needs no service; see the remarks on its resources")
     if element.tag == "group":

@@ -185,7 +185,11 @@ def _judge_without_rule(element: CibElement, dependent: Primitive, bond: Bond, p
     service = dependent.service
     if missing := join_ids(each for each in (dependent, primary) if not each.is_part):
         if element.tag != "group":
-            element.refuse("content", f"hacore does not run {missing}", "see the remarks there")
+            element.refuse(
+                "content",
+                f"hacore does not run {missing}",
+                "resolve the remarks there, and import again",
+            )
     elif service is not primary.service:
         reason = f"its score only lets {dependent.id} prefer the node of {primary.id}, which hacore cannot express"
         element.refuse("preference", reason, "let both prefer one node, or keep them together")
@@ -209,6 +213,11 @@ def _judge_score(found: NodeScore, allowed: set[str]) -> None:
     entry = primitive.service.entry
     differ = partial(element.differ, entry=entry, services=list_ids(primitive.companions), causes=[node])
     element.accept(entry)
+    if element.id.startswith(("cli-prefer-", "cli-ban-")):
+        effect = f"a lasting preference for {node}" if score > 0 else f"a lasting ban of {node}"
+        advice = f"unless you want that, take {node} out of the service's rule in this file"
+        text = f"a move or a ban in Pacemaker has left it, and it becomes {effect}; {advice}"
+        element.differ("leftover", text, entry)
     if element.id.startswith("drbd-fence-by-handler"):
         differ("drbd-ban", f"DRBD will not lift this ban; remove it yourself when the disk of {node} is UpToDate")
     elif -INFINITY < score < 0 and node in allowed:

@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from hacore.admin.importing.cib_constraints import Constraint
 from hacore.admin.importing.cib_document import CibElement, NamedValues, choose_name, parse_xml, resolve_references
 from hacore.admin.importing.cib_fencing import translate_fencing
@@ -98,7 +100,20 @@ def translate_cib(path: Path, content: bytes) -> Translation:
         section.is_judged = not cib.parts
         section.accept(text="each service inherits them")
     root.refuse_unread()
+    _assign_remarks(cib)
     return result
+
+
+def _assign_remarks(cib: Cib) -> None:
+    """Give the remarks on the options and operations of a resource, or of its group, the entry of its service."""
+    entries = {}
+    for part in cib.parts:
+        options = [child for parent in part.parents for child in parent.children if child.tag.endswith("_attributes")]
+        for owner in (part.element, *options):
+            entries |= {element.origin: part.service.entry for element in owner.walk()}
+    cib.result.remarks = [
+        replace(remark, entry=remark.entry or entries.get(remark.origin, ())) for remark in cib.result.remarks
+    ]
 
 
 def _open_cib(root: CibElement) -> Cib:

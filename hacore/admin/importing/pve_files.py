@@ -17,7 +17,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api.limits import check_service_count
-from hacore.admin.importing.translation import Element, MalformedSourceError, Origin, Translation
+from hacore.admin.importing.remarks import Origin
+from hacore.admin.importing.translation import Element, MalformedSourceError, Translation
 from hacore.core.protocol.reasons import make_printable
 from hacore.linux.user_files import read_user_text, split_lines
 

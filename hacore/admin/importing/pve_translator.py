@@ -20,12 +20,12 @@ from hacore.admin.importing.pve_files import (
     PveOption,
     PveSection,
 )
+from hacore.admin.importing.remarks import Origin
 from hacore.admin.importing.translation import (
     NODES_ENTRY,
     SETTINGS_ENTRY,
     Element,
     MalformedSourceError,
-    Origin,
     Translation,
 )
 from hacore.core.documents.document_codec import dump
@@ -39,17 +39,13 @@ from hacore.core.documents.settings_document import CLUSTER_SETTINGS
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.requests import JSON
 
-UNKNOWN = (
-    "unknown",
-    "its meaning is unknown",
-    "look it up in Proxmox's manual, and compare docs/reference/settings.md",
-)
+UNKNOWN_ADVICE = "hacore runs without it; look it up in Proxmox's manual, and compare docs/reference/settings.md"
 HARDWARE_FENCING = (
     "hardware_fencing",
     "Proxmox's experimental hardware fencing is not imported, so only the watchdog fences",
     "run `hacore node device` for each node",
 )
-"""Two refusals, each with its code, reason and alternative."""
+"""A refusal, with its code, reason and alternative."""
 GENERAL_DIFFERENCES = (
     "Proxmox's own commands and web interface do not reach hacore: start, stop and move these guests with hacore.",
     "hacore never gives up on a guest that fails to start, whereas Proxmox VE HA does after max_relocate nodes.",
@@ -124,12 +120,13 @@ class _PveTranslator(PveFiles, Struct):
         readers["group"] = self._read_group
         for section in sorted(self.sections, key=lambda each: each.kind == "group"):  # groups need their members
             if section.kind not in readers:
-                section.refuse(*UNKNOWN)
+                section.refuse("unknown", f"the kind {section.kind} is unknown", UNKNOWN_ADVICE)
                 continue
             with _locate_errors(section):
                 readers[section.kind](section)
-            for option in section.options.values():
-                option.refuse(*UNKNOWN)
+            entry = ("services", f"{section.kind}:{section.name}") if section.kind in GUEST_DIRECTORIES else ()
+            for key, option in section.options.items():
+                option.refuse("unknown", f"the key {key} is unknown", UNKNOWN_ADVICE, entry)
         self._add_rules()
 
     def _add_node(self, name: str, element: Element) -> None:
@@ -180,7 +177,7 @@ class _PveTranslator(PveFiles, Struct):
             self.group_members[group.text].append(sid)
         elif group.text:
             reason = f"the input has no group {group.text}, so the guest may run on any node"
-            group.refuse("group_missing", reason, "import groups.cfg, too")
+            group.refuse("group_missing", reason, "import groups.cfg, too", entry)
 
     def _read_rule(self, section: PveSection) -> None:
         sids, is_disabled = section.take("resources").to_list(), section.take("disable", "0").to_flag()
@@ -331,7 +328,7 @@ def _translate_setting(key: str, option: PveOption) -> None:
         text = "hacore makes the move that evens out the load most, if it gains 10 % and the imbalance lasts 3 rounds"
         option.differ("rebalance", text, SETTINGS_ENTRY)
     elif "." in key:
-        option.refuse(*UNKNOWN)
+        option.refuse("unknown", f"the key {key} is unknown", UNKNOWN_ADVICE)
     elif key != "fencing":
         option.accept(text="it is no setting of the HA manager, and remains in force")
     elif option.to_choice(("watchdog", "hardware", "both")) == "watchdog":

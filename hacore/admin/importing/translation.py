@@ -5,69 +5,22 @@ from __future__ import annotations
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from enum import StrEnum, auto
 
 from msgspec import Struct
 
 from hacore.admin.api.file_text import render_entries
 from hacore.admin.api.file_words import NEEDS, show_every_node, show_rule, show_service
+from hacore.admin.importing.remarks import Fidelity, MergedRemark, Origin, Remark, merge_remarks
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.reasons import make_printable
 from hacore.core.protocol.requests import JSON
 
 NODES_ENTRY, SETTINGS_ENTRY = ("nodes",), ("settings",)
 LINE_LENGTH = 80
-TASK_CODES = {
-    *("unmanaged", "kept-down", "no-node", "no-status", "secret", "clone", "init-script", "disk"),
-    *("drbd-setup", "drbd-ban", "replicas", "address", "no-nodes", "two-nodes", "broken-agent"),
-    *("nodes_unknown", "node_unknown", "two_nodes", "onboot", "replicated", "rule_infeasible", "rule_unknown"),
-}
-"""The differences about which the operator must do something before ``hacore apply``."""
-_SELF_CONTAINED_CODES = {"unmanaged", "kept-down", "no-status", "no-nodes", "two-nodes"}
-"""Their texts are whole sentences, which need no element as their subject."""
 
 
 class MalformedSourceError(InvalidInputError):
     """An input file cannot be read. The message begins with ``FILE:LINE``, or with the file alone."""
-
-
-class Fidelity(StrEnum):
-    """How much of an element's meaning the cluster file has."""
-
-    TRANSLATED = auto()
-    DIFFERENT = auto()
-    REFUSED = auto()
-
-
-class Origin(Struct, frozen=True):
-    """An element of the input."""
-
-    element: str
-    """Its kind and name, such as ``primitive db``."""
-    file: str
-    line: int
-
-
-class Remark(Struct, frozen=True):
-    """A verdict on an element. Its texts never quote a value that may be a password."""
-
-    fidelity: Fidelity
-    origin: Origin
-    entry: tuple[str, ...] = ()
-    """What the element has become, such as ``("services", "vm:100")`` or ``("settings",)``."""
-    code: str = ""
-    """The kind of difference or refusal, for programs."""
-    text: str = ""
-    alternative: str = ""
-    services: tuple[str, ...] = ()
-    """The services or members that behave differently."""
-    causes: tuple[str, ...] = ()
-    """The resources or nodes on which the difference depends."""
-
-    @property
-    def is_task(self) -> bool:
-        """Whether it belongs on the list of things to do."""
-        return self.fidelity is Fidelity.REFUSED or self.code in TASK_CODES
 
 
 class Translation(Struct):
@@ -115,17 +68,17 @@ class Translation(Struct):
         }
         return {"nodes": self.nodes, **{key: table for key, table in filled.items() if table}}
 
-    def list_remarks(self) -> list[Remark]:
+    def list_remarks(self) -> list[MergedRemark]:
         """Return each remark once, the worst first. An element with a worse verdict is not also called translated."""
         remarks = dict.fromkeys(self.remarks)
         refused = [each for each in remarks if each.fidelity is Fidelity.REFUSED]
         worse = refused + [each for each in remarks if each.fidelity is Fidelity.DIFFERENT]
         origins = {each.origin for each in worse}
-        return worse + [each for each in remarks if each.origin not in origins]
+        return merge_remarks(worse + [each for each in remarks if each.origin not in origins])
 
-    def list_tasks(self) -> list[Remark]:
-        """Return the things to do. A task that concerns several entries, such as a shared password, appears once."""
-        return list({(it.origin, it.text): it for it in self.list_remarks() if it.is_task}.values())
+    def list_tasks(self) -> list[MergedRemark]:
+        """Return the things to do."""
+        return [remark for remark in self.list_remarks() if remark.is_task]
 
     def render(self) -> str:
         """Return the cluster file: the things to do, the entries with their differences, and all other remarks."""
@@ -138,21 +91,24 @@ class Translation(Struct):
         heading = [f"# Imported from {self.source}."]
         if tasks:
             heading += ["#", "# TO DO before `hacore apply`:"]
-        comments: dict[tuple[str, ...], list[str]] = defaultdict(list)
+        numbers: dict[tuple[str, ...], list[str]] = defaultdict(list)
         for number, task in enumerate(tasks, 1):
-            heading += _render_comment(_describe_remark(task), f"{number:2}. ")
-            if task.entry in blocks:
-                comments[task.entry].append(f"# See TO DO {number}.")
+            heading += _render_comment(task.describe(), f"{number:2}. ")
+            for entry in task.entries:
+                numbers[entry].append(str(number))
+        comments: dict[tuple[str, ...], list[str]] = defaultdict(list)
+        for entry, own_numbers in numbers.items():
+            comments[entry] += _render_comment(f"See TO DO {', '.join(own_numbers)}.", "")
         differences, unneeded = [*self.general_differences], []
         for remark in self.list_remarks():
             if remark.is_task or not remark.text or remark.text in self.general_differences:
                 continue
             if remark.fidelity is Fidelity.TRANSLATED:
-                unneeded.append(_describe_remark(remark))
-            elif remark.entry in blocks:
-                comments[remark.entry] += _render_comment(_describe_remark(remark), "Differs: ", "  ")
+                unneeded.append(remark.describe())
+            elif remark.entry in blocks and len(remark.entries) == 1:
+                comments[remark.entry] += _render_comment(remark.describe(), "Differs: ", "  ")
             else:
-                differences.append(_describe_remark(remark))
+                differences.append(remark.describe())
         paragraphs = [
             heading,
             *(_render_unit(name, lines) for name, lines in self.unit_files.items()),
@@ -185,9 +141,9 @@ class Element(Struct, eq=False):
         remark = Remark(Fidelity.DIFFERENT, self.origin, entry, code, text, "", tuple(services), tuple(causes))
         self.result.remarks.append(remark)
 
-    def refuse(self, code: str, reason: str, alternative: str) -> None:
+    def refuse(self, code: str, reason: str, alternative: str, entry: tuple[str, ...] = ()) -> None:
         """Record that its meaning is lost, or a part of it."""
-        self.result.remarks.append(Remark(Fidelity.REFUSED, self.origin, (), code, reason, alternative))
+        self.result.remarks.append(Remark(Fidelity.REFUSED, self.origin, entry, code, reason, alternative))
 
     def make_error(self, problem: str) -> MalformedSourceError:
         """Return an error that names the element and its line."""
@@ -212,16 +168,6 @@ def _move_to_service(rule: Mapping[str, JSON], services: Mapping[str, dict[str, 
         return False
     services[sid][key] = names
     return True
-
-
-def _describe_remark(remark: Remark) -> str:
-    origin = remark.origin
-    subject = f"{origin.element} ({origin.file}:{origin.line})"
-    if remark.fidelity is Fidelity.REFUSED:
-        return f"{subject} is not imported: {remark.text}. Instead: {remark.alternative}."
-    if remark.code in _SELF_CONTAINED_CODES:
-        return f"{remark.text}."
-    return f"{subject}: {remark.text}."
 
 
 def _render_unit(name: str, lines: list[str]) -> list[str]:

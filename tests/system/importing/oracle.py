@@ -19,7 +19,8 @@ import pytest
 
 from hacore.admin.api.cluster_file import read_cluster_file
 from hacore.admin.api.configuration import Draft
-from hacore.admin.importing.translation import Remark, Translation
+from hacore.admin.importing.remarks import Remark
+from hacore.admin.importing.translation import Translation
 from hacore.core.documents.document_keys import MEMBERS
 from hacore.core.documents.rule_index import close_transitively
 from hacore.core.documents.settings_document import Settings
