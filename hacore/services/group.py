@@ -30,10 +30,28 @@ def list_members(sid: str, config: Config) -> list[Part]:
     parts = [Part(part_id, config.get(name_member(part_id), {})) for part_id in ids]
     for part in parts:
         if is_group(part.sid):
-            raise ServiceError("unknown type 'group' for a member; groups cannot be nested", part.sid)
+            advice = "list its members in the outer group, or tie the groups with --together and --requires"
+            raise ServiceError("groups cannot be nested", part.sid, advice=advice)
         stem = part.sid.removesuffix(".timer") if part.sid.startswith("unit:") else part.sid
         if "." in stem or name_member(part.sid) == "members":
-            raise ServiceError(f"rename {part.sid}; a member's name cannot contain a dot or be 'members'", sid)
+            problem = "a member's name cannot contain a dot or be 'members'"
+            raise ServiceError(problem, sid, advice=_advise_other_name(part.sid))
         if not isinstance(part.config, Mapping):
             raise ServiceError(f"write the settings of {part.sid} as --set {name_member(part.sid)}.KEY=VALUE", sid)
     return parts
+
+
+def _advise_other_name(sid: str) -> str:
+    """Return how to write a member with a name that a group allows, so that it still manages the same thing."""
+    kind, _, name = sid.partition(":")
+    if kind == "drbd":  # no key names the resource
+        return f"add {sid} as a service of its own, and tie the group to it with --together and --requires"
+    allowed = "own-members" if name == "members" else name.removesuffix(".service").replace(".", "-")
+    advice = f"instead of {sid}, write {kind}:{allowed}"
+    if kind == "unit":
+        key, value = "unit", name if name.endswith((".service", ".timer")) else f"{name}.service"
+    elif kind == "libvirt":
+        key, value = "domain", name
+    else:
+        return advice
+    return f'{advice}, and add `--set {allowed}.{key}={value}`, or in a cluster file `{allowed}.{key} = "{value}"`'

@@ -228,15 +228,22 @@ def _select_link(sid: str, address: VirtualAddress) -> Link:
     indexes = _list_subnet_links(address)
     links = [link for link in netlink.read_links().values() if link.index in indexes]
     if not links:
-        advice = "compare the address and its prefix length with those of the node; see `ip -brief address`"
+        advice = f"compare it with `ip -brief address`; if it needs no subnet, {_advise_agent(address)}"
         raise NotProvisionedError(f"no interface is in the subnet of {address}", sid, advice=advice)
     if len(links) > 1:
         names = " and ".join(link.name for link in links)
-        advice = "keep only one of them in it, or name one to the agent IPaddr2"
+        advice = f"keep only one of them in it; or {_advise_agent(address)}"
         raise NotProvisionedError(f"the interfaces {names} are in the subnet of {address}", sid, advice=advice)
     if failure := _check_carrier(links[0]):
         raise NotProvisionedError(failure.text, sid, advice=failure.advice)
     return links[0]
+
+
+def _advise_agent(address: VirtualAddress) -> str:
+    """Return how to manage the address on a named interface, for which this type has no key."""
+    parameters = (f"ip={address.ip}", f"cidr_netmask={address.network.prefixlen}", "nic=INTERFACE")
+    options = " ".join(f"--set parameters.{parameter}" for parameter in parameters)
+    return f"remove the address, and name its interface: `hacore add ocf:vip --set agent=heartbeat:IPaddr2 {options}`"
 
 
 def _check_carrier(link: Link) -> Report | None:

@@ -61,7 +61,8 @@ def check_parameters(sid: str, config: Config) -> None:
     try:
         meta_data = ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
     except ElementTree.ParseError as error:
-        raise ServiceError(f"cannot parse the meta-data of {config['agent']}: {error}", sid) from error
+        advice = f"correct the agent, so that `{agent} meta-data` prints valid XML"
+        raise ServiceError(f"cannot parse the meta-data of {written}: {error}", sid, advice=advice) from error
     roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]
     if (roles and "Started" not in roles) or agent_name in PROMOTABLE_AGENTS:
         raise ServiceError(
@@ -76,4 +77,5 @@ def check_parameters(sid: str, config: Config) -> None:
             raise ServiceError(f"{written} has no parameter {name!r} (known: {', '.join(sorted(known))})", sid)
     for name, is_required in known.items():
         if is_required and name not in given:
-            raise ServiceError(f"{written} requires the parameter {name!r}", sid)
+            advice = f"give it with the key parameters.{name}"
+            raise ServiceError(f"{written} requires the parameter {name!r}", sid, advice=advice)

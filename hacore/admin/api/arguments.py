@@ -35,7 +35,7 @@ def require_node(snapshot: Snapshot, node: str) -> None:
 def check_node_names(nodes: Sequence[str]) -> None:
     """Raise InvalidInputError for an invalid or repeated name."""
     if repeated := sorted(node for node, count in Counter(map(check_node, nodes)).items() if count > 1):
-        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
+        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}; name each node once")
 
 
 def check_new_sid(sid: str) -> None:
@@ -71,5 +71,6 @@ def get_managed(snapshot: Snapshot, sid: str) -> Resource:
     """Return the same as :func:`get_configured`, but raise RefusedError if the service is unmanaged."""
     resource = get_configured(resources_of(snapshot), sid)
     if resource.state == "ignored":
-        raise RefusedError(f"{sid} is unmanaged, so hacore leaves it alone; to manage it, run `hacore start {sid}`")
+        advice = f"to manage it, run `hacore start {sid}`, or `hacore set {sid} --state stopped`"
+        raise RefusedError(f"{sid} is unmanaged, so hacore leaves it alone; {advice}")
     return resource

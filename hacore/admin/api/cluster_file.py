@@ -239,5 +239,5 @@ def _read_memory(file: ClusterFile, node: str, size: JSON, _: Mistakes) -> None:
     if node not in file.nodes:
         raise InvalidInputError(f"{node} is not in nodes; {suggest_name(node, file.nodes)}")
     if not parse_memory(str(size)):
-        raise InvalidInputError("a node must have memory")
+        raise InvalidInputError('a node must have memory; write its size, such as "64G"')
     file.node_memory[node] = str(size)

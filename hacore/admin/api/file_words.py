@@ -220,12 +220,12 @@ def _find_kind(table: Mapping[str, JSON]) -> str:
         raise InvalidInputError(f"a rule needs exactly one of {', '.join(RULE_KINDS)}")
     (kind,) = kinds
     if table.get("if_possible") and kind != "apart":
-        raise InvalidInputError("only apart can be limited to if possible")
+        raise InvalidInputError("only apart can be limited to if possible; leave that out")
     if table.get("strict") and kind in {"together", "apart"}:
-        raise InvalidInputError("strict applies only to prefer, avoid and after")
+        raise InvalidInputError("strict applies only to prefer, avoid and after; leave it out")
     has_timeout = kind == "requires" or (kind == "after" and not table.get("strict"))
     if table.get("timeout_s") is not None and not has_timeout:
-        raise InvalidInputError("timeout applies only to requires, and to after without strict")
+        raise InvalidInputError("timeout applies only to requires, and to after without strict; leave it out")
     return kind
 
 

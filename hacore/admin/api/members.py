@@ -65,7 +65,8 @@ def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, f
         return Membership(list(nodes), warnings)
     existing = read_node_names(directory)
     if {*existing} != {*nodes}:
-        raise RefusedError(f"the store already has a cluster, with the nodes {', '.join(existing)}")
+        advice = "to join it, see `hacore node join --help`; a new cluster needs a store of its own"
+        raise RefusedError(f"the store already has a cluster, with the nodes {', '.join(existing)}; {advice}")
     if not timing.items() <= read_settings(directory).timing.items():
         raise RefusedError("the store already has this cluster, with another timing; see `hacore cluster set --help`")
     return Membership(existing, warnings, is_changed=False)
@@ -86,7 +87,8 @@ class NodeEditor(StoreConnection):
 
         def append(new: Draft) -> None:
             if node in new.nodes:
-                raise RefusedError(f"{node} is already a node of this cluster")
+                advice = f"to give its name to another machine, run `hacore node add {node} --replace` on that machine"
+                raise RefusedError(f"{node} is already a node of this cluster; {advice}")
             new.rules = keep_nodes(new.rules, new.nodes)
             new.nodes.append(node)
             new.forget_machine(node)

@@ -141,7 +141,8 @@ def get_levels(settings: Settings, node: str) -> list[list[FenceDevice]]:
     """Return the fence devices of a node, by level. Raises NotFoundError if it has none."""
     if node not in settings.fencing:
         known = ", ".join(sorted(settings.fencing)) or "none"
-        raise NotFoundError(f"{node} has no fence devices; nodes with fence devices: {known}")
+        advice = "to add one, see `hacore node device --help`"
+        raise NotFoundError(f"{node} has no fence devices; nodes with fence devices: {known}; {advice}")
     return settings.fencing[node]
 
 

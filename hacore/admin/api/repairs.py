@@ -83,7 +83,8 @@ class Documents:
         repair = kind.repair if kind else Repair.DELETE
         is_deletion = not path and value is REMOVED
         if repair is Repair.NONE or (repair is Repair.DELETE and not is_deletion):
-            raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
+            problem = f"{key} cannot be changed: it is no document of hacore, or only its daemons write it"
+            raise RefusedError(f"{problem}; if a document is invalid, `hacore status` shows the command for its repair")
         refuse_masks(value, key, *path)
         if key in {STATIC_STATS, DYNAMIC_STATS} and seen[key].revision == 0 and value is not REMOVED:
             document: JSON = {}

@@ -10,6 +10,8 @@ from hacore.core.operations.driver import Config, Part, ServiceError
 from hacore.services.group import is_group, name_member
 from hacore.services.registry import find_driver, list_parts
 
+_RENAME_ADVICE = "give that member another name; a unit is then named by its key, as in --set NAME.unit=UNIT.service"
+
 
 def validate(sid: str, config: Config) -> None:
     """Raise :class:`ServiceError`, with a one-line message, if ``sid`` with ``config`` could never be started."""
@@ -25,7 +27,7 @@ def validate(sid: str, config: Config) -> None:
 def _validate_members(sid: str, config: Config, parts: list[Part]) -> None:
     names = [name_member(part.sid) for part in parts]
     if len(set(names)) < len(names):
-        raise ServiceError("its members need different names after the colon", sid)
+        raise ServiceError("its members need different names after the colon", sid, advice=_RENAME_ADVICE)
     if unknown := sorted(config.keys() - {"members", *names}):
         raise ServiceError(
             f"{unknown[0]!r} is not a member ({', '.join(names)})",
@@ -44,7 +46,7 @@ def _validate_attachments(sid: str, config: Config, parts: list[Part]) -> None:
     for key, stored_key in STORED_KEYS.items():
         if stored_key in config and key not in list_free_keys(sid, config):  # a cluster file could not hold both
             if is_group(sid):
-                raise ServiceError(f"{key!r} is the name of a member", sid, advice="rename that member")
+                raise ServiceError(f"{key!r} is the name of a member", sid, advice=_RENAME_ADVICE)
             advice = "make it the member of a group, and give that key to the group"
             raise ServiceError(f"{key!r} may be a setting of its type", sid, advice=advice)
     if STORED_KEYS[IP_LAST] in config and not list_attached(config, "ip"):

@@ -127,7 +127,7 @@ class SettingsEditor(StoreConnection):
         def drop(new: Draft) -> None:
             levels = get_levels(new.settings, node)
             if level is not None and not 1 <= level <= len(levels):
-                raise NotFoundError(f"{node} has no level {level}, only {len(levels)}")
+                raise NotFoundError(f"{node} has no level {level}, only {len(levels)}; see `hacore node device`")
             new.set_fence_devices({node: levels[: level - 1] + levels[level:] if level else []})
 
         return conclude(self, write_configuration(self, drop))

@@ -149,7 +149,7 @@ def clear_update_marker(directory: Path, node: str) -> None:
     if isinstance(answer, Unavailable):
         raise StoreError(f"the store did not answer: {answer.reason}", OUTAGE_ADVICE)
     if not isinstance(answer, Committed):
-        raise NotFoundError(f"no update of {node} is in progress")
+        raise NotFoundError(f"no update of {node} is in progress, so there is nothing to clear")
 
 
 class _NodeUpdate:

@@ -45,6 +45,22 @@ from hacore.core.protocol.locks import agent_lock_key, is_switched_off
 from hacore.core.protocol.store_requests import Snapshot, Transact
 
 _STOPPABLE_STATES = frozenset({"started", "request_stop", "migrate", "relocate", "freeze"})
+_PAUSED = "the cluster is paused; run `hacore cluster resume` first"
+_REPEAT_LATER = "repeat the command when `hacore status {sid}` shows it as running or stopped"
+_REFUSALS_BY_STATE = {
+    "new": "the nodes are checking where {sid} runs; " + _REPEAT_LATER,
+    "request_start": "{sid} is about to start; " + _REPEAT_LATER,
+    "request_start_balance": "{sid} is about to start; " + _REPEAT_LATER,
+    "request_stop": "{sid} is being stopped or restarted; " + _REPEAT_LATER,
+    "relocate": "{sid} is moving to {target}; " + _REPEAT_LATER,
+    "migrate": "{sid} is moving to {target}; to end that move, run `hacore move {sid} --cancel`",
+    "fence": "{sid} is being recovered from {node}; " + _REPEAT_LATER,
+    "recovery": "{sid} is waiting for a node that can take it; `hacore why {sid}` shows what it lacks",
+    "freeze": "{sid} is left alone until hacore manages it on {node} again; `hacore why {sid}` shows how to get there",
+    "error": "{sid} could not be stopped, and may still run on {node}; fix the cause, and run `hacore stop {sid}`",
+}
+"""Why no row takes a command for a service in this state, and the way out."""
+_OTHER_REFUSAL = "{sid} cannot move now; `hacore why {sid}` shows what it waits for"
 
 
 def find_due_stops(round_state: RoundState) -> frozenset[str]:
@@ -115,28 +131,34 @@ def refuse_unhandled(round_state: RoundState) -> None:
         if node in lost_nodes:
             round_state.add_event("fencing_requested", node=node)
         elif round_state.status.get_power_state(node) in {"on", "switched_on"}:  # otherwise it keeps the node off
-            round_state.refuse(command, f"no service is guarded on {node}, so fencing would change nothing")
+            advice = f"to keep services away from it, run `hacore node drain {node}`"
+            round_state.refuse(command, f"no service is guarded on {node}, so fencing would change nothing; {advice}")
 
 
 def _explain_refusal(round_state: RoundState, instruction: ServiceInstruction) -> str:
     sid = instruction.sid
     record = round_state.records.get(sid)
     if record is None:
-        return f"{sid} is not managed"
+        return _explain_unmanaged(sid)
     if isinstance(instruction, MoveInstruction):
         rejections = round_state.placement.find_rejections(sid, [instruction.node], without=(APART,))
         if rejections:
-            return rejections[0].reason
-    if record.state == "migrate":
-        return f"{sid} is in state migrate; to end that move, run `hacore move {sid} --cancel`"
-    return f"{sid} is in state {record.state}"
+            return f"{rejections[0].reason}; {rejections[0].filter.advice}"
+    if round_state.status.disarm:
+        return _PAUSED
+    text = _REFUSALS_BY_STATE.get(record.state, _OTHER_REFUSAL)
+    return text.format(sid=sid, node=record.node, target=record.target)
+
+
+def _explain_unmanaged(sid: str) -> str:
+    return f"{sid} is not managed; if you have just added it, repeat the command, and otherwise see `hacore status`"
 
 
 def _handle(round_state: RoundState, command: Command) -> None:
     status = round_state.status
     instruction = parse_instruction(command.text)
     if isinstance(instruction, ServiceInstruction) and instruction.sid not in status.services:
-        round_state.leave_untaken(PendingCommand(command, instruction), f"{instruction.sid} is not managed")
+        round_state.leave_untaken(PendingCommand(command, instruction), _explain_unmanaged(instruction.sid))
         return
     match instruction:
         case StopService():
@@ -165,7 +187,7 @@ def _handle(round_state: RoundState, command: Command) -> None:
 def _request_fencing(round_state: RoundState, command: Command, node: str) -> None:
     """Let the node count as lost in this round, even if it is online."""
     if node not in round_state.status.nodes:
-        raise CommandError(f"{node} is not a node of this cluster")
+        raise CommandError(f"{node} is not a node of this cluster; `hacore status` lists the nodes")
     _require_armed(round_state.status)
     round_state.fence_commands[node] = command
     round_state.fenced_by_operator.add(node)
@@ -174,17 +196,19 @@ def _request_fencing(round_state: RoundState, command: Command, node: str) -> No
 
 def _require_armed(status: Status) -> None:
     if status.disarm:
-        raise CommandError("the cluster is paused")
+        raise CommandError(_PAUSED)
 
 
 def _check_move(round_state: RoundState, move: MoveInstruction) -> None:
+    if move.node in round_state.status.maintenance:
+        raise CommandError(f"{move.node} gets no services until `hacore node resume {move.node}`")
     if round_state.node_state(move.node) != "online":
-        raise CommandError(f"{move.node} is not online")
+        raise CommandError(f"{move.node} is not online; see `hacore why {move.node}`, or choose another node")
     if round_state.records[move.sid].node == move.node:
-        raise CommandError(f"{move.sid} is on {move.node} already")
+        raise CommandError(f"{move.sid} is on {move.node} already; to restart it, run `hacore restart {move.sid}`")
     is_live = isinstance(move, MigrateService) and round_state.can_move_live(move.sid)
     if rejection := round_state.placement.find_certain_outage(move.sid, move.node, is_live=is_live):
-        raise CommandError(rejection.reason)
+        raise CommandError(f"{rejection.reason}; {rejection.filter.advice}")
 
 
 def request_move(round_state: RoundState, command: Command, move: MoveInstruction) -> None:
@@ -193,7 +217,7 @@ def request_move(round_state: RoundState, command: Command, move: MoveInstructio
     Raises CommandError if a service that must be kept apart from this one uses the target.
     """
     if reason := APART.explain(round_state.placement, move.sid, move.node):
-        raise CommandError(reason)
+        raise CommandError(f"{reason}; move that service away first, or choose another node")
     for companion in round_state.rules.companions(move.sid):
         if companion in round_state.records and round_state.records[companion].node != move.node:
             own_move = replace(move, sid=companion)
@@ -204,13 +228,14 @@ def _set_pending(round_state: RoundState, pending: PendingCommand) -> None:
     """Make this the pending command of its service; an earlier one is refused."""
     sid = pending.instruction.sid
     if sid in round_state.pending:
-        round_state.leave_untaken(round_state.pending[sid], f"another command to {sid} follows it")
+        reason = f"another command to {sid} follows it, and counts instead; see `hacore history {sid}`"
+        round_state.leave_untaken(round_state.pending[sid], reason)
     round_state.pending[sid] = pending
 
 
 def _enable_maintenance(round_state: RoundState, node: str) -> None:
     if refusal := round_state.explain_no_maintenance(node):
-        raise CommandError(refusal)
+        raise CommandError(f"{refusal}; `hacore status` lists the nodes")
     round_state.release_moves(node)
     if node not in round_state.status.maintenance:
         _require_armed(round_state.status)
@@ -223,10 +248,11 @@ def _confirm_off(round_state: RoundState, command: Command, node: str, revision:
 
     Like a device's answer, it is valid only while the node's lock is as it was when the operator confirmed.
     """
+    advice = "make sure that it is off, and repeat the command when `hacore status` shows it as offline"
     if node not in round_state.observations.lost:
-        raise CommandError(f"{node} was online a moment ago")
+        raise CommandError(f"{node} was online a moment ago; {advice}")
     if round_state.snapshot[agent_lock_key(node)].revision != revision:
-        raise CommandError(f"{node} has been running since it was confirmed to be off")
+        raise CommandError(f"{node} has been running since it was confirmed to be off; {advice}")
     _require_armed(round_state.status)
     round_state.powered_off.add(node)
     is_from_takeover = command.queued_at_s is None and is_switched_off(round_state.snapshot, node)
@@ -238,7 +264,8 @@ def _confirm_off(round_state: RoundState, command: Command, node: str, revision:
 def _cancel_move(round_state: RoundState, sid: str) -> None:
     """Cancel the live moves of the service and its companions, and the moves that were queued for them."""
     if round_state.records[sid].state == "relocate":
-        raise CommandError(f"{sid} is being stopped for its move, and only a live move can be cancelled")
+        advice = f"when it has arrived, run `hacore move {sid} {round_state.records[sid].node}`"
+        raise CommandError(f"{sid} is being stopped for its move, and only a live move can be cancelled; {advice}")
     for companion in round_state.rules.companions(sid):
         if companion in round_state.pending and round_state.pending[companion].is_move:
             round_state.refuse(round_state.pending.pop(companion).command, "an operator has cancelled the move")
@@ -282,4 +309,6 @@ def _disarm_or_arm(round_state: RoundState, instruction: DisarmCluster | ArmClus
     disarm_steps.step(round_state)
     if round_state.disarm_command is instruction:
         round_state.disarm_command = None
-        raise CommandError(f"the cluster is {round_state.status.disarm_state}")
+        if isinstance(instruction, ArmCluster):
+            raise CommandError("the cluster is not paused, so there is nothing to resume")
+        raise CommandError("a pause was requested already; `hacore status` shows whether it has begun")

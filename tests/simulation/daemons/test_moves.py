@@ -293,7 +293,7 @@ def test_only_live_moves_are_made_while_an_earlier_service_is_stopped() -> None:
     cluster.give_command(f"migrate {APP} n3")
     cluster.give_command(DRAIN)
     cluster.assert_running(15, APP)
-    assert cluster.read_refusals()[0] == reason
+    assert cluster.read_refusals()[0] == f"{reason}; start that first, or see `hacore export`"
     assert reason in cluster.describe_waits()
     assert cluster.nodes["n1"].running == {APP}
     cluster.request(DB, "started")

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,8 +20,10 @@ from hacore.services import announcements
 from hacore.services.ip import IpDriver
 from hacore.services.registry import list_exclusive_uses
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls
+from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.processes import read_output
+from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 SID = "ip:web"
 V4 = "192.0.2.50/24"
@@ -315,3 +318,21 @@ def test_only_the_node_that_owns_the_address_announces_it(tmp_path: Path) -> Non
     with pytest.raises(ServiceError):
         driver.stop(SID, {"ip": V4}, 0)
     assert not is_announced_by(driver.observe, V4), "its stop has begun"
+
+
+@needs("/usr/lib/ocf/resource.d/heartbeat/IPaddr2")
+@pytest.mark.parametrize("address", ["203.0.113.7/32", "2001:db8:ffff:ffff:ffff:ffff:ffff:fff7/128"])
+@in_own_namespaces
+def test_address_outside_all_subnets_starts_with_the_advised_agent(tmp_path: Path, address: str) -> None:
+    calls = connect(tmp_path)
+    with pytest.raises(StartRefusedError) as refusal:
+        calls.start(SID, {"ip": address})
+    advice = refusal.value.reason.shorten().advice
+    command = re.search(r"`hacore (add (\S+) .*)`", advice.replace("INTERFACE", "front"))
+    assert command, advice
+    (tmp_path / "cluster").mkdir()
+    cluster = FakeCluster(tmp_path / "cluster")
+    cluster.run_ok(command[1])
+    config = cluster.resources[command[2]]["config"]
+    calls.start(command[2], config)
+    assert (calls.probe(command[2], config), list_interfaces(address)) == (True, ["front"])

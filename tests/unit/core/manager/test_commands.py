@@ -35,6 +35,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity
 from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents
+from hacore.core.manager.placement.filters import STRICT_RULE
 from hacore.core.manager.round_state import MAX_REFUSALS
 from hacore.core.protocol.store_requests import Snapshot
 from tests.unit.core.manager.cluster_state import (
@@ -162,22 +163,22 @@ DISARMING = {"disarm": "disarming"}
         ("relocate proc:web n9", "n9 is not online", {}),
         ("migrate proc:web n1", "proc:web is on n1 already", {}),
         ("relocate proc:web n1", "proc:web is on n1 already", {}),
-        ("migrate proc:web n3", "proc:web is in state error", {"state": "error"}),
+        ("migrate proc:web n3", "proc:web could not be stopped, and may still run on n1; fix", {"state": "error"}),
         (
             "migrate proc:web n3",
-            "proc:web is in state request_stop",
+            "proc:web is being stopped or restarted; repeat the command when `hacore status proc:web`",
             {"state": "request_stop", "requested_state": "stopped"},
         ),
-        ("migrate proc:web n3", "proc:web is in state freeze", DISARMING),
+        ("migrate proc:web n3", "the cluster is paused; run `hacore cluster resume`", DISARMING),
         ("enable-node-maintenance n9", "n9 is not a node of this cluster", {}),
         ("enable-node-maintenance n1", "the cluster is paused", DISARMING),
         ("fence n9", "n9 is not a node of this cluster", {}),
         ("fence n2", "no service is guarded on n2", {}),
         ("fence n1", "no service is guarded on n1", {"state": "stopped", "requested_state": "disabled"}),
         ("fence n1", "the cluster is paused", DISARMING),
-        ("arm-ha", "the cluster is armed", {}),
-        ("disarm-ha freeze", "the cluster is disarming", DISARMING),
-        ("disarm-ha ignore", "the cluster is disarming", DISARMING),
+        ("arm-ha", "the cluster is not paused", {}),
+        ("disarm-ha freeze", "a pause was requested already", DISARMING),
+        ("disarm-ha ignore", "a pause was requested already", DISARMING),
         ("confirm-off n1 0", "n1 was online a moment ago", {}),
         ("confirm-off n2 0", "n2 was online a moment ago", {}),
         ("confirm-off n4 0", "the cluster is paused", DISARMING),
@@ -191,6 +192,7 @@ def test_impossible_command_is_refused_without_other_effects(text: str, reason: 
     refusal_fields = only_event(decision, "command_refused")
     assert (refusal_fields["id"], refusal_fields["command"]) == (1, text)
     assert refusal_fields["reason"].startswith(reason)
+    assert "`hacore " in refusal_fields["reason"] or text in {"nonsense", "migrate proc:web", "arm-ha"}
     assert set(decision.writes) == {STATUS, COMMANDS}
     assert decision.writes[COMMANDS] == {"last_id": 1, "queue": []}
     refusals = decision.writes[STATUS].pop("refusals")
@@ -224,7 +226,8 @@ def test_move_to_a_forbidden_node_is_refused() -> None:
     cluster.add_running(WEB, "n1", "1")
     cluster.add_command(f"migrate {WEB} n2")
     cluster.rules["home"] = NodeAffinity([WEB], {"n1": 0}, strict=True)
-    assert only_event(cluster.decide(), "command_refused")["reason"] == f"the rule home does not allow {WEB} on n2"
+    reason = only_event(cluster.decide(), "command_refused")["reason"]
+    assert reason == f"the rule home does not allow {WEB} on n2; {STRICT_RULE.advice}"
 
 
 def test_service_that_could_not_leave_for_maintenance_stays_where_a_later_command_moves_it() -> None:
@@ -274,4 +277,4 @@ def test_second_command_to_a_service_replaces_the_first_with_a_refusal() -> None
 def test_command_to_an_unguarded_service_is_refused() -> None:
     cluster = configured_cluster()
     cluster.add_command("relocate proc:web n2")
-    assert only_event(cluster.decide(), "command_refused")["reason"] == "proc:web is in state new"
+    assert only_event(cluster.decide(), "command_refused")["reason"].startswith("the nodes are checking where")

@@ -109,7 +109,8 @@ def test_plan_covers_all_steps_of_a_move() -> None:
 
 
 def test_plan_reports_refused_commands() -> None:
-    assert plan(RUNNING, with_command(f"migrate {VM} n9")).refused_commands[0]["reason"] == "n9 is not online"
+    [refusal] = plan(RUNNING, with_command(f"migrate {VM} n9")).refused_commands
+    assert refusal["reason"] == "n9 is not online; see `hacore why n9`, or choose another node"
 
 
 def test_maintenance_moves_services_away() -> None:

@@ -235,7 +235,7 @@ def test_second_move_of_a_round_is_refused_if_only_one_fits() -> None:
         cluster.add_command(f"relocate {sid} n2")
     assert cluster.find("proc:a", "proc:b") == "relocate n1 n2, started n1"
     reason = only_event(cluster.decide(), "command_refused")["reason"]
-    assert reason == "it needs 16G of memory, but only 8G is free on n2"
+    assert reason == "it needs 16G of memory, but only 8G is free on n2; stop or move another service first"
 
 
 def test_failback_waits_for_room_also_with_a_cache() -> None:
