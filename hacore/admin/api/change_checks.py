@@ -22,12 +22,14 @@ from hacore.admin.api.empty_secrets import refuse_empty_secrets
 from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.api.file_words import NODE_RULES, select_every_node, show_rule
 from hacore.admin.api.holds import check_holds
-from hacore.admin.api.lasting_stops import refuse_lasting_stops
+from hacore.admin.api.lasting_stops import refuse_lasting_stops, warn_of_stuck_stops
 from hacore.admin.api.limits import check_growth
 from hacore.admin.api.nested_mounts import refuse_nested_mounts
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
+from hacore.admin.api.outcomes import warn_of_pause
 from hacore.admin.api.pool_checks import refuse_unprotected_pools
 from hacore.admin.api.service_options import changed_start_settings
+from hacore.admin.api.starter_advice import explain_starters
 from hacore.admin.api.store_access import StoreConnection, describe_service
 from hacore.admin.api.update_checks import refuse_unsupported
 from hacore.admin.explain.node_findings import check_crash_coverage
@@ -153,7 +155,8 @@ def check_rules_are_followed(draft: Draft, mistakes: Mistakes) -> None:
             culprit = min(new_rules, key=lambda id_: reason not in ignored.get(id_, ()))
             problem = f"would switch off rule {victim}"
         with mistakes.at("rules", culprit):
-            raise RefusedError(f"rule {culprit} {problem}, because {reason}; nothing was changed; see `hacore export`")
+            advice = "correct it, or first change the rules that it contradicts, with `hacore edit`"
+            raise RefusedError(f"rule {culprit} {problem}, because {reason}; nothing was changed; {advice}")
 
 
 def _find_new_rules(draft: Draft) -> dict[str, Rule]:
@@ -208,6 +211,10 @@ class ChangeChecks:
             except ServiceError as problem:
                 raise InvalidInputError(str(problem)) from None
         refuse_lasting_stops(self._directory, draft)
+        draft.warnings += warn_of_stuck_stops(draft)
+        is_about_services = draft.services != draft.old.services or draft.rules != draft.old.rules
+        if is_about_services or not draft.is_changed:  # a repeated request waits for the end of the pause, too
+            draft.warnings += tuple(warn_of_pause(draft.before))
 
     def _check_on_machine(self, draft: Draft) -> Iterator[Finding]:
         from hacore.admin.api.store_checks import check_corosync
@@ -273,8 +280,10 @@ class ChangeChecks:
                 for other, reason in sorted(self._couplings[sid].items()):
                     advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
                     raise RefusedError(f"{sid} could run twice, because {reason}; {advice}")
+            nodes = node_names_of(draft.snapshot)
+            running_on = _find_running_node(draft, sid)
             with self._mistakes.at("services", sid):
-                yield from check_new_service(home, self._node, sid, new, node_names_of(draft.snapshot))
+                yield from check_new_service(home, self._node, sid, new, nodes, running_on=running_on)
 
     def _refuse_local_data(self, draft: Draft) -> None:
         """Examine the new services, unless this machine runs no services. A local cluster runs all of them here."""
@@ -319,6 +328,14 @@ class ChangeChecks:
                 )
 
 
+def _find_running_node(draft: Draft, sid: str) -> str:
+    """Return the node on which hacore runs the service, or is to adopt it; "" if there is none."""
+    if record := draft.before.manager.services.get(sid):
+        return "" if record.state == "stopped" else record.node
+    resource = draft.services[sid]
+    return resource.node if resource.state == "started" and sid not in draft.placed else ""
+
+
 def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
     """Whether the service is managed, and gets another unit, address or the like."""
     has_all = describe_service(sid, old.config).includes(describe_service(sid, new.config))
@@ -344,7 +361,7 @@ def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> N
 
 
 def check_new_service(
-    home: Path, node: str, sid: str, resource: Resource, nodes: Collection[str]
+    home: Path, node: str, sid: str, resource: Resource, nodes: Collection[str], *, running_on: str = ""
 ) -> tuple[Finding, ...]:
     """Return the warnings of this machine's node. Raises RefusedError if it would refuse the service."""
     from hacore.core.operations.driver import NoSuchServiceError, Starters, StartRefusedError
@@ -356,7 +373,7 @@ def check_new_service(
         searches = [service.check_starters()]
         with suppress(ServiceError):  # `status` reports a search without a result
             searches.append(service.check_boot_starters())
-        if refusal := Starters.join(searches).explain(sid, nodes):
+        if refusal := explain_starters(Starters.join(searches), sid, nodes, running_on):
             raise RefusedError(str(refusal))
         risk = check_recovery(service)
     except (NoSuchServiceError, StartRefusedError) as problem:

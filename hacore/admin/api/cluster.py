@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Self
 from msgspec.structs import replace
 
 from hacore.admin.api.arguments import get_configured, require_node
-from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command, read_view
+from hacore.admin.api.control import plan_command, read_view
 from hacore.admin.api.data_checks import find_data_left_behind, list_drained
 from hacore.admin.api.disk_acceptance import DiskAcceptor
 from hacore.admin.api.drill import DrillController
@@ -26,6 +26,7 @@ from hacore.admin.api.repairs import Repairer
 from hacore.admin.api.setting_edits import SettingsEditor
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader
 from hacore.admin.api.store_access import Report, describe_service, open_as_operator, read, report_nothing
+from hacore.admin.api.stuck_stops import StuckStops
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_findings import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
 from hacore.admin.machine.relay import read_health
@@ -75,9 +76,10 @@ class Planner:
     def drain(self, node: str, *, leave_data: bool = False) -> Plan:
         """Preview what happens if the node is drained."""
         require_node(self._snapshot, node)
-        warnings = _list_warnings(self._read_view(), node)
+        view = self._read_view()
+        warnings = _list_warnings(view, node)
         expected = plan_command(self._snapshot, DrainNode(node))
-        stranded = {**find_stuck_drain(self._snapshot, node), **expected.stranded}
+        stranded = {**StuckStops(view).find_in_drain(node), **expected.stranded}
         if not leave_data:
             placement = read_state(self._snapshot).placement
             stranded |= _explain_data(placement, list_drained(placement, node))
@@ -89,7 +91,8 @@ class Planner:
         require_node(self._snapshot, node)
         move = RelocateService(sid, node) if restart else MigrateService(sid, node)
         expected = plan_command(self._snapshot, move)
-        stuck = find_stuck_stops(self._snapshot, [sid], may_be_live=not restart)
+        view = view_with_etcd_members(None, self._snapshot)
+        stuck = StuckStops(view).find_in_moves([sid], may_be_live=not restart)
         if not leave_data:
             stuck |= _explain_data(read_state(self._snapshot).placement, [sid])
         return replace(expected, stranded={**stuck, **expected.stranded})

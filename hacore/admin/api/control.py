@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from math import inf
 from time import thread_time
@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Literal, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.admin.api import goals
+from hacore.admin.api import goals, outcomes
 from hacore.admin.api.arguments import get_managed, require_node
 from hacore.admin.api.data_checks import list_drained, refuse_late_mounts, refuse_leaving_data
 from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
+from hacore.admin.api.stuck_stops import StuckStops, refuse_stuck
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.reported_findings import check_mounts
 from hacore.admin.explain.request_findings import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
 from hacore.admin.explain.stop_findings import describe_kills
 from hacore.core.documents.document_codec import dump
@@ -46,8 +46,7 @@ from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.findings.codes import Finding, format_age
 from hacore.core.manager import commands
-from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
-from hacore.core.manager.queries import choose_move_target, find_move_rejection, read_state
+from hacore.core.manager.queries import choose_move_target, find_move_rejection
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s, time_of_day_s
@@ -179,8 +178,9 @@ class Controller(StoreConnection):
         """Move a service to ``node``: live if its type supports that. Otherwise, or with ``restart``, stop it first.
 
         A stopped service is assigned to ``node``, and stays stopped. Raises RefusedError if the service is unmanaged or
-        already there, could not start on the node, or if a hanging mount would keep its stop from completing. Also
-        if a disk could be mounted twice; and unless ``leave_data`` is set, if data would stay behind.
+        already there, could not start on the node, or if its stop could not complete. Also if a disk could be mounted
+        twice; and unless ``leave_data`` is set, if data would stay behind. The wait fails if the service leaves the
+        node again at once.
         """
         before = read_view(self)
         _check_move(before, sid, node, may_be_live=not restart)
@@ -191,10 +191,11 @@ class Controller(StoreConnection):
             return goals.complete_move(before, sid, node, expected.nodes[sid] if returns else node, view)
 
         move = RelocateService(sid, node) if restart else MigrateService(sid, node)
-        operation = self._queue(move, complete_move, outcome=partial(goals.describe_move, sid))
+        operation = self._queue(move, complete_move, outcome=partial(outcomes.describe_arrival, sid, node))
         expected = plan_command(before.snapshot, move)  # it only adds warnings, so the move need not wait for it
         returns = tuple(warn_of_return(expected, sid, node))
-        warnings = (*returns, *warn_of_doubtful_starts(expected))
+        departures = returns or tuple(outcomes.warn_of_later_move(before, sid, node))
+        warnings = (*departures, *warn_of_doubtful_starts(expected))
         return replace(operation, warnings=warnings, _starts_services=before.is_running(sid), _before=before)
 
     def choose_target(self, sid: str) -> str:
@@ -217,29 +218,34 @@ class Controller(StoreConnection):
 
     def cancel_move(self, sid: str) -> Operation:
         """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
-        seen = read(self.store)
+        before = read_view(self)
+        seen = before.snapshot
         goal = partial(goals.abort_move, sid, get_managed(seen, sid).node)
         record = status_of(seen).services.get(sid)
         is_moving = bool(record and record.state == "migrate" and not record.cancellation)
         moved = [queued.sid for queued in _list_queued(seen) if isinstance(queued, MoveInstruction)]
         is_needed = is_moving or sid in moved
-        return self._queue(CancelMove(sid), goal, outcome=partial(goals.describe_move, sid), is_needed=is_needed)
+        operation = self._queue(CancelMove(sid), goal, outcome=partial(goals.describe_move, sid), is_needed=is_needed)
+        if record and is_moving:
+            return replace(operation, warnings=tuple(outcomes.warn_of_repeated_move(before, sid, record.node)))
+        return operation
 
     def drain(self, node: str, *, leave_data: bool = False) -> Operation:
         """Move all services away from a node; done when they run elsewhere, and it can be powered off.
 
-        Raises RefusedError while paused, and if a hanging mount would keep a stop from completing. Also if a disk could
-        be mounted twice; and unless ``leave_data`` is set, if data would stay behind.
+        Raises RefusedError while paused, and if a stop could not complete. Also if a disk could be mounted twice; and
+        unless ``leave_data`` is set, if data would stay behind.
         """
         before = read_view(self)
         drain = DrainNode(node)
         require_node(before.snapshot, node)
-        _refuse_moves(before.snapshot, find_stuck_drain(before.snapshot, node))
+        _refuse_pause(before)
+        refuse_stuck(StuckStops(before).find_in_drain(node))
         placement = before.state.placement
         refuse_late_mounts(placement, node)
         if not leave_data:
             refuse_leaving_data(placement, list_drained(placement, node))
-        outcome = f"{node} is drained, and runs no services until `hacore node resume {node}`."
+        outcome = partial(outcomes.describe_drain, node)
         is_needed = changes_drain(before.snapshot, node, is_drained=True)
         operation = self._queue_moves(before, drain, partial(goals.drain_node, node), outcome, is_needed=is_needed)
         # The rest only adds warnings, so the drain need not wait for it, or for its imports.
@@ -250,12 +256,20 @@ class Controller(StoreConnection):
         return replace(operation, warnings=(*quorum, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected)))
 
     def resume_node(self, node: str) -> Operation:
-        """Return a node to service; done when it is online, and its services have moved back."""
+        """Return a node to service; done when it is online, and its services have moved back.
+
+        Raises RefusedError if a service would return whose stop could not complete.
+        """
         before = read_view(self)
         require_node(before.snapshot, node)
-        goal, outcome = partial(goals.return_node, node), partial(goals.describe_node, node)
+        stops = StuckStops(before)
+        if not stops.is_empty:
+            for sid, reason in stops.find_in_plan(plan_command(before.snapshot, ResumeNode(node))).items():
+                raise RefusedError(f"{node} is not resumed, because services would return, and {sid} {reason}")
+        goal, outcome = partial(goals.return_node, node), partial(outcomes.describe_return, node)
         is_needed = changes_drain(before.snapshot, node, is_drained=False)
-        return self._queue_moves(before, ResumeNode(node), goal, outcome, is_needed=is_needed)
+        operation = self._queue_moves(before, ResumeNode(node), goal, outcome, is_needed=is_needed)
+        return replace(operation, warnings=tuple(outcomes.warn_of_pause(before)))
 
     def pause(self, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
         """Release all watchdogs; done when work on the network can reset no node.
@@ -269,15 +283,20 @@ class Controller(StoreConnection):
         if current is None or _is_queued(seen, ArmCluster):
             return self._queue(DisarmCluster(mode), goals.release_watchdogs, outcome=outcome)
         if current.mode != mode:
-            raise RefusedError(f"the cluster is already paused, with --mode {current.mode}")
+            raise RefusedError(
+                f"the cluster is already paused, with --mode {current.mode}; to change the mode, run "
+                f"`hacore cluster resume` while the network works, and then `hacore cluster pause --mode {mode}`"
+            )
         return Operation(self, goals.release_watchdogs, _outcome=outcome)
 
     def resume(self) -> Operation:
         """Manage the services again after ``pause``. Unless the cluster is paused, nothing changes."""
         seen = read(self.store)
         if status_of(seen).disarm is None and not _is_queued(seen, DisarmCluster):
-            return Operation(self, partial(goals.reach_all, ()), _outcome="The cluster is not paused.")
-        return self._queue(ArmCluster(), goals.arm_cluster, outcome="The cluster manages its services again.")
+            outcome = partial(outcomes.describe_resumption, "The cluster is not paused.")
+            return Operation(self, partial(goals.reach_all, ()), _outcome=outcome)
+        outcome = partial(outcomes.describe_resumption, "The cluster manages its services again.")
+        return self._queue(ArmCluster(), goals.arm_cluster, outcome=outcome)
 
     def shutdown(self, *, timeout_s: float = 0.0) -> Operation:
         """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
@@ -303,11 +322,16 @@ class Controller(StoreConnection):
 
     def fence(self, node: str) -> Operation:
         """Fence a node that seems to run; done when its services are recovered. Raises RefusedError if paused."""
-        outcome = f"{node} is fenced, and its services have left it."
         before = self._check_fenceable(node)
+        local = sorted(sid for sid, record in before.manager.services.items() if record.node == node)
+        running = [sid for sid in local if before.state.placement.is_running(sid)]
+        # A service that no other node can take has not moved, so the wait for moved services would miss it.
+        recovery = partial(goals.reach_states, before, dict.fromkeys(running, "started"))
+        goal = partial(goals.reach_all, [partial(goals.fence_node, node), recovery])
+        outcome = partial(outcomes.describe_fencing, node, running)
         # For a node that is marked already, the command only keeps its devices from switching it on again.
         is_needed = before.manager.nodes.get(node) != "fence" or node in settings_of(before.snapshot).fencing
-        return self._queue_moves(before, FenceNode(node), partial(goals.fence_node, node), outcome, is_needed=is_needed)
+        return self._queue_moves(before, FenceNode(node), goal, outcome, is_needed=is_needed)
 
     def confirm_off(self, node: str) -> Operation:
         """Confirm that a node is powered off, so that its services are recovered.
@@ -463,30 +487,6 @@ def plan_command(snapshot: Snapshot, instruction: Instruction) -> Plan:
     return plan(snapshot, append, describe=describe_service)
 
 
-def find_stuck_stops(snapshot: Snapshot, moved: Iterable[str], *, may_be_live: bool) -> dict[str, str]:
-    """Return the running services that these moves would stop, and that a hanging mount would keep down, and why."""
-    status = status_of(snapshot)
-    reachable = (node for node, state in status.nodes.items() if state in HEALTHY_NODE_STATES)
-    hanging = {node: warning.text for node in reachable for warning in check_mounts(snapshot, node)}
-    if not hanging:  # then no driver need be imported
-        return {}
-    placement, stuck = read_state(snapshot).placement, {}
-    for leader in moved:
-        stopped = [*filter(placement.is_running, placement.rules.companions(leader))]
-        if may_be_live:
-            stopped = [it for it in stopped if not describe_service(it, placement.resource(it).config).can_migrate]
-        for sid in placement.add_dependents(stopped):
-            if placement.resource(sid).shared_storage and (text := hanging.get(status.services[sid].node)):
-                stuck[sid] = f"would stay down: {text}"
-    return stuck
-
-
-def find_stuck_drain(snapshot: Snapshot, node: str) -> dict[str, str]:
-    """Return the result of :func:`find_stuck_stops` for the maintenance of a node."""
-    local = [sid for sid, record in status_of(snapshot).services.items() if record.node == node]
-    return find_stuck_stops(snapshot, local, may_be_live=True)
-
-
 def changes_drain(snapshot: Snapshot, node: str, *, is_drained: bool) -> bool:
     """Whether a drain of the node, or else the end of its drain, has an effect after the commands that are queued."""
     status = status_of(snapshot)
@@ -512,15 +512,13 @@ def _check_move(view: ClusterView, sid: str, node: str, *, may_be_live: bool) ->
         rejection = find_move_rejection(placement, sid, node, is_live=True)
     if rejection:
         raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
-    _refuse_moves(snapshot, find_stuck_stops(snapshot, [sid], may_be_live=may_be_live))
+    _refuse_pause(view)
+    refuse_stuck(StuckStops(view).find_in_moves([sid], may_be_live=may_be_live))
 
 
-def _refuse_moves(snapshot: Snapshot, stuck: dict[str, str]) -> None:
-    """Raise RefusedError if the cluster is paused, or for the result of :func:`find_stuck_stops`."""
-    if status_of(snapshot).disarm and not _is_queued(snapshot, ArmCluster):
+def _refuse_pause(view: ClusterView) -> None:
+    if outcomes.is_paused(view):
         raise RefusedError("the cluster is paused, so no service can move; run `hacore cluster resume`")
-    for sid, reason in stuck.items():
-        raise RefusedError(f"nothing is moved, because {sid} {reason}")
 
 
 def _list_queued(snapshot: Snapshot) -> list[Instruction]:

@@ -19,6 +19,7 @@ from hacore.admin.api.data_checks import find_data_left_behind
 from hacore.admin.api.etcd_view import find_quorum_warnings
 from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
+from hacore.admin.api.stuck_stops import StuckStops
 from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_ready
@@ -46,8 +47,8 @@ class DrillMove(Struct, frozen=True):
 
     node: str
     downtime_s: float | None
-    """From the request until the services were reported as running and healthy; None if they were not. After a failed
-    move, it counts from the request of that move."""
+    """From the request until the services and their dependents were reported as running and healthy; None if the
+    services were not. After a failed move, it counts from the request of that move."""
     problem: str = ""
 
 
@@ -59,6 +60,7 @@ class DrillReport(Struct):
     node: str
     """Where they ran before the drill."""
     has_health_check: bool
+    """Whether one of these services, or one that requires them, has a health check. The drill waits for it."""
     excluded: dict[str, str] = {}
     """By node: the rule, the maintenance or the lack of memory because of which it is no standby."""
     unavailable: dict[str, str] = {}
@@ -96,12 +98,14 @@ def _drill_service(cluster: Controller, sid: str, timeout_s: float) -> DrillRepo
     get_managed(view.snapshot, sid)
     companions = sorted((view.resources.keys() - {sid}).intersection(view.rules.companions(sid)))
     sids = [sid, *(other for other in companions if view.resources[other].state == "started")]
-    report = DrillReport(sids, view.services[sid].node, view.services[sid].health is not None)
+    awaited = [view.services[name] for name in (*sids, *_list_working_dependents(view, sids))]
+    has_health_check = any(service.has_health_check or service.health for service in awaited)
+    report = DrillReport(sids, view.services[sid].node, has_health_check)
     targets = _choose_targets(view, report)
     report.obstacles += _find_obstacles(cluster, view, sids, report.node)
     report.obstacles += find_data_left_behind(view.state.placement, sids).values()
     if not (targets or report.unavailable or report.obstacles):
-        report.obstacles.append(f"no other node may run {sid}; see `hacore export`")
+        report.obstacles.append(f"no other node may run {sid}; allow one in its rules, with `hacore edit`")
     if targets and not report.obstacles:
         report.moves = _Tour(cluster, sids, report.node, timeout_s).run(view, targets)
         report.passed = not (report.unavailable or any(move.problem for move in report.moves))
@@ -144,6 +148,8 @@ def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
 def _find_obstacles(cluster: StoreConnection, view: ClusterView, sids: Sequence[str], home: str) -> Iterator[str]:
     """Yield why the services must not be moved, or why a failure of their node would leave them down anyway."""
     yield from (warning.text for warning in find_quorum_warnings(cluster.store, view.snapshot, home))
+    for sid, reason in StuckStops(view).find_in_stops(sids).items():
+        yield f"{sid} {reason}"
     expected = plan(view.snapshot, lambda seen: seen, (home,), describe=describe_service)
     for sid in sids:
         if not _is_serving(view, sid, home):
@@ -155,7 +161,7 @@ def _find_obstacles(cluster: StoreConnection, view: ClusterView, sids: Sequence[
         elif reason := expected.stranded.get(sid) or expected.waiting.get(sid):
             yield f"if {home} fails, {sid} {reason}"
         elif rejection := find_move_rejection(view.state.placement, sid, home):
-            yield f"{sid} could not return to {home}: {rejection.reason}"
+            yield f"{sid} could not return to {home}: {rejection.reason}; {rejection.filter.advice}"
 
 
 class _Tour:
@@ -220,11 +226,14 @@ class _Tour:
 
     def _await_dependents(self, move: DrillMove, before: ClusterView | None, timeout_s: float) -> DrillMove:
         """Return the move when the dependents work again, or else with their problem."""
+        if not self._dependents:
+            return move
+        began_s = now_s()
         try:
             self._await(partial(self._check_dependents, before), timeout_s)
         except HacoreError as problem:
             return replace(move, problem=str(problem))
-        return move
+        return replace(move, downtime_s=round((move.downtime_s or 0.0) + now_s() - began_s, 1))
 
     def _check_dependents(self, before: ClusterView | None, view: ClusterView) -> Obstacles:
         """Wait until all dependents work at the same time: one may fail again while the next is starting."""
@@ -313,7 +322,7 @@ def _check_visit(before: ClusterView, view: ClusterView, sid: str, node: str) ->
 
 def _require_started(view: ClusterView, sid: str) -> None:
     if sid not in view.manager.services or sid not in view.resources or view.resources[sid].state != "started":
-        raise OperationFailedError(f"another command has stopped or removed {sid}")
+        raise OperationFailedError(f"another command has stopped or removed {sid}; see `hacore history {sid}`")
 
 
 def _list_working_dependents(view: ClusterView, sids: Sequence[str]) -> list[str]:

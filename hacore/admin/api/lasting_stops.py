@@ -6,8 +6,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from hacore.admin.api.configuration import Draft
+from hacore.admin.api.starter_advice import explain_starters
+from hacore.admin.api.stuck_stops import StuckStops, refuse_stuck
 from hacore.core.documents.node_reports import Lack
 from hacore.core.errors import RefusedError
+from hacore.core.findings.codes import Finding
 from hacore.core.manager.placement.filters import CERTAIN_LACK, START_ORDER
 from hacore.core.manager.queries import list_managed
 from hacore.core.manager.standbys import Prospect
@@ -17,9 +20,38 @@ from hacore.services.local_host import open_service
 
 
 def refuse_lasting_stops(directory: Path, draft: Draft) -> None:
-    """Raise RefusedError if a service would stay down after a requested restart, or because of a new dependency."""
+    """Raise RefusedError if a service would stay down after a restart, a move by a rule, or a new dependency."""
     for problem in (*_check_restarts(directory, draft), *_check_dependencies(draft)):
         raise RefusedError(problem)
+    _refuse_stuck_stops(draft)
+
+
+def warn_of_stuck_stops(draft: Draft) -> tuple[Finding, ...]:
+    """Return why a requested stop will fail. It is not refused, because it may be the way to end a harmful service."""
+    started = [sid for sid, resource in draft.old.services.items() if resource.state == "started"]
+    stopped = [sid for sid in started if sid in draft.services and draft.services[sid].state in {"stopped", "disabled"}]
+    if not stopped:
+        return ()
+    return tuple(dict.fromkeys(StuckStops(draft.before).list_causes(stopped).values()))
+
+
+def _refuse_stuck_stops(draft: Draft) -> None:
+    restarted = draft.list_restart_requests()
+    if not (restarted or _may_cause_moves(draft)):
+        return
+    stops = StuckStops(draft.before)
+    if stops.is_empty:
+        return
+    refuse_stuck(stops.find_in_stops(restarted), "nothing is restarted")
+    refuse_stuck(stops.find_in_plan(draft.plan), "the change would move services, and is refused")
+
+
+def _may_cause_moves(draft: Draft) -> bool:
+    """Whether the rules change, or a service gets its failback. Other changes skip the search for findings."""
+    if draft.rules != draft.old.rules:
+        return True
+    kept = draft.services.keys() & draft.old.services.keys()
+    return any(draft.services[sid].failback and not draft.old.services[sid].failback for sid in kept)
 
 
 def _check_restarts(directory: Path, draft: Draft) -> Iterator[str]:
@@ -63,7 +95,7 @@ def _find_own_obstacle(directory: Path, draft: Draft, sid: str, node: str) -> st
         return str(problem)
     except ServiceError:  # the search may work for the node, which runs as root
         return ""
-    return str(starters.explain(sid) or "") if starters.outlasts_stop else ""
+    return str(explain_starters(starters, sid, draft.nodes, node) or "") if starters.outlasts_stop else ""
 
 
 def _check_dependencies(draft: Draft) -> Iterator[str]:

@@ -354,7 +354,9 @@ def rule(
             raise click.UsageError(
                 f"--remove takes only the rule's ID: `hacore cluster rule {shlex.quote(id_)} --remove`"
             )
-        report_change(open_cluster().remove_rule(id_, dry_run=dry_run), f"removed {id_}", dry_run=dry_run)
+        removed = open_cluster().remove_rule(id_, dry_run=dry_run)
+        effects = format_plan(removed.plan, is_preview=False)
+        report_change(removed, "\n".join([f"removed {id_}", *effects]), dry_run=dry_run)
         return
     if ":" in id_ and id_ not in sids:
         raise click.UsageError(

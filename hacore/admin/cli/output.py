@@ -176,8 +176,8 @@ def print_answer(answer: object, lines: Iterable[str]) -> None:
 
 
 def print_warnings(findings: Iterable[Finding]) -> None:
-    for finding in findings:
-        print_warning(finding.text)
+    for text in dict.fromkeys(finding.text for finding in findings):  # two checks may find the same
+        print_warning(text)
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from msgspec.structs import asdict
 
 from hacore.admin.api.file_words import NEEDS, NEEDS_HELP, NODE_RULES, OWN_RULES, STATE_MEANINGS, STORED_STATES
 from hacore.admin.api.setting_text import SettingText
+from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import Wait, open_cluster
 from hacore.admin.cli.completion import Service, complete_node, complete_service
 from hacore.admin.cli.corrected_command import advise_corrected_command
@@ -30,7 +31,13 @@ from hacore.admin.cli.options import (
 )
 from hacore.admin.cli.output import format_paragraph, print_answer, print_lines, print_warning
 from hacore.admin.cli.parameters import Decorator, Function, argument, command, from_signature, option
-from hacore.admin.cli.plan_commands import ConfigurationChange, describe_change, format_differences, report_change
+from hacore.admin.cli.plan_commands import (
+    ConfigurationChange,
+    describe_change,
+    format_differences,
+    format_plan,
+    report_change,
+)
 from hacore.admin.cli.results import Change
 from hacore.core.documents.resources import SERVICE_SETTINGS
 from hacore.core.documents.setting_fields import SettingField
@@ -322,6 +329,8 @@ def change(
     )
     if changed.differences and not (dry_run or is_json()):  # before the wait, because the change stays if that fails
         print_lines(format_differences(changed))
+        if options.keys() & {*OWN_RULES, NEEDS, "failback"}:  # these may move or stop services at once
+            print_lines(format_plan(changed.plan, is_preview=False))
     has_check = options.get("health") or any(options.get("member_health", {}).values())
     if not ("state" in options or restart == "now" or has_check):
         wait_s = None
@@ -365,7 +374,19 @@ def remove(
     others = [it for it in removal.differences if (it.section, it.action) == ("services", "change")]
     rules += [f"Removed {sid} from {' and '.join(it.values)} of {it.name}." for it in others]
     remark = ", but was not stopped" if leave_running else ""
-    report_change(removal, "\n".join([*rules, f"{sid} is removed{remark}."]), dry_run=dry_run)
+    lines = [*rules, f"{sid} is removed{remark}."]
+    if leave_running and _ends_with_hacore(sid, removal):
+        lines.append("Its processes end when hacore is stopped on its node.")
+    report_change(removal, "\n".join(lines), dry_run=dry_run)
+
+
+def _ends_with_hacore(sid: str, removal: Applied) -> bool:
+    """Whether the removed service, or one of its members, runs within hacore's own unit."""
+    part_ids = [sid]
+    for difference in removal.differences:
+        if difference.name == sid and "members" in difference.values:
+            part_ids += difference.values["members"][0]
+    return any(part_id.startswith(("proc:", "ocf:")) for part_id in part_ids)
 
 
 @command
@@ -405,7 +426,8 @@ def restart(sid: Service, wait_s: Wait, dry_run: DryRun) -> None:
 
     If the new start fails, it is retried as always: up to --max-restart times on its node, then on others.
 
-    The restart is refused if a strict start order, or something that the node lacks, would prevent the new start.
+    The restart is refused if a strict start order, or something that the node lacks, would prevent the new start, or if
+    `hacore status` warns that the stop would fail.
     """
     restarted = open_cluster().restart(sid, dry_run=dry_run)
     report_change(restarted, f"Requested the restart of {sid}.", wait_s, dry_run=dry_run)

@@ -75,11 +75,10 @@ def add_as_advised(cluster: Cluster, sid: str, **options: Unpack[ServiceOptions]
     with pytest.raises(CommandError) as error:
         cluster.b.operator.add(sid, node="b", **options)
     refusal = error.value.message
-    advice = re.search(r"on ([a-z, ]+), run `([^`]+)`", refusal)
+    advice = re.search(r"on a(, b)?, run `([^`]+)`", refusal)
     assert advice, refusal
-    for machine in cluster.both:
-        if machine.name in re.split(", | and ", advice[1]):
-            machine.run_ok(advice[2])
+    for machine in cluster.both:  # the stop on b, too, so that hacore starts the server, and does not adopt it
+        machine.run_ok(advice[2])
     if renamed := re.search(r"so use (unit:[\w@-]+)", refusal):
         sid = renamed[1]
     cluster.b.operator.add(sid, node="b", **options)

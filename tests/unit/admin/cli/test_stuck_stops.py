@@ -1,0 +1,86 @@
+"""Commands that would stop a service whose stop is known to fail."""
+
+import json
+
+import pytest
+
+from tests.unit.admin.cli.fake_cluster import FakeCluster
+
+APP, DB = "proc:app", "proc:db"
+PIN = {"point": "/srv/db", "process": "812 (exporter)"}
+WAY_OUT = "rslave"
+
+
+def pin_disk(cluster: FakeCluster, sid: str) -> None:
+    cluster.put(f"pins/{cluster.records[sid]['node']}", {sid: [PIN]})
+
+
+@pytest.fixture
+def running(cluster: FakeCluster) -> FakeCluster:
+    """APP runs on node1, and DB on node2."""
+    cluster.configure(APP, DB)
+    cluster.settle()
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        f"move {DB} node3",
+        f"move {DB}",
+        "node drain node2",
+        f"restart {DB}",
+        f"set {DB} --command other --restart now",
+        f"set {DB} --prefer node3",
+        f"cluster rule away {DB} --avoid node2",
+    ],
+)
+def test_command_is_refused_while_the_disk_is_pinned(running: FakeCluster, command: str) -> None:
+    running.run_ok(f"{command} --dry-run")
+    pin_disk(running, DB)
+    refusal = running.run_refused(command)
+    assert f"{DB} would stay down" in refusal
+    assert WAY_OUT in refusal
+    assert WAY_OUT in running.run_expecting(1, f"{command} --dry-run").output
+
+
+def test_required_service_stays_while_the_disk_of_its_dependent_is_pinned(running: FakeCluster) -> None:
+    running.run_ok(f"set {APP} --requires {DB}")
+    running.settle()
+    pin_disk(running, APP)
+    for command in (f"move {DB} node3", f"restart {DB}"):
+        assert f"{APP} would stay down" in running.run_refused(command)
+
+
+def test_restart_is_refused_while_a_mount_hangs(running: FakeCluster) -> None:
+    running.put("mounts/node2", ["/mnt/backup"])
+    assert "exempt_mounts=/mnt/backup" in running.run_refused(f"restart {DB}")
+
+
+def test_return_is_refused_until_the_service_has_no_failback(running: FakeCluster) -> None:
+    running.run_ok("node drain node2")
+    running.settle(rounds=10)
+    pin_disk(running, DB)
+    assert WAY_OUT in running.run_refused("node resume node2")
+    running.run_ok(f"set {DB} --no-failback")
+    running.run_ok("node resume node2")
+
+
+def test_drill_moves_nothing(running: FakeCluster) -> None:
+    pin_disk(running, DB)
+    with running.run_master():
+        [report] = json.loads(running.run_expecting(1, f"drill {DB} --yes --json").stdout)
+    assert report["moves"] == []
+    assert WAY_OUT in report["obstacles"][0]
+
+
+def test_stop_is_requested_with_a_warning(running: FakeCluster) -> None:
+    pin_disk(running, DB)
+    assert [warning["code"] for warning in running.run_json(f"stop {DB}")["warnings"]] == ["disk_pinned"]
+    assert running.resources[DB]["state"] == "stopped"
+
+
+def test_pinned_disk_prevents_no_other_change(running: FakeCluster) -> None:
+    pin_disk(running, DB)
+    for command in (f"set {DB} --prefer node2", f"restart {APP} --dry-run", f"move {APP} node3", "node drain node1"):
+        running.run_ok(command)
