@@ -179,8 +179,7 @@ class Controller(StoreConnection):
 
         A stopped service is assigned to ``node``, and stays stopped. Raises RefusedError if the service is unmanaged or
         already there, could not start on the node, or if its stop could not complete. Also if a disk could be mounted
-        twice; and unless ``leave_data`` is set, if data would stay behind. The wait fails if the service leaves the
-        node again at once.
+        twice; and unless ``leave_data`` is set, if data would stay behind.
         """
         before = read_view(self)
         _check_move(before, sid, node, may_be_live=not restart)
@@ -191,7 +190,7 @@ class Controller(StoreConnection):
             return goals.complete_move(before, sid, node, expected.nodes[sid] if returns else node, view)
 
         move = RelocateService(sid, node) if restart else MigrateService(sid, node)
-        operation = self._queue(move, complete_move, outcome=partial(outcomes.describe_arrival, sid, node))
+        operation = self._queue(move, complete_move, outcome=partial(goals.describe_move, sid))
         expected = plan_command(before.snapshot, move)  # it only adds warnings, so the move need not wait for it
         returns = tuple(warn_of_return(expected, sid, node))
         departures = returns or tuple(outcomes.warn_of_later_move(before, sid, node))

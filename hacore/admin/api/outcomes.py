@@ -9,7 +9,6 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.findings import list_findings
 from hacore.core.documents.instructions import ArmCluster, list_instructions
 from hacore.core.documents.names import join_names
-from hacore.core.errors import OperationFailedError
 from hacore.core.findings.codes import Findings, WarningCode, join_texts
 
 
@@ -50,15 +49,6 @@ def warn_of_repeated_move(view: ClusterView, sid: str, node: str) -> Findings:
         yield WarningCode.WILL_NOT_STAY(sid, problem, remedy, f"{node} is being drained")
     else:
         yield from warn_of_later_move(view, sid, node)
-
-
-def describe_arrival(sid: str, node: str, view: ClusterView) -> str:
-    """Return the sentence for a move to the node. Raises OperationFailedError if the service has left it again."""
-    outcome = goals.describe_move(sid, view)
-    if view.services[sid].node != node:
-        advice = f"change its rules, or run `hacore set {sid} --no-failback`, and repeat the move"
-        raise OperationFailedError(f"{outcome} It has not stayed on {node}; {advice}.")
-    return outcome
 
 
 def describe_drain(node: str, view: ClusterView) -> str:

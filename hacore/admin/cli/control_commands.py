@@ -49,7 +49,7 @@ def move(
 
     A virtual machine moves live. Other services are stopped, and then started on NODE. A stopped service is assigned to
     NODE, and stays stopped. A move leaves no rule behind, and overrides none: if the service prefers another node, the
-    command warns of its return, and fails if that comes at once.
+    command warns of its return.
 
     Without NODE, hacore chooses by the rules and the load, and prefers a standby that is known to be ready. It chooses
     none that is known not to be.

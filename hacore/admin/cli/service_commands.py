@@ -330,7 +330,8 @@ def change(
     if changed.differences and not (dry_run or is_json()):  # before the wait, because the change stays if that fails
         print_lines(format_differences(changed))
         if options.keys() & {*OWN_RULES, NEEDS, "failback"}:  # these may move or stop services at once
-            print_lines(format_plan(changed.plan, is_preview=False))
+            for effect in format_plan(changed.plan, is_preview=False):
+                click.echo(effect)
     has_check = options.get("health") or any(options.get("member_health", {}).values())
     if not ("state" in options or restart == "now" or has_check):
         wait_s = None

@@ -75,7 +75,7 @@ def add_as_advised(cluster: Cluster, sid: str, **options: Unpack[ServiceOptions]
     with pytest.raises(CommandError) as error:
         cluster.b.operator.add(sid, node="b", **options)
     refusal = error.value.message
-    advice = re.search(r"on a(, b)?, run `([^`]+)`", refusal)
+    advice = re.search(r"on ([a-z, ]+), run `([^`]+)`", refusal)
     assert advice, refusal
     for machine in cluster.both:  # the stop on b, too, so that hacore starts the server, and does not adopt it
         machine.run_ok(advice[2])

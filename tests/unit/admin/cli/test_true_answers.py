@@ -25,11 +25,12 @@ def list_warnings(cluster: FakeCluster, command: str) -> dict[str, str]:
     return {warning["code"]: warning["text"] for warning in cluster.run_json(command)["warnings"]}
 
 
-def test_move_that_a_rule_undoes_at_once_fails(running: FakeCluster) -> None:
+def test_move_that_a_rule_undoes_lasts_with_the_advised_option(running: FakeCluster) -> None:
     running.run_ok(f"set {WEB} --prefer node1")
-    assert "has not stayed on node3" in running.run_expecting(1, f"move {WEB} node3 {WAIT}").stderr
+    assert f"`hacore set {WEB} --no-failback`" in list_warnings(running, f"move {WEB} node3 {WAIT}")["will_not_stay"]
     running.run_ok(f"set {WEB} --no-failback")
     assert list_warnings(running, f"move {WEB} node3 {WAIT}") == {}
+    assert running.records[WEB]["node"] == "node3"
 
 
 @pytest.mark.parametrize(
