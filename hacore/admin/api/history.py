@@ -57,11 +57,7 @@ def report_history(
     """See ``Cluster.history``."""
     if limit is not None and limit < 1:
         raise ArgumentError(f"limit is {limit}, but must be at least 1")
-    found = [
-        entry
-        for entry in history.entries
-        if entry.at_s >= since_s and subject in {"", *entry.services, *_list_nodes(entry)}
-    ]
+    found = [entry for entry in history.entries if entry.at_s >= since_s and _is_about(entry, subject)]
     if not verbose:
         found = _drop_retries(history, _join_problems(entry for entry in found if not is_internal(history, entry)))
     shown = found[-limit:] if limit else found
@@ -69,12 +65,30 @@ def report_history(
     missing = describe_gaps(history, begin_s, *history.dropped_until_s)
     describe = describe_step if verbose else describe_entry
     entries = []
-    for it in shown:
-        time, text = format_time(it.at_s), describe(history, it) + describe_values(it)
-        entries.append(
-            HistoryEntry(time, it.at_s, it.host, it.user or None, it.event, it.services, _list_nodes(it), text)
-        )
+    for entry in shown:
+        time = format_time(entry.at_s)
+        text = describe(history, entry) + describe_values(entry)
+        user = entry.user or None
+        nodes = _list_nodes(entry)
+        entries.append(HistoryEntry(time, entry.at_s, entry.host, user, entry.event, entry.services, nodes, text))
     return HistoryReport(entries, len(found) - len(shown), missing)
+
+
+def search_history(history: ClusterHistory, text: str, limit: int) -> HistoryReport:
+    """Return the latest entries whose sentence contains the text, in upper or lower case."""
+    whole = report_history(history, "", 0.0, None)
+    found = [entry for entry in whole.entries if text.casefold() in entry.text.casefold()]
+    shown = found[-limit:]
+    return HistoryReport(shown, len(found) - len(shown), whole.missing)
+
+
+def has_entries_about(history: ClusterHistory, subject: str) -> bool:
+    """Whether the history names this service or node, which may have been removed since."""
+    return any(_is_about(entry, subject) for entry in history.entries)
+
+
+def _is_about(entry: Entry, subject: str) -> bool:
+    return subject in {"", *entry.services, *_list_nodes(entry)}
 
 
 def _join_problems(entries: Iterable[Entry]) -> list[Entry]:

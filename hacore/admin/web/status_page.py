@@ -1,13 +1,13 @@
-"""The HTTP interface. It answers GET and HEAD only, and passes on no documents as they are.
+"""The HTTP interface. It answers GET and HEAD only.
 
-The status, the history and the explanations have one thread each, so that none of them delays the others. The store is
-read on request, and each result serves all clients for CACHE_S.
+The store is read on request, and each reading serves all clients for CACHE_S. With ``?since=VERSION``, a route sends
+only what has changed: see :mod:`hacore.admin.web.deltas`.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
@@ -21,22 +21,14 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
-from hacore.admin.api.history import HistoryEntry, report_history
-from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
-from hacore.admin.api.store_access import has_cluster
-from hacore.admin.api.store_outage import diagnose_outage
-from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.why import Answer, explain
+from hacore.admin.api.status_reader import ClusterMonitor
 from hacore.admin.web import Access, Cached
+from hacore.admin.web.cluster_reading import ClusterReading, take_reading
+from hacore.admin.web.deltas import RecentAnswers
 from hacore.core.errors import NotFoundError, StoreError
-from hacore.core.findings.codes import join_texts
-from hacore.node.config.machine import ConfigError, load_config
-from hacore.node.history.cluster_history import ClusterHistory
-from hacore.node.history.history_store import read_history
+from hacore.node.config.machine import load_config
 
 CACHE_S = 0.9
-MAX_ENTRIES = 500
-"""How many of the latest entries of the history the page lists."""
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -47,56 +39,47 @@ HEADERS = {
 }
 
 
-def _read_entries(reader: StatusReader) -> list[HistoryEntry]:
-    """Return the latest entries of the history, the newest first."""
-    return report_history(read_history(reader.store), "", 0.0, MAX_ENTRIES).entries[::-1]
-
-
-def _read_evidence(reader: StatusReader) -> tuple[ClusterView, ClusterHistory]:
-    return reader.read_view(), read_history(reader.store)
-
-
-def _read_status(monitor: ClusterMonitor) -> dict[str, object]:
-    """Return the ``report``; or the ``problem``, with the answers of the ``peers``."""
-    try:
-        try:
-            return {"report": monitor.read(StatusReader.read).to_json()}
-        except StoreError as problem:
-            if not has_cluster(monitor.directory):
-                return {"problem": str(problem), "has_no_cluster": True}
-            outage = diagnose_outage(monitor.directory)
-            advice = join_texts("; ", outage.problem.outlook, outage.problem.remedy) if outage.peers else ""
-            return {"problem": str(problem), "peers": outage.peers, "advice": advice, "problems": [outage.problem]}
-    except ConfigError as problem:
-        return {"problem": str(problem)}
-
-
-def _json_route(path: str, answer: Callable[..., Awaitable[object]]) -> Route:
-    """Return a route whose ``answer`` gets the parameters in its path."""
+def _json_route(
+    path: str, readings: Cached[ClusterReading], select: Callable[[ClusterReading, Request], object]
+) -> Route:
+    """Return a route that answers with what ``select`` takes from the current reading."""
+    recent = RecentAnswers()
 
     async def respond(request: Request) -> Response:
         try:
-            return Response(msgspec.json.encode(await answer(**request.path_params)), media_type="application/json")
+            answer = msgspec.json.encode(await asyncio.to_thread(select, await readings.get(), request))
         except NotFoundError as problem:
             return PlainTextResponse(str(problem), HTTPStatus.NOT_FOUND)
-        except (StoreError, ConfigError) as problem:
+        except StoreError as problem:
             return PlainTextResponse(str(problem), HTTPStatus.SERVICE_UNAVAILABLE)
+        if "since" in request.query_params:
+            answer = recent.encode_delta(answer, request.query_params["since"])
+        return Response(answer, media_type="application/json")
 
     return Route(path, respond)
 
 
 def _list_routes(directory: Path) -> list[Route | Mount]:
     node = load_config(directory).node
-    for_status, for_history, for_answers = (ClusterMonitor(directory) for _ in range(3))
-    evidence = Cached(partial(for_answers.read, _read_evidence), CACHE_S)
+    readings = Cached(partial(take_reading, ClusterMonitor(directory)), CACHE_S)
 
-    async def answer_why(sid: str) -> Answer:
-        return await asyncio.to_thread(explain, *await evidence.get(), sid)
+    def select_status(reading: ClusterReading, _: Request) -> object:
+        return {"node": node, **reading.status}
+
+    def select_cluster(reading: ClusterReading, _: Request) -> object:
+        return {"node": node, **reading.status, **reading.lines}
+
+    def select_events(reading: ClusterReading, request: Request) -> object:
+        return reading.select_events(request.query_params.get("filter", ""))
+
+    def select_answer(reading: ClusterReading, request: Request) -> object:
+        return reading.explain(request.path_params["subject"])
 
     return [
-        _json_route("/api/status", Cached(lambda: {"node": node, **_read_status(for_status)}, CACHE_S).get),
-        _json_route("/api/history", Cached(partial(for_history.read, _read_entries), CACHE_S).get),
-        _json_route("/api/why/{sid:path}", answer_why),
+        _json_route("/api/status", readings, select_status),
+        _json_route("/api/cluster", readings, select_cluster),
+        _json_route("/api/history", readings, select_events),
+        _json_route("/api/why/{subject:path}", readings, select_answer),
         Mount("/", StaticFiles(directory=Path(__file__).parent / "static", html=True)),
     ]
 

@@ -76,5 +76,5 @@ def test_installed_package_needs_no_checkout(tmp_path: Path, recorded: Path) -> 
     run_command(*install, ".[web]", cwd=checkout)
     shutil.rmtree(checkout)
     with serve(recorded, program=("env", "-i", "PATH=", hacore)) as url:
-        paths = ["", "page.js", "api/status", "api/why/", "api/history"]
+        paths = ["", "page.js", "api/status", "api/cluster", "api/why/", "api/history"]
         assert {request(url + path) for path in paths} == {200}

@@ -1,46 +1,22 @@
 """The status page in Chromium. Every test also fails on an error of a script, or a request to another host."""
 
+import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Page, expect
 
 from hacore.admin.machine.first_documents import create
 from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.needs import needs
-from tests.system.web.serving import HACORE, open_browser, serve
+from tests.system.web.serving import HACORE, fits_the_screen, serve
 from tests.unit.admin.cli.fake_cluster import SETTINGS, FakeCluster
 
 pytestmark = needs("chromium")
-expect.set_options(timeout=30_000)
 
 MARKUP, SECRET = "<img src=x onerror=alert(1)>", "hunter2-hunter2"
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with open_browser() as browser:
-        yield browser
-
-
-@pytest.fixture
-def expected_errors() -> list[str]:
-    """Parts of the messages that the browser may log."""
-    return ["net::ERR_"]
-
-
-@pytest.fixture
-def page(browser: Browser, expected_errors: list[str]) -> Iterator[Page]:
-    page, errors, urls = browser.new_page(), list[str](), list[str]()
-    page.on("pageerror", lambda error: errors.append(error.message))
-    page.on("console", lambda message: errors.append(message.text))
-    page.on("request", lambda request: urls.append(request.url))
-    yield page
-    page.close()
-    assert [error for error in errors if not any(part in error for part in expected_errors)] == []
-    assert all(url.startswith("http://127.0.0.1:") for url in urls)
 
 
 @pytest.fixture(scope="module")
@@ -48,10 +24,6 @@ def url(recorded: Path) -> Iterator[str]:
     """The page of a cluster that has had two failovers, and no longer runs."""
     with serve(recorded) as url:
         yield url
-
-
-def fits_the_screen(page: Page) -> bool:
-    return bool(page.evaluate("document.documentElement.scrollWidth <= innerWidth"))
 
 
 def test_running_cluster_is_shown_live_and_without_secrets(page: Page, tmp_path: Path) -> None:
@@ -72,7 +44,7 @@ def test_running_cluster_is_shown_live_and_without_secrets(page: Page, tmp_path:
                 expect(page.locator("main img")).to_have_count(0)
                 expect(page.get_by_role("link", name="Why? proc:web")).to_be_focused()
                 assert fits_the_screen(page)
-                for path in ("status", "history", "why/proc:bad"):
+                for path in ("status", "cluster", "history", "why/proc:bad"):
                     assert SECRET not in str(page.request.get(f"{url}api/{path}").json())
                 page.context.set_offline(True)
                 expect(connection).to_have_text("No connection")
@@ -99,8 +71,23 @@ def test_last_states_remain_but_look_stale_while_the_store_is_down(
             member.pause()
             expect(page.locator("#connection")).to_have_text("Store unavailable")
             expect(page.locator("#report.stale")).to_contain_text("alpha")
+            expect(page.locator("#outage .problem")).to_contain_text("CRITICAL")
+            expect(page.locator(".stale #outage, #outage .stale")).to_have_count(0)
             member.resume()
             expect(page.locator("#connection")).to_have_text("Live")
+            expect(page.locator("#outage")).to_have_count(0)
+
+            page.get_by_role("link", name="Why? alpha").click()
+            answer = page.get_by_label("Explanation")
+            expect(answer.locator("h3")).to_contain_text("alpha")
+            member.pause()
+            expect(page.locator("#connection")).to_have_text("Store unavailable")
+            expect(answer).to_contain_text(re.compile(r"The answer was read \d+ (s|min) ago"))
+            expect(answer.locator(".stale h3")).to_contain_text("alpha")
+            expect(page.locator("main")).to_contain_text("The history was read")
+            member.resume()
+            expect(answer.locator(".stale")).to_have_count(0)
+            expect(page.locator("main")).not_to_contain_text("Retrying")
 
 
 def test_members_of_groups_are_named(page: Page, tmp_path: Path) -> None:
@@ -134,6 +121,35 @@ def test_service_is_one_click_from_its_explanation(page: Page, url: str) -> None
     page.get_by_role("link", name="Why? vm:1").click()
     expect(page.get_by_label("Explanation")).to_contain_text("It is unknown whether vm:1 runs")
     expect(page.get_by_label("Explanation")).to_contain_text("changed vm:1 from new to started")
+
+
+def test_times_are_in_utc_like_those_within_sentences(page: Page, url: str) -> None:
+    entries = page.request.get(f"{url}api/history").json()["report"]["entries"]
+    page.goto(f"{url}#events/why/")
+    expect(page.locator("main")).to_contain_text("All times are in UTC.")
+    times = [entry["time"].split() for entry in reversed(entries)]
+    expect(page.locator("ol.list time")).to_have_text([f"{clock} {zone} {day}" for day, clock, zone in times])
+
+
+def test_current_problem_is_not_greyed_with_the_outdated_states(page: Page, url: str) -> None:
+    page.goto(url)
+    expect(page.locator("#report.stale")).to_contain_text("vm:1")
+    expect(page.locator(".problem").first).to_contain_text("CRITICAL")
+    expect(page.locator(".stale .problem")).to_have_count(0)
+    page.context.set_offline(True)
+    expect(page.locator(".stale .problem").first).to_contain_text("CRITICAL")
+
+
+@pytest.mark.parametrize("name", ["%", "%E0%A4", "a/b", "%00", "constructor", MARKUP])
+def test_odd_address_does_not_stop_the_updates(page: Page, url: str, expected_errors: list[str], name: str) -> None:
+    expected_errors.append("status of 404")
+    page.goto(f"{url}#events/why/{name}")
+    expect(page.get_by_label("Explanation")).to_contain_text("the cluster has no service or node")
+    expect(page.locator("main img")).to_have_count(0)
+    page.get_by_label("Filter").fill("vm:1")
+    expect(page.locator("ol.list")).to_contain_text("vm:1")
+    page.goto(f"{url}#{name}/{name}")
+    expect(page.locator("table")).to_contain_text("vm:1")
 
 
 def test_views_fit_on_a_phone_in_dark_mode(page: Page, url: str) -> None:

@@ -1,125 +1,128 @@
-// Nodes and services, from the report of `hacore status`.
+// Problems, nodes and services, from the report of `hacore status`.
 
-import { badge, formatAge, h, link, note, prose, update } from "./dom.js";
-import { eventList } from "./events.js";
-import { history, isCurrent, known, status } from "./live.js";
+import { badge, formatAge, h, note, prose, update, whyAddress, whyLink } from "./dom.js";
+import { ageNote, eventList } from "./events.js";
+import { history, isCurrent, isFresh, known, status, why } from "./live.js";
+import { listNodes, serviceTable } from "./services.js";
 
-const RESTARTS = { needed: "changes wait for a restart", requested: "restart requested" };
 const RECENT_EVENTS = 5;
+const MAX_LINKS = 10;
+const FILTER_ID = "service-filter";
 
-export const clusterView = (element) => () => {
-  const events = (history.value ?? []).slice(0, RECENT_EVENTS);
-  const peers = status.isStale ? [] : Object.entries(status.value?.peers ?? {});
-  update(
-    element,
-    status.value?.has_no_cluster && note(status.value.problem),
-    !status.isStale && status.value?.problems?.map(problemCard),
-    peers.length > 0 && h("section", h("h2", "Nodes, asked directly"), h("div.grid", peers.map(peerCard))),
-    known.report && h(isCurrent() ? "div.stack" : "div.stack.stale", { id: "report" }, reportSections(known.report)),
-    events.length > 0 && h("section", { id: "recent" }, h("h2", "Recent events"), eventList(events)),
-  );
-};
+export function clusterView(element) {
+  why.stop();
+  history.follow("history");
 
-function reportSections(report) {
-  const nodes = Object.entries(report.nodes);
-  const services = Object.entries(report.services);
-  const online = nodes.filter(([, it]) => it.state === "online");
-  const were = isCurrent() ? "" : "were ";
-  const { headline, verdict } = report.summary;
-  const isOld = !isCurrent() && !report.outdated.length;
-  const notes = [
-    ...report.problems.map(problemCard),
-    ...report.commands.map((it) => note(`Queued: \`${it.text}\``)),
-    ...report.refusals.map((it) => note(`Refused: \`${it.text}\`: ${it.reason}`)),
-  ];
-  const head = h("tr", ["Service", "State", "Node", "Requested", "Notes", "Explain"].map((it) => h("th", it)));
+  function render() {
+    const filter = document.getElementById(FILTER_ID)?.value.trim() ?? "";
+    const { cluster } = known;
+    update(element, !status.isStale && outage(status.value ?? {}), cluster && [summary(cluster), states(cluster, filter)], recent());
+  }
+
+  element.addEventListener("input", render);
+  return render;
+}
+
+/** Return what the server has found out without the store. */
+function outage({ has_no_cluster, problem, problems = [], peers = {} }) {
+  const cards = Object.entries(peers).map(peerCard);
   return [
-    h(
-      "section",
-      h("h1", isOld ? `${report.summary.running} of ${report.summary.wanted} services were running.` : headline),
-      !isOld && verdict !== "" && h("p", verdict),
-      !report.outdated.length && h("p.soft", `${online.length} of ${nodes.length} nodes ${were}online`),
-      notes,
-    ),
-    h("section", h("h2", "Nodes"), h("div.grid", nodes.map((it) => nodeCard(it, report)))),
-    h(
-      "section",
-      h("h2", "Services"),
-      services.length
-        ? h("div.card.flush", h("table", h("thead", head), h("tbody", services.map(serviceRow))))
-        : note("There are no services; run `hacore add --help`."),
-    ),
+    has_no_cluster && note(problem),
+    problems.length > 0 && h("section", { id: "outage" }, problems.map((found) => problemCard(found))),
+    cards.length > 0 && h("section", { id: "peers" }, h("h2", "Nodes, asked directly"), h("div.grid", cards)),
   ];
 }
 
-function problemCard(problem) {
-  const also = problem.consequences.map((it) => ["Also", it.text]);
+function summary({ report, requests }) {
+  const nodes = Object.values(report.nodes);
+  const online = nodes.filter((node) => node.state === "online");
+  const were = isCurrent() ? "" : "were ";
+  const { headline, verdict, running, wanted } = report.summary;
+  const isOld = !isCurrent() && !report.outdated.length;
+  return h(
+    isFresh() ? "section" : "section.stale",
+    { id: "summary" },
+    h("h1", isOld ? `${running} of ${wanted} services were running.` : headline),
+    !isOld && verdict !== "" && h("p", verdict),
+    !report.outdated.length && h("p.soft", `${online.length} of ${nodes.length} nodes ${were}online`),
+    report.problems.map((problem) => problemCard(problem, affected(problem, report))),
+    requests.map(([label, text]) => note(`${label}: ${text}`)),
+  );
+}
+
+function states(cluster, filter) {
+  const nodes = Object.keys(cluster.report.nodes).sort();
+  const placeholder = "Filter by name, node or state";
+  const input = h("input", { id: FILTER_ID, type: "search", placeholder, "aria-label": "Filter services" });
+  return h(
+    isCurrent() ? "div.stack" : "div.stack.stale",
+    { id: "report" },
+    h("section", h("h2", "Nodes"), h("div.grid", nodes.map((name) => nodeCard(name, cluster)))),
+    h("section", h("div.row", h("h2", "Services"), input), serviceTable(cluster, filter)),
+    everyNode(cluster.report),
+  );
+}
+
+function recent() {
+  const entries = history.value?.report.entries.slice(-RECENT_EVENTS) ?? [];
+  const all = h("a", { href: "#events" }, "More");
+  const heading = h("div.row", h("h2", "Recent events"), all);
+  return entries.length > 0 && h("section", { id: "recent" }, heading, ageNote(history, "The history"), eventList(entries));
+}
+
+function problemCard(problem, links = null) {
+  const also = problem.consequences.map((consequence) => ["Also", consequence.text]);
   const fields = [["Cause", problem.cause], ...also, ["Next", problem.outlook], ["Do", problem.remedy]];
   return h(
     problem.level === "critical" ? "div.note.error.problem" : "div.note.warning.problem",
+    { "data-key": problem.id },
     h("strong", `${problem.level.toUpperCase()}: `, prose(problem.headline)),
-    h("dl", fields.map(([label, text]) => text && [h("dt", label), h("dd", prose(text))])),
+    h("dl", fields.map(([label, text]) => text && [h("dt", label), h("dd", prose(text))]), links),
   );
 }
 
-const facts = (pairs) => h("dl", Object.entries(pairs).map(([name, it]) => it && [h("dt", name), h("dd", it)]));
+/** Return a field with links to the services and nodes that a problem concerns. */
+function affected(problem, report) {
+  const subjects = [problem.subject, ...problem.services, ...problem.consequences.flatMap(({ subjects }) => subjects)];
+  const names = [...new Set(subjects)].filter((name) => Object.hasOwn(report.services, name) || Object.hasOwn(report.nodes, name));
+  const links = names.slice(0, MAX_LINKS).map((name, index) => [index > 0 && ", ", h("a", { href: whyAddress(name) }, name)]);
+  const more = names.length > MAX_LINKS && ` and ${names.length - MAX_LINKS} more`;
+  return names.length > 0 && [h("dt", "See"), h("dd", { "data-key": "links" }, links, more)];
+}
 
-function nodeCard([name, node], report) {
-  const isLive = !status.isStale && status.value.report;
+const facts = (pairs) => h("dl", Object.entries(pairs).map(([name, text]) => text && [h("dt", name), h("dd", text)]));
+
+function nodeCard(name, { report, rows }) {
+  const node = report.nodes[name];
+  const checks = Object.entries(node.checks).map(([check, { state }]) => `${check} ${state}`);
   return h(
     "div.card",
     { id: `node-${name}` },
-    h(
-      "div.row",
-      h("h3", name),
-      badge(node.state, isCurrent()),
-    ),
+    h("div.row", h("h3", name), badge(node.state, isCurrent()), whyLink(name)),
     facts({
-      Services: String(Object.values(report.services).filter((it) => it.node === name).length),
-      Checks: Object.entries(node.checks ?? {})
-        .map(([check, { state }]) => `${check} ${state}`)
-        .join(", "),
-      "Last seen": isLive && node.last_seen_s !== null && `${formatAge(node.last_seen_s)} ago`,
+      Services: String(rows.filter((row) => listNodes(row)[0] === name).length),
+      Checks: checks.sort().join(", "),
+      "Last seen": isFresh() && node.last_seen_s !== null && `${formatAge(node.last_seen_s)} ago`,
+      Note: report.local_cluster?.power[name] === "off" && "powered off",
     }),
   );
 }
 
 function peerCard([name, peer]) {
-  const consent = peer.extended_by.filter((it) => it !== name).join(", ");
+  const consent = peer.extended_by.filter((other) => other !== name).join(", ");
   const kept = consent ? `kept running with the consent of ${consent}` : "kept running";
   const state = badge(peer.addresses.length ? "reachable" : "unreachable");
   return h("div.card", h("div.row", h("h3", name), state), facts({ Services: peer.extended_by.length ? kept : "may be running" }));
 }
 
-const health = (it) => it.health && [it.health === "unknown" ? "health unknown" : it.health, it.health_reason].filter(Boolean).join(": ");
-
-function monitoring(service) {
-  if (service.unmonitored) return "not monitored";
-  return health(service) || (service.running && (service.has_health_check ? "health not reported" : "no health check"));
-}
-
-function serviceRow([sid, service]) {
-  const label = service.state === "failed" ? "FAILED" : service.state;
-  const notes = [
-    service.addresses.join(", "),
-    service.comment,
-    service.protocol_state === "error" && "may still run",
-    monitoring(service),
-    service.state !== "stopped" && service.failed_nodes.length && `failed on ${service.failed_nodes.join(", ")}`,
-    service.exits && `crashes: ${service.exits}`,
-    RESTARTS[service.restart],
-  ];
-  const members = service.members.map((it) =>
-    h("small", [`↳ ${it.id}`, it.state, health(it), it.exits && `crashes: ${it.exits}`].filter(Boolean).join(", ")),
-  );
-  return h(
-    "tr",
-    { id: `service-${sid}` },
-    h("th", { scope: "row" }, sid, members),
-    h("td", badge(label, isCurrent())),
-    h("td", { "data-label": "on" }, service.node, service.target && ` → ${service.target}`),
-    h("td", { "data-label": "requested" }, service.requested ?? "nothing"),
-    h("td.soft", notes.filter(Boolean).join(" · ")),
-    h("td", h("a", { href: link("events", "why", sid), "aria-label": `Why? ${sid}` }, "Why?")),
-  );
+/** Return the table of what must work on every node. */
+function everyNode(report) {
+  const rows = Object.keys(report.every_node).sort().map((name) => {
+    const { works_on, fails_on, unknown_on, needed_by } = report.every_node[name];
+    const nodes = report.outdated.length ? [[], [], [...works_on, ...fails_on, ...unknown_on].sort()] : [works_on, fails_on, unknown_on];
+    return h("tr", h("th", { scope: "row" }, name), [...nodes, needed_by].map((names) => h("td", names.join(", ") || "-")));
+  });
+  const head = h("tr", ["Name", "Works on", "Fails on", "Unknown on", "Needed by"].map((name) => h("th", name)));
+  const table = h("div.card.flush", h("table", h("thead", head), h("tbody", rows)));
+  return rows.length > 0 && h("section", { id: "every-node" }, h("h2", "On every node"), table);
 }
