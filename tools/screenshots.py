@@ -31,15 +31,15 @@ def save(page: Page, name: str, width: int, height: int) -> None:
 
 
 def take_screenshots(page: Page, hacore: list[str]) -> None:
-    page.get_by_text("0 of 0 services running").wait_for()
+    page.get_by_text("There are no services yet").wait_for()
     for service in SERVICES:
         subprocess.run([*hacore, "add", "--no-wait", *shlex.split(service)], check=True)
-    page.get_by_text("3 of 3 services running").wait_for()
+    page.get_by_text("3 of 3 services are running").wait_for()
     node = page.locator(".grid .card", has_not_text="master").last.locator("h3").inner_text()
     subprocess.run([*hacore, "local", "power", node, "off"], check=True)
     page.get_by_text("is being fenced, after").first.wait_for()
     save(page, "cluster", 1100, 905)
-    page.get_by_text("3 of 3 services running").wait_for()
+    page.get_by_text("3 of 3 services are running").wait_for()
 
     page.get_by_role("link", name="Why? proc:web").click()
     page.get_by_text("Timeline").wait_for()

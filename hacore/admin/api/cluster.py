@@ -162,12 +162,12 @@ class Cluster(DiskAcceptor, FileEditor, SettingsEditor, NodeEditor, DrillControl
         ``since_s`` is a time of day, in seconds since 1970. ``limit`` selects the latest entries. ``verbose`` adds the
         protocol's steps, and describes decisions by their rows.
         """
-        from hacore.admin.api.history import report_history
+        from hacore.admin.api.history import has_entries_about, report_history
         from hacore.admin.explain.why import advise_name
         from hacore.node.history.history_store import read_history
 
         history = read_history(self.store)
-        if subject and not report_history(history, subject, 0.0, 1, verbose=True).entries:  # it may have been removed
+        if subject and not has_entries_about(history, subject):
             view = read_view(self)
             if subject not in {*view.services, *view.nodes}:
                 raise NotFoundError(advise_name(view, subject))

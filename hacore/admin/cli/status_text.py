@@ -12,10 +12,10 @@ from hacore.admin.cli.terminal import style
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.node_findings import describe_extension
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
+from hacore.admin.explain.status_rows import NOWHERE, ServiceRow, build_service_row, list_requests
 from hacore.admin.explain.status_types import MonitoringGap, NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
-from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
-from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
+from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState
 from hacore.core.documents.attachments import ATTACHED_TYPES, list_attached
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.document_codec import dump
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
 
 PLUGIN_LEVELS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
 """By exit code."""
-REFUSAL_SHOWN_S = 600.0
-"""Long enough for an operator who has not waited for the command. The history keeps the refusal."""
 _COLORS = {
     **dict.fromkeys(("running", "online"), "green"),
     **dict.fromkeys(("FAILED", "offline", "being fenced", "faulty"), "red"),
@@ -56,8 +54,8 @@ def format_status(view: ClusterView, history: ClusterHistory, verbose: bool) -> 
     """Return the answer, the tables and the problems."""
     status, services = build_status(view), []
     for sid, state in status.service_states.items():
-        since = _format_since(view, history, sid, state) or "-"
-        services.append((sid, _paint(state.label), _locate(view, sid, state), since, _remark(view, sid)))
+        row = build_service_row(view, history, sid, state)
+        services.append((sid, _paint(row.state), row.node, _format_since(view, row) or "-", row.note))
     nodes = [(name, _paint(status.node_states[name]), _remark_on_node(status, name)) for name in status.nodes]
     return _join(
         [style(wrap(status.summary.text), bold=True)],
@@ -66,7 +64,7 @@ def format_status(view: ClusterView, history: ClusterHistory, verbose: bool) -> 
         format_table(("NODE", "STATE", "NOTE"), nodes),
         *(_list_protocol_tables(status) if verbose else ()),
         format_problems(status.problems),
-        list(_list_requests(view, status)),
+        [format_paragraph(text, f"{label}: ") for label, text in list_requests(view)],
     )
 
 
@@ -88,49 +86,13 @@ def _paint(word: str) -> str:
     return style(word, fg=_COLORS.get(word, "yellow"), bold=word == "FAILED" or None)
 
 
-def _format_since(view: ClusterView, history: ClusterHistory, sid: str, state: ServiceState) -> str:
-    since_s = find_since_s(view, history, sid, state)
-    return "" if since_s is None else format_age(view.time_of_day_s - since_s)
-
-
-def _locate(view: ClusterView, sid: str, state: ServiceState) -> str:
-    """Return where the service is, or may be."""
-    service = view.services[sid]
-    if state is ServiceState.MOVING:
-        return f"{service.node} -> {service.target}"
-    is_nowhere = state is ServiceState.FAILED and service.failed_cycles and not may_run_after_failure(view, sid)
-    return "-" if is_nowhere or (service.state == "recovery" and state is not ServiceState.UNKNOWN) else service.node
-
-
-def _remark(view: ClusterView, sid: str) -> str:
-    """Return what the state alone would hide."""
-    service = view.services[sid]
-    remarks = {
-        "may still run": may_run_after_failure(view, sid),
-        "keeps failing": view.is_crashing(sid),
-        "no process or health check": service.unmonitored is MonitoringGap.NO_PROCESS,
-        "being removed": service.requested is None and not view.invalid,
-        f"to abort: `hacore move {sid} --cancel`": service.state == "migrate",
-        "changes wait for a restart": service.restart == "needed",
-        "restart requested": service.restart == "requested",
-    }
-    busy = [f"busy: {service.busy.operation}"] if service.busy else []
-    action = [service.action.describe()] if service.action else []
-    return ", ".join([*action, *(text for text, applies in remarks.items() if applies), *busy])
+def _format_since(view: ClusterView, row: ServiceRow) -> str:
+    return "" if row.since_s is None else format_age(view.time_of_day_s - row.since_s)
 
 
 def _remark_on_node(status: ClusterStatus, name: str) -> str:
     is_off = status.local_cluster and status.local_cluster.power.get(name) == "off"
     return "powered off" if is_off else ""
-
-
-def _list_requests(view: ClusterView, status: ClusterStatus) -> Iterator[str]:
-    for command in status.commands:
-        yield format_paragraph(f"hacore {format_command(command.text)}", "Not carried out yet: ")
-    for refusal in status.refusals:
-        if refusal.queued_at_s is not None and (age_s := view.time_of_day_s - refusal.queued_at_s) < REFUSAL_SHOWN_S:
-            text = f"hacore {format_command(refusal.text)}: {refusal.reason}"
-            yield format_paragraph(text, f"Refused {format_age(age_s)} ago: ")
 
 
 # ---------------------------------------------------------------------------------------------------------- --verbose
@@ -170,14 +132,15 @@ def format_service(view: ClusterView, history: ClusterHistory, sid: str, verbose
     """Return the details of one service, and what is wrong with it."""
     status = build_status(view)
     service, state = status.services[sid], status.service_states[sid]
-    node, since = _locate(view, sid, state), _format_since(view, history, sid, state)
-    answer = [f"{sid}: {state.label}", "" if node == "-" else f" on {node}", since and f", for {since}"]
+    row = build_service_row(view, history, sid, state)
+    since = _format_since(view, row)
+    answer = [f"{sid}: {state.label}", "" if row.node == NOWHERE else f" on {row.node}", since and f", for {since}"]
     facts = "state {}, requested {}, request {}, outcome {}".format(*_list_service_facts(service))
     rules = [(id_, rule) for id_, rule in rules_of(view.snapshot).items() if sid in list_named_services(rule)]
     needs = [id_ for id_, rule in rules if isinstance(rule, NodeCheck) and not rule.disable]
     rules = [(id_, rule) for id_, rule in rules if not isinstance(rule, NodeCheck)]
     fields = [
-        ("Note", _remark(view, sid)),
+        ("Note", row.note),
         ("Requested", REQUEST_WORDS.get(service.requested or "", "")),
         ("Comment", service.comment),
         *_list_configuration(view, sid),
