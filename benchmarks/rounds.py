@@ -87,8 +87,8 @@ def build_cluster(
         DYNAMIC_STATS: {"nodes": {}, "services": {}},
     }
     for node in nodes:
-        results = {request_id[sid]: "success" for sid in sids if home[sid] == node}
-        values[lrm_key(node)] = {"mode": "active", "generation": 0, "results": results}
+        reports = {sid: {"answers": {request_id[sid]: {"result": "success"}}} for sid in sids if home[sid] == node}
+        values[lrm_key(node)] = {"mode": "active", "generation": 0, "services": reports}
         values[agent_lock_key(node)] = Lock(node, 1, 1, LOCK_TTL_S).to_document()
     gone = frozenset(nodes[:1] if failover else ())
     observations = NodeObservations(online=frozenset(nodes) - gone, lost=gone, expired=gone)

@@ -174,7 +174,8 @@ class Demo:
         snapshot = self._read()
         records = status_of(snapshot).services
         return running == records.keys() == SERVICES.keys() and all(
-            record.state == "started" and lrm_of(snapshot, record.node).results.get(record.request_id) == "success"
+            record.state == "started"
+            and lrm_of(snapshot, record.node).get_answer(record.request_id).result == "success"
             for record in records.values()
         )
 

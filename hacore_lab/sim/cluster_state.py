@@ -25,7 +25,6 @@ from msgspec import Struct, field
 
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.load_figures import Capacity, DynamicStats, StaticStats, Usage
-from hacore.core.documents.lrm_status import member_key
 from hacore.core.documents.node_reports import Lack
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.service_results import Busy
@@ -78,7 +77,7 @@ def list_parts(sid: str) -> tuple[str, ...]:
 
 def name_part(sid: str, part: str) -> str:
     """Return a name for a part that is unique among all groups; for any other service, its id."""
-    return sid if part == sid else member_key(sid, part)
+    return sid if part == sid else f"{sid}/{part}"
 
 
 def failure_digit(sid: str, position: int) -> int:

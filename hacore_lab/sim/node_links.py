@@ -219,7 +219,8 @@ class Clones(Struct):
         sim.run_task(self._register(name, clone, name if shares_hardware_ids else clone.name, fail))
 
     def boot_original(self, node: Node, start_daemons: Callable[[], None]) -> None:
-        has_side_effects = self.sim.store.get(lrm_key(node.name)).get("side_effects")
+        reports = self.sim.store.get(lrm_key(node.name)).get("services", {})
+        has_side_effects = any(report.get("side_effects") for report in reports.values())
         if node.name in self.registering or has_side_effects:
             self.sim.run_task(self._register(node.name, node, node.name, start_daemons))
         else:

@@ -31,6 +31,14 @@ def read_valid(documents: Mapping[str, Any], key: str) -> Any:
     return valid_value(key, documents.get(key, {}).get("value"))
 
 
+def read_result(lrm_status: Mapping[str, Any], request_id: str) -> str:
+    """Return the outcome of a request in the recorded status of an LRM; "" if it has none."""
+    for report in lrm_status.get("services", {}).values():
+        if answer := report.get("answers", {}).get(request_id):
+            return str(answer.get("result", ""))
+    return ""
+
+
 def as_recorded(value: object) -> Any:
     """Return a value as a reader of the trace gets it: with lists and dictionaries in place of other containers."""
     return msgspec.json.decode(msgspec.json.encode(value))

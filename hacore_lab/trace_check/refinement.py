@@ -18,6 +18,7 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.job_requests import Purpose
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.tables.lrm_table import CLOSE_WATCHDOG, LRM
+from hacore_lab.trace_check.decoding import read_result
 from hacore_lab.trace_check.reader import NODE_DOWN_EVENTS, Line, LineChecker, MergedTrace, Traces
 
 SPEC_STATES = {"new", "started", "request_stop", "stopped", "freeze", "fence", "recovery"}
@@ -285,7 +286,8 @@ class _StepMapper(LineChecker):
             elif is_committed and self.phase[node] in {"exited", "wait.round_done"}:
                 self._add("released")
         elif is_committed and (status := line.writes.get(f"lrm/{node}")):
-            mode, code = status["mode"], status["results"].get(self.record.get("request_id"))
+            mode = status["mode"]
+            code = read_result(status, self.record.get("request_id", ""))
             if self.record.get("node") == node and code and not self.is_reported:
                 if code != "success":
                     raise OutsideSpecError("an answer other than success")
@@ -331,8 +333,8 @@ class _StepMapper(LineChecker):
         """Raise OutsideSpecError if a read shows a write whose answer was lost, or whose daemon was killed first."""
         documents, request_id = line.answer("Snapshot")["documents"].items(), self.record["request_id"]
         unconfirmed = {key: it["value"] for key, it in documents if it["revision"] not in self.confirmed_revisions}
-        results = unconfirmed.get(f"lrm/{self.record['node']}", {}).get("results", ())
-        if line.daemon == "crm" and request_id in results and not self.is_reported:
+        result = read_result(unconfirmed.get(f"lrm/{self.record['node']}", {}), request_id)
+        if line.daemon == "crm" and result and not self.is_reported:
             raise OutsideSpecError("an outcome that its LRM did not record")
         record = unconfirmed.get(STATUS, {}).get("services", {}).get(self.sid, self.record)
         if record["request_id"] != request_id or record["state"] != self.record["state"]:

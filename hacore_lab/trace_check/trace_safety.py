@@ -51,7 +51,7 @@ from hacore.core.protocol.properties import (
 )
 from hacore.core.protocol.store_requests import Document
 from hacore.core.protocol.watchdog_requests import NO_ANSWER
-from hacore_lab.trace_check.decoding import ROUNDING_S, read_valid, select_outcomes
+from hacore_lab.trace_check.decoding import ROUNDING_S, read_result, read_valid, select_outcomes
 from hacore_lab.trace_check.reader import (
     LOCK_PREFIX,
     NODE_DOWN_EVENTS,
@@ -275,8 +275,7 @@ class TraceSafetyChecker(LineChecker):
 
     def _has_succeeded(self, record: Mapping[str, Any]) -> bool:
         """Whether the record's LRM has published the success of its request."""
-        results = self._get_valid(lrm_key(record["node"])).get("results", {})
-        return bool(results.get(record["request_id"]) == "success")
+        return read_result(self._get_valid(lrm_key(record["node"])), record["request_id"]) == "success"
 
     def _check_recovery(self, line: Line) -> None:
         off_nodes = {key.removeprefix(LOCK_PREFIX) for key, _ in self.powered_off & line["checks"].items()}
@@ -369,8 +368,8 @@ class TraceSafetyChecker(LineChecker):
             self.report(UNTOUCHED_STATES[state], f"a worker for {wanted} is started for {sid}, which is in {state}")
         if process.is_unarmed():
             self.report(ACTIVE_ONLY_ARMED, f"a worker is started for {sid}, but no watchdog is armed")
-        results = read_valid(process.documents, lrm_key(line.node)).get("results", {})
-        outcome = process.outcomes.get(request_id) or results.get(request_id, "retry")
+        published = read_result(read_valid(process.documents, lrm_key(line.node)), request_id)
+        outcome = process.outcomes.get(request_id) or published or "retry"
         if not is_retried(wanted, outcome) and wanted not in {"watch", "stopped"}:
             self.report(
                 ACK_ONCE, f"request {request_id} of {sid} is executed again, although its outcome was {outcome}"

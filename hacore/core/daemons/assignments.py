@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.core.documents.compiled_rules import CompiledRules
-from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.lrm_status import LrmStatus, ServiceReport
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord, Status
 from hacore.core.documents.memory_sizes import parse_memory
 from hacore.core.documents.resources import Admitted, Resource
@@ -90,7 +90,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
     def find_earlier_stops(self, job: Job) -> Mapping[str, float]:
         """Return the services that stop before the job stops its own, each with the longest wait in seconds."""
         is_planned_stop = job.restart or job.state in STOPPING_STATES
-        if not is_planned_stop or job.sid in self.lrm_status.busy:  # the job must find the end of the lock
+        if not is_planned_stop or self.lrm_status.get_report(job.sid).busy:  # the job must find the end of the lock
             return {}
         awaited = find_awaited_stops(self.status, job.sid, self.required_by)
         for working in self.extended_stops:  # its save may need the services that it requires
@@ -107,7 +107,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
         record = self.status.services.get(sid)
         if record is None or (record.state, record.node) != ("relocate", self.node):
             return False
-        return record.request_id not in self.lrm_status.results
+        return not self.lrm_status.get_answer(record.request_id).result
 
     @cached_property
     def resources(self) -> Mapping[str, Resource]:
@@ -186,13 +186,13 @@ class NodeDuties(Struct, frozen=True, dict=True):
     def _declared(self) -> Collection[str]:
         return list_declared(self.resources, self.node)
 
-    def find_unowned(self, appeared: Mapping[str, Sequence[str]]) -> dict[str, Unowned]:
-        """Return the services that these side effects, or a missing hold, keep on this node."""
-        return select_unowned(self.node, appeared, self.lrm_status.holds, self.status.services, self.resources)
+    def find_unowned(self, reports: Mapping[str, ServiceReport]) -> dict[str, Unowned]:
+        """Return the services that a side effect or a missing hold in these reports keeps on this node."""
+        return select_unowned(self.node, reports, self.status.services, self.resources)
 
     def _list_unrelated(self, sid: str) -> tuple[str, ...]:
         unrelated = tuple(self.resource_or_default(sid).dismissed)
-        if appeared := self.lrm_status.side_effects.get(sid):
+        if appeared := self.lrm_status.get_report(sid).side_effects:
             unrelated += tuple(name for name in appeared if name in self._declared)
         return unrelated
 
@@ -230,7 +230,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
 
     def _is_unclaimed(self, record: ServiceRecord) -> bool:
         """Whether the service is new and no LRM has answered its request: then the master leaves it alone."""
-        return record.state == "new" and record.request_id not in self.lrm_status.results
+        return record.state == "new" and not self.lrm_status.get_answer(record.request_id).result
 
     @property
     def shutdown_policy(self) -> str:
@@ -255,7 +255,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
         if resource is None or record.state in _STATES_WITHOUT_JOB:
             return None
         is_watch = executed and record.state == "started"
-        busy = self.lrm_status.busy.get(sid)
+        busy = self.lrm_status.get_report(sid).busy
         checks = dict(resource.member_health)
         if resource.health:
             checks[WHOLE] = resource.health
@@ -409,7 +409,7 @@ class NodeDuties(Struct, frozen=True, dict=True):
         unreadable = [sid for sid, record in self.records if record.state == UNREADABLE and sid not in stopped]
         reasons = [f"{sid} has an invalid record or configuration" for sid in unreadable]
         # Also for a service that is stopped: the master relies on the reset if another service is active here.
-        unowned = self.find_unowned(self.lrm_status.side_effects)
+        unowned = self.find_unowned(self.lrm_status.services)
         reasons += (found.describe(sid) for sid, found in unowned.items())
         # A mark does not show its cause, which may be `hacore node fence` or a service that cannot be stopped.
         if self.is_fence_requested():

@@ -334,7 +334,7 @@ class Crm(Daemon):
         if find_stuck(status, resources, lrms, self.cache.read(snapshot, SETTINGS, settings_of)):
             return True
         return any(snapshot[key].value for key in keys) or any(
-            may_fence_for_stop(resource, self.cache.lrm(snapshot, record.node).results.get(record.request_id, ""))
+            may_fence_for_stop(resource, self.cache.lrm(snapshot, record.node).get_answer(record.request_id).result)
             for sid, resource in resources.items()
             if resource.fence_if_stuck and (record := records.get(sid))
         )

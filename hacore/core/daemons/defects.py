@@ -160,7 +160,8 @@ class LrmWatch:
         if any(record.state in _STATES_WITH_JOB for record in records):
             return True
         frozen = {record.request_id for record in records if record.state == "freeze"}
-        is_stopped_for_reboot = not frozen.isdisjoint(lrm_of(snapshot, self._node).results)
+        lrm = lrm_of(snapshot, self._node)
+        is_stopped_for_reboot = any(lrm.get_answer(request_id).result for request_id in frozen)
         # After an orderly release, an update may take any time, and the services run meanwhile.
         return is_stopped_for_reboot or (bool(frozen) and not has_released_lock(snapshot, self._node))
 

@@ -95,7 +95,7 @@ class JobQueue:
             return False
         return (
             is_check(job)
-            and duties.lrm_status.results.get(job.request_id) == "success"
+            and duties.lrm_status.get_answer(job.request_id).result == "success"
             and job.sid not in duties.lrm_status.problems
             and service.checked_s > -inf
             and not service.report.is_awaited(duties)
@@ -187,14 +187,14 @@ class JobQueue:
         if record.state == "started" and service.shutdown_stop.is_attempted:  # during the drain after a failed stop
             return
         report = service.report
-        result = report.get_result(record.request_id, duties)
+        result = report.get_answer(record.request_id).result
         restart = False
         if result:
             if not needs_monitoring(record.state, result):
                 return
             runs = record.state == "started" and result == "success"
             restart = runs and self._is_restart_due(service, duties)
-            is_awaited = runs and report.is_awaited(duties) and is_ready(report.get_health(record.request_id, duties))
+            is_awaited = runs and report.is_awaited(duties) and is_ready(report.get_answer(record.request_id).health)
             turn.is_check_due = not restart and (is_awaited or service.is_check_due(duties, turn.round_start_s))
             if not (restart or turn.is_check_due or service.is_start_due):
                 return

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from math import inf
 
-from msgspec import UNSET, Struct, field
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.service_report import ServiceReport, list_reported, merge_reports
+from hacore.core.daemons.report_draft import ReportDraft
 from hacore.core.documents.checks import STUCK, is_ready
-from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.lrm_status import NO_SERVICE_REPORT, LrmStatus, ServiceReport
 from hacore.core.documents.manager_status import CrashLoop
 from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing
@@ -80,7 +80,7 @@ class LocalService(Struct):
 
     sid: str
     timing: Timing
-    report: ServiceReport
+    report: ReportDraft
     state: str = GATE.initial
     """In the gate table, as of the last selection of jobs."""
     verdict: str = "gate.due.ready"
@@ -313,7 +313,7 @@ class LocalService(Struct):
             self.failed_starts = self.failed_starts.add(outcome.request_id, now_s)
         else:
             self.failed_starts = NO_FAILURES
-            self.report.record_result(job, outcome, duties)
+            self.report.record_result(job, outcome)
 
     def _settle_upkeep(self, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
         """Count a failed start as one of the master's last request."""
@@ -342,9 +342,12 @@ class LocalServices(dict[str, LocalService]):
 
     def __init__(self, timing: Timing) -> None:
         self._timing = timing
+        self._published = LrmStatus()
+        """The status that the LRM has last read or written."""
+        self._is_boot_withdrawn = False
 
     def __missing__(self, sid: str) -> LocalService:
-        self[sid] = LocalService(sid, self._timing, ServiceReport(sid))
+        self[sid] = LocalService(sid, self._timing, ReportDraft(sid, self._published))
         return self[sid]
 
     @property
@@ -365,7 +368,7 @@ class LocalServices(dict[str, LocalService]):
             if record or service.job:
                 continue
             del self[sid]
-            if service.is_copy_stopping or service.report != ServiceReport(sid):
+            if service.is_copy_stopping or service.report != ReportDraft(sid, self._published):
                 self[sid] = LocalService(sid, self._timing, service.report, is_copy_stopping=service.is_copy_stopping)
 
     # -------------------------------------------------------------------------------------------- their reports
@@ -380,8 +383,8 @@ class LocalServices(dict[str, LocalService]):
         """The outcomes for the master, by request id."""
         results = {}
         for service in self.values():
-            for request_id, answer in service.report.answers.items():
-                if answer.result:
+            for request_id, answer in service.report.changed_answers.items():
+                if answer.result != self._published.get_answer(request_id).result:
                     results[request_id] = answer.result
         return results
 
@@ -390,58 +393,74 @@ class LocalServices(dict[str, LocalService]):
         return [
             record.request_id
             for sid, record in duties.local_records
-            if (record.state, duties.lrm_status.results.get(record.request_id)) == ("started", "success")
+            if (record.state, duties.lrm_status.get_answer(record.request_id).result) == ("started", "success")
             and self[sid].confirmed_until_s < now_s
         ]
 
-    def get_side_effects(self, duties: NodeDuties) -> dict[str, list[str]]:
-        """Return ``LrmStatus.side_effects``, published or not."""
-        newest = {sid: service.report.get_side_effects(duties) for sid, service in self.items()}
-        return duties.lrm_status.side_effects | newest
+    def list_reports(self) -> dict[str, ServiceReport]:
+        """Return the newest report on each service, published or not."""
+        return self._published.services | {sid: service.report.newest for sid, service in self.items()}
 
     def note_obsolete_problems(self, duties: NodeDuties) -> None:
         """Mark the published problems of services that run elsewhere for removal."""
         # Otherwise a problem that an idle LRM has left would seem to be that of the service's next start here.
-        for sid in filter(duties.runs_elsewhere, duties.lrm_status.problems):
-            self[sid].report.is_problem_obsolete = True
+        for sid in filter(duties.runs_elsewhere, self._published.problems):
+            self[sid].report.discard_published_problem()
 
-    def record_boot(self, outcomes: Collection[Outcome], duties: NodeDuties) -> None:
-        """Withdraw what has ended with the earlier boot, and have these outcomes published in any case."""
-        for sid, problem in duties.lrm_status.problems.items():
-            if problem.is_lasting:  # otherwise the node could be fenced for it
-                self[sid].report.is_problem_obsolete = True
-        for sid in duties.lrm_status.side_effects:
-            if self[sid].report.side_effects is UNSET:
-                self[sid].report.side_effects = []
-        for sid in duties.lrm_status.holds:
-            if self[sid].report.holds is UNSET:
-                self[sid].report.holds = NO_HOLDS
+    def withdraw_earlier_boot(self) -> None:
+        """Withdraw what has ended with the earlier boot. A second call leaves alone what was found since the first."""
+        if self._is_boot_withdrawn:
+            return
+        self._is_boot_withdrawn = True
+        for sid, report in self._published.services.items():
+            if report.problem and report.problem.is_lasting:  # otherwise the node could be fenced for it
+                self[sid].report.discard_published_problem()
+            if report.has_holds:
+                self[sid].report.change(side_effects=[], holds=NO_HOLDS)
+
+    def repeat_results(self, outcomes: Collection[Outcome]) -> None:
+        """Have these outcomes published, even if the earlier boot has published the same."""
         for outcome in outcomes:
-            report = self[outcome.sid].report
-            if outcome.code == report.get_result(outcome.request_id, duties):
-                report.edit_answer(outcome.request_id).result = outcome.code
+            draft = self[outcome.sid].report
+            if outcome.code == draft.get_answer(outcome.request_id).result:
+                draft.change_answer(outcome.request_id, result=outcome.code)
 
-    def restore_lost(self, published: LrmStatus, duties: NodeDuties) -> None:
-        """Keep what was published before and is missing now, because the document was damaged.
+    def follow_status(self, duties: NodeDuties) -> None:
+        """Take the status that was read. Keep the outcomes and versions that it has lost, because it was damaged.
 
         Otherwise requests would be executed again, and services restarted.
         """
-        lost_results = published.results.keys() - duties.lrm_status.results.keys()
-        lost_versions = published.versions.keys() - duties.lrm_status.versions.keys()
-        if not (lost_results or lost_versions):
+        earlier = self._published
+        if earlier is duties.lrm_status:
             return
+        self._published = duties.lrm_status
+        for service in self.values():
+            service.report.published = duties.lrm_status
         for sid, record in duties.status.services.items():
-            if record.request_id in lost_results:
-                answer = self[sid].report.edit_answer(record.request_id)
-                answer.result = answer.result or published.results[record.request_id]
-            if sid in lost_versions and record.node == duties.node and self[sid].report.version is UNSET:
-                self[sid].report.version = published.versions[sid]
+            version = earlier.get_report(sid).version
+            is_version_lost = version and not self._published.get_report(sid).version
+            if is_version_lost and record.node == duties.node and not self[sid].report.has_news:
+                self[sid].report.change(version=version)
+            result = earlier.get_answer(record.request_id).result
+            is_result_lost = result and not self._published.get_answer(record.request_id).result
+            if is_result_lost and not self[sid].report.get_answer(record.request_id).result:
+                self[sid].report.change_answer(record.request_id, result=result)
 
-    def make_status(self, mode: str, generation: int, duties: NodeDuties) -> LrmStatus:
-        """Return the published status with all changes, and without the entries that are no longer needed."""
-        reports = [self[sid].report for sid in sorted(list_reported(duties).union(self))]
-        return merge_reports(mode, generation, reports, duties)
+    def make_reports(self, duties: NodeDuties) -> dict[str, ServiceReport]:
+        """Return the published reports with all changes, and without what is no longer needed."""
+        sids = {*self, *self._published.services}
+        for sid, record in duties.status.services.items():
+            if record.request_id in self._published.answers:
+                sids.add(sid)
+        reports = {}
+        for sid in sorted(sids):
+            draft = self[sid].report if sid in self else ReportDraft(sid, self._published)
+            if (report := draft.make_report(duties)) != NO_SERVICE_REPORT:
+                reports[sid] = report
+        return reports
 
-    def mark_published(self) -> None:
+    def mark_published(self, status: LrmStatus) -> None:
+        self._published = status
+        self._is_boot_withdrawn = False
         for sid, service in self.items():
-            service.report = ServiceReport(sid)
+            service.report = ReportDraft(sid, status)

@@ -63,7 +63,6 @@ from hacore.core.protocol.lease_requests import CollectAgreements
 from hacore.core.protocol.locks import Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock, EmitEvent, RowsDecided, Sleep
-from hacore.core.protocol.service_results import NO_HOLDS
 from hacore.core.protocol.store_requests import Committed, Document, Read, Snapshot, Unavailable
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED
@@ -182,7 +181,7 @@ class Lrm(Daemon):
             excused = self.services.running if self.duties.policy_freezes(self.signals) else {}
             is_delaying = self.jobs.stops.is_delaying(self.duties, excused)
             self.shutdown.observe_stops(self.now_s, is_delaying=is_delaying)
-            self.shutdown.observe_unowned(self.duties, self.services.get_side_effects(self.duties), self.signals)
+            self.shutdown.observe_unowned(self.duties, self.services.list_reports(), self.signals)
             self.shutdown.observe_drain(self.snapshot, self.duties, self.services.running, self.now_s)
         elif not self.jobs.stops.has_begun:
             started = yield from ask(ListStarted())
@@ -236,7 +235,7 @@ class Lrm(Daemon):
             self.services.forget_removed(duties)
         if valid[RULES].revision != self.snapshot[RULES].revision:
             self.jobs.node_checks.follow_rules(duties.rules, self.now_s)
-        self.services.restore_lost(earlier.lrm_status, self.duties)
+        self.services.follow_status(self.duties)
         self.snapshot = valid
         self._read_s = self.now_s
         self._has_documents = True
@@ -269,9 +268,12 @@ class Lrm(Daemon):
     def _record_outcomes(self) -> None:
         ended = [news for news in self.jobs.outcomes if isinstance(news, Outcome)]
         self.copies.note_outcomes(ended, self.duties)
+        has_booted = not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node)
+        if has_booted:
+            self.services.withdraw_earlier_boot()
         self.jobs.record_outcomes(self.jobs.outcomes, self.duties, self.now_s)
-        if not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node):
-            self.services.record_boot(ended, self.duties)
+        if has_booted:
+            self.services.repeat_results(ended)
         if self.is_shutting_down:
             self.jobs.stops.report(self.duties)
         self.jobs.outcomes = ()
@@ -369,7 +371,7 @@ class Lrm(Daemon):
         record = status.services.get(sid)
         if record is None:
             return False
-        parts = self._cache.lrm(snapshot, record.node).health.get(record.request_id, {})
+        parts = self._cache.lrm(snapshot, record.node).get_answer(record.request_id).health
         return any(part.action and part.action.exceeded_timeout_s is not None for part in parts.values())
 
     def _find_unseen_holds(self, snapshot: Snapshot, status: Status) -> dict[str, tuple[str, ...]]:
@@ -377,7 +379,7 @@ class Lrm(Daemon):
         for sid, resource in self._cache.read(snapshot, RESOURCES, resources_of).items():
             record = status.services.get(sid)
             if resource.holds and record and record.running and record.node != self.node:
-                report = self._cache.lrm(snapshot, record.node).holds.get(sid, NO_HOLDS)
+                report = self._cache.lrm(snapshot, record.node).get_report(sid).holds
                 unseen[sid] = list_unseen(resource.holds, report)
         return unseen
 
@@ -607,12 +609,12 @@ class Lrm(Daemon):
         self._record_work()
         self.publication.is_release_published = False
         chosen = self.publication.status
-        status = self.services.make_status(chosen.mode, chosen.generation, self.duties)
-        status.is_leaving = self.shutdown.is_leaving
+        reports = self.services.make_reports(self.duties)
+        status = LrmStatus(chosen.mode, chosen.generation, reports, self.shutdown.is_leaving)
         yield from self.transact({lrm_key(self.node): dump(status)})
         if self.granted:
             self.publication.is_release_published = status.mode in RELEASE_MODES
-            self.services.mark_published()
+            self.services.mark_published(status)
 
     def list_unconfirmed(self) -> list[str]:
         return self.services.list_unconfirmed(self.duties, self.now_s)

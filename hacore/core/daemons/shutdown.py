@@ -10,7 +10,7 @@ from msgspec import Struct
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.local_service import LocalServices
 from hacore.core.documents.document_keys import PAIR_KEY
-from hacore.core.documents.lrm_status import lrm_of
+from hacore.core.documents.lrm_status import ServiceReport, lrm_of
 from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import HangingJob, HangSubject, Job
@@ -108,9 +108,11 @@ class LrmShutdown:
             self._moved_s = self._delayed_since_s = inf
             self._patience_s = min(2 * self._patience_s, self._timing.max_start_pause_s)
 
-    def observe_unowned(self, duties: NodeDuties, appeared: Mapping[str, list[str]], signals: Collection[str]) -> None:
+    def observe_unowned(
+        self, duties: NodeDuties, reports: Mapping[str, ServiceReport], signals: Collection[str]
+    ) -> None:
         """Drain the node, instead of stopping a service that the master would not start elsewhere."""
-        states = {duties.status.services[sid].state for sid in duties.find_unowned(appeared)}
+        states = {duties.status.services[sid].state for sid in duties.find_unowned(reports)}
         self.awaits_operator = not (duties.policy_freezes(signals) or states.issubset(INACTIVE_STATES))
 
     def observe_drain(self, snapshot: Snapshot, duties: NodeDuties, running: Mapping[str, Job], now_s: float) -> None:
@@ -204,10 +206,10 @@ class ShutdownStops(Struct):
             service = self._services[sid]
             if not service.shutdown_stop.is_done:
                 continue
-            if record.state == "freeze" and record.request_id not in duties.lrm_status.results:
-                service.report.edit_answer(record.request_id).result = "success"
+            if record.state == "freeze" and not duties.lrm_status.get_answer(record.request_id).result:
+                service.report.change_answer(record.request_id, result="success")
             elif record.state == "started":
-                service.report.edit_answer(record.request_id).is_not_running = True
+                service.report.stopped_request = record.request_id
 
     def find_untried(self, duties: NodeDuties, running: Collection[str]) -> set[str]:
         """Return the services for which no attempt to stop them has ended."""

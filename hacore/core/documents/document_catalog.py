@@ -112,8 +112,9 @@ _OUTCOMES = frozenset(state.name for state in WORKER.states if state.final) - {"
 
 def _find_unknown_outcome(lrm: LrmStatus) -> str:
     """Return which outcome is unknown. It counts as none, so the service is left as it is."""
-    if unknown := {*lrm.results.values()} - _OUTCOMES:
-        return f"outcome '{min(unknown)}' is unknown to this version of hacore - at `$.results[...]`"
+    if unknown := {answer.result for answer in lrm.answers.values() if answer.result} - _OUTCOMES:
+        place = "$.services[...].answers[...].result"
+        return f"outcome '{min(unknown)}' is unknown to this version of hacore - at `{place}`"
     return ""
 
 
@@ -144,23 +145,11 @@ _STATUS_PARTS = (
     "power",
 )
 _LRM_PARTS = (
-    "results/*",
-    "versions/*",
-    "check_versions/*",
-    "exits/*",
-    "problems/*",
-    "busy",
-    "cleared",
-    "start_ids",
-    "waits",
-    "kills",
-    "crash_loops",
-    "side_effects/*",
-    "holds/*",
-    "holders",
-    "not_running",
-    "health/*",
-    "health",
+    "services/*/answers/*/health/*",
+    "services/*/answers/*/*",
+    "services/*/answers/*",
+    "services/*/*",
+    "services/*",
     "mode",
     "is_stop_overdue",
 )

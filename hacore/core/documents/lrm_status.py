@@ -2,15 +2,19 @@
 
 # No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
 
+from collections.abc import Mapping
+from functools import cached_property
+
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.documents.document_codec import parse
 from hacore.core.documents.document_keys import lrm_key, machine_key
-from hacore.core.documents.manager_status import CrashLoop, drop_entries, list_obsolete_services
+from hacore.core.documents.manager_status import CrashLoop, list_obsolete_services
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Reason
-from hacore.core.protocol.service_results import Busy, Health, HoldsReport, Problem, StopKill
+from hacore.core.protocol.service_results import NO_HOLDS, Busy, Health, HoldsReport, Problem, StopKill
 from hacore.core.protocol.store_requests import Snapshot
 
 RELEASE_MODES = frozenset({"restart", "disarm"})
@@ -31,50 +35,97 @@ class JobWait(Struct, frozen=True, omit_defaults=True):
     """The whole length of a pause; 0 for any other wait."""
 
 
-class LrmStatus(Struct):
+class RequestAnswer(Struct, frozen=True, omit_defaults=True):
+    """What an LRM reports about one request of the master. It says nothing about a later request."""
+
+    result: str = ""
+    """The outcome; "" until there is one."""
+    holder: str = ""
+    """The other node to which the service was moved without hacore."""
+    is_not_running: bool = False
+    """Whether a new or migrating service was found not to run here, or a started one was stopped in a shutdown."""
+    health: dict[str, Health] = {}
+    """See ``Outcome.health``."""
+    crash_loop: CrashLoop | None = None
+    """A change of the service's entry in ``Status.crash_loops``."""
+    wait: JobWait | None = None
+
+
+class ServiceReport(Struct, frozen=True, omit_defaults=True):
+    """All that an LRM reports about one service."""
+
+    answers: dict[str, RequestAnswer] = {}
+    """By request id. Only the answer to the request in the manager status is published."""
+
+    # These fields end when the service leaves the node.
+    version: int = 0
+    """The version of the configuration with which it was started."""
+    check_version: int = 0
+    """The version of the checks whose results the answer has."""
+    busy: Busy | None = None
+    """The lock of an operation outside hacore. It only delays moves, so safety does not depend on it."""
+    side_effects: list[str] = []
+    """What has appeared on this node during its starts. See hacore.core.documents.unowned."""
+    holds: HoldsReport = NO_HOLDS
+
+    # These stay, wherever it runs.
+    problem: Problem | None = None
+    """The last operation that has failed on this node, while the service does not run or cannot be monitored."""
+    exits: int = 0
+    """How many times it has exited unexpectedly on this node."""
+    member_exits: dict[str, int] = {}
+    """The same by member of a group."""
+    cleared: list[str] = []
+    """The starts, by request id, for which it was found running. See hacore.core.manager.start_order."""
+    start_id: str = ""
+    """If others require the service: a text that changes with each of its starts here."""
+    kills: list[StopKill] = []
+    """Those of the last job on this node that has had any. For commands."""
+
+    @property
+    def has_holds(self) -> bool:
+        """Whether it reports any holds or side effects."""
+        return bool(self.side_effects) or self.holds != NO_HOLDS
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the service is locked by an operation outside hacore, and does not run."""
+        return self.busy is not None and self.busy.is_paused
+
+
+NO_ANSWER = RequestAnswer()
+NO_SERVICE_REPORT = ServiceReport()
+
+
+class LrmStatus(Struct, frozen=True, dict=True):
     """The published status of an LRM."""
 
     mode: str = ""
     generation: int = 0
     """How many times the LRM has requested release so far."""
-    results: dict[str, str] = {}
-    """Outcome by request id, for the request ids in the manager status."""
-    versions: dict[str, int] = {}
-    """By service of this node: the version of the configuration with which it was started, unless that is 0."""
-    exits: dict[str, int] = {}
-    """By service, and by :func:`member_key`: how many times it has exited unexpectedly on this node."""
-    problems: dict[str, Problem] = {}
-    """By service that does not run or cannot be monitored: the last operation that failed on this node."""
-    busy: dict[str, Busy] = {}
-    """By service: the lock of an operation outside hacore. It only delays moves, so safety does not depend on it."""
-    cleared: dict[str, list[str]] = {}
-    """By service: the starts, by request id, for which it was found running. See hacore.core.manager.start_order."""
-    holders: dict[str, str] = {}
-    """By request id: the other node to which the service was moved without hacore."""
-    not_running: list[str] = []
-    """The request ids of new or migrating services found not to run here, and of started ones stopped in a shutdown."""
-    health: dict[str, dict[str, Health]] = {}
-    """By request id: ``Outcome.health``, unless it is empty."""
-    check_versions: dict[str, int] = {}
-    """By service of this node: the version of the checks that have those results, unless it is 0."""
+    services: dict[str, ServiceReport] = {}
+    """Without the empty reports."""
     is_leaving: bool = msgspec.field(default=False, name="is_stop_overdue")
     """Whether the node shuts down, and has its services moved. It then gets none, whatever its mode is."""
-    start_ids: dict[str, str] = {}
-    """By service that others require: a text that changes with each of its starts here."""
-    side_effects: dict[str, list[str]] = {}
-    """By service: what has appeared on this node during its starts. See hacore.core.documents.unowned."""
-    crash_loops: dict[str, CrashLoop] = {}
-    """By request id: a change of the service's entry in ``Status.crash_loops``."""
-    waits: dict[str, JobWait] = {}
-    """By request id, for operators."""
-    holds: dict[str, HoldsReport] = {}
-    """By service: the states of its holds."""
-    kills: dict[str, list[StopKill]] = {}
-    """By service, wherever it runs now: those of the last job on this node that has had any. For commands."""
 
-    def is_paused(self, sid: str) -> bool:
-        """Whether the service is locked by an operation outside hacore, and does not run."""
-        return sid in self.busy and self.busy[sid].is_paused
+    def get_report(self, sid: str) -> ServiceReport:
+        return self.services.get(sid, NO_SERVICE_REPORT)
+
+    def get_answer(self, request_id: str) -> RequestAnswer:
+        return self.answers.get(request_id, NO_ANSWER)
+
+    @cached_property
+    def answers(self) -> Mapping[str, RequestAnswer]:
+        """The answers of all reports, by request id."""
+        answers = {}
+        for report in self.services.values():
+            answers.update(report.answers)
+        return answers
+
+    @cached_property
+    def problems(self) -> Mapping[str, Problem]:
+        """The problems of all reports, by service."""
+        return {sid: report.problem for sid, report in self.services.items() if report.problem}
 
 
 class CopyReport(Struct, omit_defaults=True):
@@ -132,18 +183,14 @@ def is_from_this_boot(snapshot: Snapshot, key: str, node: str) -> bool:
     return snapshot[key].revision >= snapshot[machine_key(node)].revision
 
 
-def member_key(sid: str, member: str) -> str:
-    """The key of a group's member in ``LrmStatus.exits``."""
-    return f"{sid}/{member}"
-
-
 def lrm_of(snapshot: Snapshot, node: str) -> LrmStatus:
     """Return the status of the node's LRM, without exits and problems from before a removal. Raises DocumentError."""
     lrm = parse(snapshot[lrm_key(node)], LrmStatus, lrm_key(node))
-    if obsolete := list_obsolete_services(snapshot, lrm_key(node)):
-        lrm.exits = drop_entries(lrm.exits, obsolete)
-        lrm.problems = drop_entries(lrm.problems, obsolete)
-    return lrm
+    obsolete = lrm.services.keys() & list_obsolete_services(snapshot, lrm_key(node))
+    if not obsolete:
+        return lrm
+    renewed = {sid: replace(lrm.services[sid], problem=None, exits=0, member_exits={}) for sid in obsolete}
+    return replace(lrm, services=lrm.services | renewed)
 
 
 def agent_lock_of(snapshot: Snapshot, node: str) -> Lock:

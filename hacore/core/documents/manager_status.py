@@ -195,7 +195,7 @@ class Status(Struct, omit_defaults=True):
     """By service: the names of its replicated data, for readers without drivers. See
     hacore.core.documents.node_reports."""
     required_runs: dict[str, dict[str, str]] = {}
-    """By required service that runs: its ``LrmStatus.start_ids`` on each node. See hacore.core.manager.dependencies."""
+    """By required service that runs: its ``ServiceReport.start_id`` by node. See hacore.core.manager.dependencies."""
     dependent_stops: dict[str, str] = {}
     """By service that must stop before it may run again: the required service whose run has ended."""
     crash_loops: dict[str, CrashLoop] = {}
@@ -301,7 +301,7 @@ def list_obsolete_services(snapshot: Snapshot, key: str) -> list[str]:
 
 
 def get_service_id(entry_key: str) -> str:
-    """Return the service to which an entry of a report belongs, given its id or a :func:`member_key`."""
+    """Return the service to which an entry of a report belongs, given its id, which a slash and more may follow."""
     return entry_key.partition("/")[0]
 
 

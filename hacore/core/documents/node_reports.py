@@ -475,7 +475,7 @@ def find_problem(lrms: Mapping[str, LrmStatus], record: ServiceRecord, sid: str)
         return None
     problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
     own = problems.get(record.node)
-    if own and lrms[record.node].results.get(record.request_id) == "unknown":
+    if own and lrms[record.node].get_answer(record.request_id).result == "unknown":
         return ServiceProblem(record.node, own.reason, None, own.is_cleanup)
     if record.running or not (own or (problems and record.has_failed_starts)):
         return None

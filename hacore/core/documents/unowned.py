@@ -21,7 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.document_keys import lrm_key
-from hacore.core.documents.lrm_status import LrmStatus, is_from_this_boot, lrm_of
+from hacore.core.documents.lrm_status import LrmStatus, ServiceReport, is_from_this_boot, lrm_of
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, ServiceRecord, status_of
 from hacore.core.documents.node_reports import (
     AUTOSTART_REPORT,
@@ -34,7 +34,7 @@ from hacore.core.documents.node_reports import (
 )
 from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.protocol.reasons import Cause
-from hacore.core.protocol.service_results import NO_HOLDS, HoldsReport
+from hacore.core.protocol.service_results import NO_HOLDS
 from hacore.core.protocol.store_requests import Snapshot
 
 FENCED_STATES = frozenset({"fence", "recovery"})
@@ -80,18 +80,21 @@ def list_declared(resources: Mapping[str, Resource], node: str) -> set[str]:
 
 def select_unowned(
     node: str,
-    appeared: Mapping[str, Sequence[str]],
-    holds: Mapping[str, HoldsReport],
+    reports: Mapping[str, ServiceReport],
     records: Mapping[str, ServiceRecord],
     resources: Mapping[str, Resource],
 ) -> dict[str, Unowned]:
-    """Return the services that must stay on the node. ``appeared`` and ``holds`` are from its ``LrmStatus``."""
-    declared = list_declared(resources, node) if appeared else set()
+    """Return the services that must stay on the node, by the reports of its LRM."""
+    holding = {sid: report for sid, report in reports.items() if report.has_holds}
+    has_side_effects = any(report.side_effects for report in holding.values())
+    declared = list_declared(resources, node) if has_side_effects else set()
     found = {}
-    for sid in sorted({*appeared, *holds} & records.keys() & resources.keys()):
+    for sid in sorted(holding.keys() & records.keys() & resources.keys()):
         resource = resources[sid]
-        names = tuple(name for name in appeared.get(sid, ()) if name not in declared and name not in resource.dismissed)
-        report = NO_HOLDS if records[sid].state in NOT_RUNNING_STATES else holds.get(sid, NO_HOLDS)
+        names = tuple(
+            name for name in holding[sid].side_effects if name not in declared and name not in resource.dismissed
+        )
+        report = NO_HOLDS if records[sid].state in NOT_RUNNING_STATES else holding[sid].holds
         missing = tuple(name for name in report.missing if name in resource.holds)
         if (names or missing) and records[sid].node == node:
             found[sid] = Unowned(node, names, missing)
@@ -110,8 +113,8 @@ def join_unowned(
     """
     found: dict[str, Unowned] = {}
     for node, lrm in sorted(lrms.items()):
-        if (lrm.side_effects or lrm.holds) and is_from_this_boot(snapshot, lrm_key(node), node):
-            found |= select_unowned(node, lrm.side_effects, lrm.holds, records, resources)
+        if is_from_this_boot(snapshot, lrm_key(node), node):
+            found |= select_unowned(node, lrm.services, records, resources)
     return {sid: unowned for sid, unowned in found.items() if records[sid].state not in FENCED_STATES}
 
 
@@ -150,8 +153,8 @@ def has_other_starter(snapshot: Snapshot, resources: Mapping[str, Resource], nod
     for sid, copy in COPIES_REPORT.read(snapshot, node).items():
         if copy.may_run or at_s - copy.at_s < COPY_WARNING_S:
             suspects.add(sid)
-    for sid, names in lrm.side_effects.items():
-        if sid in resources and lrm.holds.get(sid, NO_HOLDS).starter and {*names} - {*resources[sid].dismissed}:
+    for sid, report in lrm.services.items():
+        if sid in resources and report.holds.starter and {*report.side_effects} - {*resources[sid].dismissed}:
             suspects.add(sid)
     return not suspects.isdisjoint(resources) or bool(list_unowned_autostarts(snapshot, resources, node))
 

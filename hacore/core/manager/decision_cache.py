@@ -215,6 +215,6 @@ class DecisionCache(DocumentCache):
             sid: busy
             for node in node_names_of(snapshot)
             if status.nodes.get(node) in HEALTHY_NODE_STATES
-            for sid, busy in self.lrm(snapshot, node).busy.items()
-            if sid in status.services and status.services[sid].node == node
+            for sid, report in self.lrm(snapshot, node).services.items()
+            if (busy := report.busy) and sid in status.services and status.services[sid].node == node
         }

@@ -52,12 +52,12 @@ def _follow_run(round_state: RoundState, required: str, known_start_ids: dict[st
         if known_start_ids is not None:
             return adopted
         # The rule is new, or the run was too short to be seen. A dependent that only waits for its start needs no stop.
-        cleared = lrm.cleared.get(required, ())
+        cleared = lrm.get_report(required).cleared
         return [sid for sid, dependent in dependents.items() if dependent.running or dependent.request_id in cleared]
-    lrms = sorted(round_state.lrms.items())
-    start_ids = {node: report.start_ids[required] for node, report in lrms if required in report.start_ids}
+    reports = {node: other.get_report(required) for node, other in sorted(round_state.lrms.items())}
+    start_ids = {node: report.start_id for node, report in reports.items() if report.start_id}
     if known_start_ids is None:
-        health = lrm.health.get(record.request_id, {})
+        health = lrm.get_answer(record.request_id).health
         if required in round_state.resources and _has_started(round_state, record) and is_ready(health):
             status.required_runs[required] = start_ids
         return []
@@ -74,10 +74,11 @@ def _has_ended(round_state: RoundState, record: ServiceRecord) -> bool:
     """Whether there is evidence that the service does not run, even if its record has not followed yet."""
     lrm = round_state.lrm(record.node)
     answer = round_state.get_answer(record)
-    if record.request_id in lrm.holders:  # it may have been migrated live without hacore; if not, its next start shows
+    # It may have been migrated live without hacore; if not, its next start shows.
+    if lrm.get_answer(record.request_id).holder:
         return False
     if record.state == "started":
-        return answer in {"down", "failed"} or record.request_id in lrm.not_running
+        return answer in {"down", "failed"} or lrm.get_answer(record.request_id).is_not_running
     if record.state == "fence":
         return record.node in round_state.fenced and not record.target
     if record.needs_power_off and record.node in round_state.powered_off:
@@ -93,12 +94,12 @@ def _is_stop_planned(round_state: RoundState, sid: str) -> bool:
     lrm = round_state.lrm(record.node)
     if record.node in round_state.status.list_evacuated() and sid in round_state.status.stuck[record.node].services:
         return True
-    if sid in lrm.busy:  # a lock delays the stop, perhaps for hours
+    if lrm.get_report(sid).busy:  # a lock delays the stop, perhaps for hours
         return False
     if record.state in STOPPING_STATES:
-        return record.request_id not in lrm.results
+        return not lrm.get_answer(record.request_id).result
     wanted = round_state.admitted.get(sid) or round_state.resources.get(sid)
-    if wanted is None or lrm.versions.get(sid, 0) >= wanted.restart_version or not _has_started(round_state, record):
+    if wanted is None or lrm.get_report(sid).version >= wanted.restart_version or not _has_started(round_state, record):
         return False
     checks = round_state.placement.checks.of_service(sid, record.node)
     return all(check.state == "passing" for check in checks.values())

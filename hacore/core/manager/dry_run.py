@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from hacore.core.documents.compiled_rules import find_newly_ignored
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES, SETTINGS, lrm_key
-from hacore.core.documents.lrm_status import LrmStatus, agent_lock_of
+from hacore.core.documents.lrm_status import LrmStatus, RequestAnswer, ServiceReport, agent_lock_of
 from hacore.core.documents.manager_status import ServiceRecord, status_of
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import PRESENCE_REPORT
@@ -315,31 +315,40 @@ def _observe_nodes(view: RoundState, failed_nodes: frozenset[str]) -> NodeObserv
     return replace(view.observations, online=online, lost=lost, overdue=failed_nodes, expired=lost)
 
 
+def _predict_reports(view: RoundState, node: str, waiting: Collection[str]) -> dict[str, ServiceReport]:
+    """Return the reports of the node's LRM after it has carried out all requests and restarts without a problem."""
+    old = view.lrm(node)
+    reports = {}
+    for sid, record in view.records.items():
+        known = old.get_answer(record.request_id)
+        answer = RequestAnswer(known.result, is_not_running=known.is_not_running)
+        if not known.result and record.node == node and record.state in _ANSWERED_STATES and sid not in waiting:
+            answer = RequestAnswer("success", is_not_running=record.state == "new" and not record.arrived)
+        is_required = sid in view.rules.required_by and sid in view.resources
+        if not (answer.result or is_required or record.node == node):
+            continue
+        reports[sid] = ServiceReport(
+            answers={record.request_id: answer} if answer.result else {},
+            version=view.resources[sid].restart_version if is_required else 0,
+            side_effects=old.get_report(sid).side_effects,
+            holds=old.get_report(sid).holds,
+        )
+    return reports
+
+
 def _answer_requests(view: RoundState, online: Collection[str], waiting: Collection[str]) -> Snapshot:
     """Publish what the LRMs of these nodes would: every request succeeds, their modes follow maintenance, and no new
     service runs, unless it was already found. The starts of ``waiting`` get no answer."""
     snapshot = view.snapshot
     status = view.status
-    versions = {
-        sid: resource.restart_version for sid, resource in view.resources.items() if sid in view.rules.required_by
-    }
     published: dict[str, JSON] = {}
     new_records = [record for record in view.records.values() if record.state == "new"]
-    unstarted = {record.request_id for record in new_records if not record.arrived}
     for node in online:
         old = view.lrm(node)
-        request_ids = {
-            record.request_id
-            for sid, record in view.records.items()
-            if record.node == node and record.state in _ANSWERED_STATES and sid not in waiting
-        }
         mode = old.mode
         if not status.disarm:
             mode = "maintenance" if node in status.maintenance else "active"
-        new = LrmStatus(mode, old.generation, dict.fromkeys(request_ids, "success") | old.results, versions)
-        new.not_running = sorted({*old.not_running, *(request_ids & unstarted - old.results.keys())})
-        new.side_effects = old.side_effects
-        new.holds = old.holds
+        new = LrmStatus(mode, old.generation, _predict_reports(view, node, waiting))
         if new != old:
             published[lrm_key(node)] = dump(new)
         found = PRESENCE_REPORT.read(snapshot, node)

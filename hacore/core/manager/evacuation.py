@@ -107,7 +107,7 @@ def _may_serve(state: RoundState, sid: str) -> bool:
         return record.state not in NOT_RUNNING_STATES
     if sid in state.status.list_crashing():
         return False
-    wait = state.lrm(record.node).waits.get(record.request_id)
+    wait = state.lrm(record.node).get_answer(record.request_id).wait
     is_held = wait is not None and wait.reason.code is not Cause.AWAITS_SEARCH
     return record.running or not (is_held or record.has_failed_starts)
 
@@ -121,7 +121,7 @@ def _is_awaited(state: RoundState, sid: str, node: str) -> bool:
         return _may_serve(state, sid)
     if record.running or record.state in NOT_RUNNING_STATES:
         return False
-    wait = state.lrm(record.node).waits.get(record.request_id)
+    wait = state.lrm(record.node).get_answer(record.request_id).wait
     return wait is None or wait.reason.code is not Cause.AWAITS_START  # its start may wait for the recovery
 
 

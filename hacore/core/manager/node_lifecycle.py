@@ -92,9 +92,9 @@ def has_released_lock(snapshot: Snapshot, node: str) -> bool:
 
 def may_run_services(snapshot: Snapshot, node: str) -> bool:
     """Whether the node holds its lock, or has a frozen service whose stop it has not reported."""
-    results = lrm_of(snapshot, node).results
+    lrm = lrm_of(snapshot, node)
     return not has_released_lock(snapshot, node) or any(
-        (record.node, record.state) == (node, "freeze") and results.get(record.request_id) != "success"
+        (record.node, record.state) == (node, "freeze") and lrm.get_answer(record.request_id).result != "success"
         for record in status_of(snapshot).services.values()
     )
 
@@ -124,7 +124,7 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
         elif new[sid].state != old_record.state:
             yield f"{sid} is in state {new[sid].state}, and was {old_record.state}"
         # One that was starting may have become healthy, and a backup may have stopped one that was running.
-        elif old_record.running and not new[sid].running and sid not in lrm.busy:
+        elif old_record.running and not new[sid].running and not lrm.get_report(sid).busy:
             yield f"{sid} is not running"
     if lrm.mode == "restart":
         yield "hacore has not yet reported that it is back"
@@ -137,7 +137,8 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
 
 def explain_upgrade_wait(snapshot: Snapshot, node: str) -> str:
     """Return which service of the node is still left alone because of a package upgrade; "" if none is."""
-    waiting = (sid for sid, busy in lrm_of(snapshot, node).busy.items() if busy.is_upgrade)
+    reports = lrm_of(snapshot, node).services
+    waiting = (sid for sid, report in reports.items() if report.busy and report.busy.is_upgrade)
     return next((f"{sid} waits for the end of its package upgrade" for sid in waiting), "")
 
 

@@ -153,7 +153,7 @@ def _describe_held_start(view: RoundState, sid: str) -> str:
     is_held = any(sid in report.held for report in placement.checks.of_service(sid, record.node).values())
     if record.state == "recovery" or (record.state == "started" and is_held):
         return f"{sid} starts when a node passes its checks: {failure}; {NODE_CHECK.advice}"
-    if record.running and view.lrm(record.node).versions.get(sid, 0) < placement.resource(sid).restart_version:
+    if record.running and view.lrm(record.node).get_report(sid).version < placement.resource(sid).restart_version:
         return f"{sid} is restarted when {record.node} passes its checks: {failure}; {NODE_CHECK.advice}"
     return ""
 

@@ -128,7 +128,7 @@ def may_fence_for_stop(resource: Resource, answer: str) -> bool:
 
 def has_failed_cleanup(sid: str, record: ServiceRecord, lrm: LrmStatus) -> bool:
     """Whether the service should run, has failed, and its LRM's last attempt to stop it has failed, too."""
-    is_unknown = record.state == "started" and lrm.results.get(record.request_id) == "unknown"
+    is_unknown = record.state == "started" and lrm.get_answer(record.request_id).result == "unknown"
     return is_unknown and sid in lrm.problems and lrm.problems[sid].is_cleanup
 
 
@@ -152,7 +152,7 @@ def find_stuck(
 
 
 def _is_stuck(sid: str, record: ServiceRecord, lrm: LrmStatus, *, was_stuck: bool) -> bool:
-    answer = lrm.results.get(record.request_id, "")
+    answer = lrm.get_answer(record.request_id).result
     if record.state == "relocate":  # only a stop for a move includes the flush, which a lost file server blocks
         return record.node in record.failed_nodes and answer in FAILED_STOP_ANSWERS
     if record.state == "request_stop":  # a service that it requires has ended, perhaps for the evacuation
@@ -249,7 +249,9 @@ def collect_crash_loops(
     status: Status, resources: Mapping[str, Resource], lrms: Mapping[str, LrmStatus]
 ) -> dict[str, CrashLoop]:
     """Return ``Status.crash_loops`` with the LRMs' reports. An operator's stop ends a crash loop."""
-    reported = {id_: loop for lrm in lrms.values() for id_, loop in lrm.crash_loops.items()}
+    reported = {}
+    for lrm in lrms.values():
+        reported |= {request_id: answer.crash_loop for request_id, answer in lrm.answers.items() if answer.crash_loop}
     loops = {}
     for sid, record in status.services.items():
         loop = reported.get(record.request_id, status.crash_loops.get(sid))

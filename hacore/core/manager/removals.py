@@ -20,7 +20,6 @@ from hacore.core.documents.manager_status import (
     LeftService,
     ObsoleteEntries,
     drop_entries,
-    get_service_id,
 )
 from hacore.core.documents.node_reports import (
     BOOT_STARTERS_REPORT,
@@ -48,7 +47,7 @@ def _find_obsolete(round_state: RoundState) -> Iterator[tuple[str, set[str]]]:
     known = round_state.resources.keys() | round_state.records.keys()
     for node in sorted(round_state.lrms):
         lrm = round_state.lrms[node]
-        sids = {get_service_id(key) for key in (*lrm.exits, *lrm.problems)}
+        sids = {sid for sid, report in lrm.services.items() if report.exits or report.problem}
         if node not in round_state.node_names:  # its other reports are deleted
             yield lrm_key(node), sids
             continue

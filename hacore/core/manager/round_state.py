@@ -305,7 +305,9 @@ class RoundState(Struct, dict=True):
         lrm = self.lrm(node)
         lock = agent_lock_of(self.snapshot, node)
         answered = (
-            record for record in self.records.values() if record.node == node and record.request_id in lrm.results
+            record
+            for record in self.records.values()
+            if record.node == node and lrm.get_answer(record.request_id).result
         )
         has_active = any(record.state not in INACTIVE_STATES for record in answered)
         return lock.owner == node and lrm.mode in {"active", "maintenance"} and has_active
@@ -368,7 +370,7 @@ class RoundState(Struct, dict=True):
         """Whether the service is down, and would not be started on its node again, so a move cannot interrupt it."""
         record = self.records[sid]
         fails_check = not record.running and bool(self.placement.checks.find_failed(sid, record.node))
-        return fails_check or record.request_id in self.lrm(record.node).not_running
+        return fails_check or self.lrm(record.node).get_answer(record.request_id).is_not_running
 
     def release_moves(self, node: str) -> None:
         """Let the master move those services of the node again whose stop has failed."""
@@ -455,7 +457,7 @@ class RoundState(Struct, dict=True):
 
     def get_answer(self, record: ServiceRecord) -> str:
         """Return the outcome of the record's request; "" if its LRM has published none."""
-        return self.lrm(record.node).results.get(record.request_id, "")
+        return self.lrm(record.node).get_answer(record.request_id).result
 
     def get_requested_state(self, sid: str) -> str:
         """Return the configured state, unless a shutdown of the cluster or a dependency stops the service."""
@@ -472,7 +474,7 @@ class RoundState(Struct, dict=True):
     def has_slow_start(self, sid: str) -> bool:
         """Whether the service's node reports a start under way, such as that of a database in its recovery."""
         record = self.records[sid]
-        parts = self.lrm(record.node).health.get(record.request_id, {})
+        parts = self.lrm(record.node).get_answer(record.request_id).health
         return any(part.action and part.action.kind == "start" for part in parts.values())
 
     def is_managed(self, sid: str) -> bool:

@@ -47,9 +47,9 @@ class ServiceStep:
         self.facts = round_state.facts[sid]
         self.condition = round_state.node_condition(self.old.node)
         self.lrm = self.condition.lrm
-        self.answer = self.lrm.results.get(self.old.request_id, "")
+        self.answer = self.lrm.get_answer(self.old.request_id).result
         has_started = (self.old.state, self.answer) == ("started", "success")
-        if has_started and not is_ready(self.lrm.health.get(self.old.request_id, {})):
+        if has_started and not is_ready(self.lrm.get_answer(self.old.request_id).health):
             self.answer = ""  # a start lasts until the service is healthy
         self.may_fence = may_fence_for_stop(self.resource, self.answer)
         if self.may_fence and round_state.observations.is_counting_votes:
@@ -144,7 +144,7 @@ class ServiceStep:
     @property
     def is_pausing(self) -> bool:
         """Whether the service is down, and its LRM waits before the next start."""
-        wait = self.lrm.waits.get(self.old.request_id)
+        wait = self.lrm.get_answer(self.old.request_id).wait
         return self.old.state == "started" and wait is not None and wait.reason.code in _PAUSES
 
     def _find_refuges(self) -> frozenset[str]:
@@ -196,7 +196,7 @@ class ServiceStep:
     @property
     def is_found_stopped(self) -> bool:
         """Whether its LRM has found that the service does not run, although no stop was requested."""
-        return self.old.request_id in self.lrm.not_running
+        return self.lrm.get_answer(self.old.request_id).is_not_running
 
     def is_move_paused(self) -> bool:
         if self.sid in self.round_state.unstoppable or self.round_state.is_move_held(self.sid):
@@ -234,7 +234,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.UNDETERMINED: lambda case: case.answer == "unknown",
     table.RUNS_NOWHERE_ELSE: ServiceStep.runs_nowhere_else,
     table.FOUND_ELSEWHERE: lambda case: bool(case.find_elsewhere()),
-    table.HELD_ELSEWHERE: lambda case: case.old.request_id in case.lrm.holders,
+    table.HELD_ELSEWHERE: lambda case: bool(case.lrm.get_answer(case.old.request_id).holder),
     table.REGISTERED: lambda case: case.facts.is_registered,
     table.RELEASE_OUTDATED: lambda case: not case.round_state.observations.online.isdisjoint(case.old.released_by),
     table.ARRIVED: lambda case: case.old.arrived,
@@ -320,7 +320,7 @@ def _end_releases(case: ServiceStep) -> None:
 
 
 def _assign_holder(case: ServiceStep) -> None:
-    holder = case.lrm.holders[case.old.request_id]
+    holder = case.lrm.get_answer(case.old.request_id).holder
     case.add_event("service_followed", target=holder)
     _move_to(case, holder)
     case.new.followed = True

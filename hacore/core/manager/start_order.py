@@ -4,7 +4,7 @@ The LRM delays the job of such a start. The protocol allows any job to be late, 
 
 The master's record is no evidence that a service runs: after a power failure it is still "running" until the node has
 booted and checked, or is fenced. So the LRM of the earlier service checks that service for each start that waits, and
-publishes the request ids of these starts in ``LrmStatus.cleared``.
+publishes the request ids of these starts in ``ServiceReport.cleared``.
 
 In the same way, the LRM delays the planned stop of a service that others require: see
 :mod:`hacore.core.manager.dependencies`. That wait has a time limit, because the service is not monitored meanwhile.
@@ -72,7 +72,7 @@ def _has_cleared(snapshot: Snapshot, status: Status, sid: str, request_id: str) 
     if record is None or record.state != "started":
         return False
     lrm = lrm_of(snapshot, record.node)
-    return lrm.results.get(record.request_id) == "success" and request_id in lrm.cleared.get(sid, ())
+    return lrm.get_answer(record.request_id).result == "success" and request_id in lrm.get_report(sid).cleared
 
 
 def find_awaited_stops(status: Status, sid: str, required_by: Mapping[str, Mapping[str, float]]) -> dict[str, float]:

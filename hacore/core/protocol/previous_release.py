@@ -6,6 +6,8 @@ operators may be missing in a mixed cluster, and get no code here. The names are
 
 from __future__ import annotations
 
+from collections import defaultdict
+
 import msgspec
 
 from hacore.core.protocol.reasons import Cause, Reason
@@ -30,6 +32,29 @@ DEADLINE_FIELD = "deadline_s"
 That clock can be minutes away from the node's. After an update that has failed halfway, the two programs can have
 different versions, so each deadline is sent in both forms.
 """
+
+
+_ANSWER_COLLECTIONS = {
+    "result": "results",
+    "holder": "holders",
+    "health": "health",
+    "crash_loop": "crash_loops",
+    "wait": "waits",
+}
+"""By field of an LRM's answer: the mapping by request id in which 0.4.0 has it."""
+_REPORT_COLLECTIONS = {
+    "version": "versions",
+    "check_version": "check_versions",
+    "busy": "busy",
+    "side_effects": "side_effects",
+    "holds": "holds",
+    "problem": "problems",
+    "exits": "exits",
+    "cleared": "cleared",
+    "start_id": "start_ids",
+    "kills": "kills",
+}
+"""By field of an LRM's report on a service: the mapping by service in which 0.4.0 has it."""
 
 
 def lock_out(status: JSON) -> JSON:
@@ -69,39 +94,81 @@ def convert_for_reading(key: str, value: JSON) -> JSON:
         # Without this field, the node could kill a service for which an operator has demanded a reset.
         reset = [sid for sid, entry in value.items() if isinstance(entry, dict) and entry.get("reset_if_fenced")]
         return value | {sid: value[sid] | {"if_isolated": "reset"} for sid in reset} if reset else value
-    reasons = {}
-    for sid, entry in _get_failures(key, value).items():
-        if entry.get("detail") is None and isinstance(entry.get("reason"), str):
-            reasons[sid] = entry | {"detail": msgspec.to_builtins(Reason(Cause.OTHER, "", entry["reason"]))}
-    return _replace_failures(key, value, reasons)
+    if key.startswith("lrm/") and isinstance(value, dict) and "services" not in value:
+        return value | {"services": _gather_reports(value)}
+    if key.startswith("prerequisites/") and isinstance(value, dict):
+        lacks = {sid: _add_detail(lack) for sid, lack in value.items()}
+        return value if lacks == value else lacks
+    return value
 
 
 def convert_for_writing(key: str, value: JSON) -> JSON:
-    """Return a daemon's document as 0.4.0 reads it. Its master would drop each failure and lack without a text."""
+    """Return a daemon's document as 0.4.0 reads it."""
     match key, value:
         case "manager/status", {"booting_nodes": nodes, **others} if "awaited_nodes" not in others:  # not locked out
             return others | {"awaited_nodes": nodes}
-    texts = {}
-    for sid, entry in _get_failures(key, value).items():
-        texts[sid] = entry | {"reason": str(msgspec.convert(entry["detail"], Reason))}
-    return _replace_failures(key, value, texts)
+        case _, {"services": reports} if key.startswith("lrm/"):
+            return value | _spread_reports(reports)
+        case _, dict() if key.startswith("prerequisites/"):
+            return {sid: _add_text(lack) for sid, lack in value.items()}
+    return value
 
 
-def _get_failures(key: str, value: JSON) -> dict[str, dict[str, JSON]]:
-    """Return the problems in the status of an LRM, or the lacks in a report of prerequisites, by service."""
-    entries = None
-    if key.startswith("lrm/") and isinstance(value, dict):
-        entries = value.get("problems")
-    elif key.startswith("prerequisites/"):
-        entries = value
-    if not isinstance(entries, dict):
-        return {}
-    return {sid: entry for sid, entry in entries.items() if isinstance(entry, dict)}
+def _gather_reports(status: dict[str, JSON]) -> dict[str, JSON]:
+    """Return the reports by service, from the status of an LRM with 0.4.0.
+
+    That status does not show to which service an answer belongs. So all answers are in one report, under the name "".
+    """
+    reports = defaultdict[str, JSON](dict)
+    for field, collection in _REPORT_COLLECTIONS.items():
+        for name, entry in _get_entries(status, collection).items():
+            sid, _, member = name.partition("/")
+            if member:
+                reports[sid].setdefault("member_exits", {})[member] = entry
+            else:
+                reports[sid][field] = _add_detail(entry) if field == "problem" else entry
+    answers = defaultdict[str, JSON](dict)
+    for field, collection in _ANSWER_COLLECTIONS.items():
+        for request_id, entry in _get_entries(status, collection).items():
+            answers[request_id][field] = entry
+    not_running = status.get("not_running")
+    if isinstance(not_running, list):
+        for request_id in not_running:
+            answers[str(request_id)]["is_not_running"] = True
+    if answers:
+        reports[""]["answers"] = dict(answers)
+    return dict(reports)
 
 
-def _replace_failures(key: str, value: JSON, entries: dict[str, JSON]) -> JSON:
-    if not entries:
-        return value
-    if key.startswith("lrm/"):
-        return value | {"problems": value["problems"] | entries}
-    return value | entries
+def _get_entries(status: dict[str, JSON], collection: str) -> dict[str, JSON]:
+    entries = status.get(collection)
+    return entries if isinstance(entries, dict) else {}
+
+
+def _spread_reports(reports: dict[str, JSON]) -> dict[str, JSON]:
+    """Return the fields in which a master of 0.4.0 finds the stops, freezes and readiness of these reports."""
+    collections = defaultdict[str, JSON](dict, not_running=[])
+    for sid, report in reports.items():
+        for field in _REPORT_COLLECTIONS.keys() & report.keys():
+            entry = _add_text(report[field]) if field == "problem" else report[field]
+            collections[_REPORT_COLLECTIONS[field]][sid] = entry
+        for request_id, answer in report.get("answers", {}).items():
+            for field in _ANSWER_COLLECTIONS.keys() & answer.keys():
+                collections[_ANSWER_COLLECTIONS[field]][request_id] = answer[field]
+            if answer.get("is_not_running"):
+                collections["not_running"].append(request_id)
+    return dict(collections)
+
+
+def _add_detail(failure: JSON) -> JSON:
+    """Return a problem or a lack with a structured reason, if it has only a text."""
+    if isinstance(failure, dict) and failure.get("detail") is None and isinstance(failure.get("reason"), str):
+        return failure | {"detail": msgspec.to_builtins(Reason(Cause.OTHER, "", failure["reason"]))}
+    return failure
+
+
+def _add_text(failure: JSON) -> JSON:
+    """Return a problem or a lack with a text. A master of 0.4.0 would drop it without one."""
+    if isinstance(failure, dict):
+        return failure | {"reason": str(msgspec.convert(failure["detail"], Reason))}
+    return failure

@@ -16,7 +16,6 @@ from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
 from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.service_results import NO_HOLDS
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.mirror import Mirror
@@ -225,7 +224,7 @@ class FaultActions(RealState):
             self.services.leaking[sid] = container
             return f"each start of {sid} leaves {container}"
         container = self.give_container(sid)
-        reports = (lrm_of(self.snapshot, node).holds.get(sid, NO_HOLDS) for node in self.find_nodes(sid))
+        reports = (lrm_of(self.snapshot, node).get_report(sid).holds for node in self.find_nodes(sid))
         if not any(container in report.states for report in reports):  # a stop under way would lack the declaration
             return f"{sid} has declared {container}"
         self.services.leaking[sid] = container

@@ -210,7 +210,8 @@ class DependencyWatch(Struct):
         for pair in filter((records.keys() & resources).issuperset, pairs):
             sid, required = pair
             record = records[required]
-            is_restart_due = lrm_of(before, record.node).versions.get(required, 0) < resources[required].restart_version
+            report = lrm_of(before, record.node).get_report(required)
+            is_restart_due = report.version < resources[required].restart_version
             if is_restart_due or record.state in {"request_stop", "relocate"} or not self.operator.find_nodes(required):
                 self._interrupted_s[required] = self.sim.now
             if pair in bound_s or (record.running and records[sid].running and self.operator.is_running(*pair)):
@@ -586,7 +587,7 @@ class OperationChecker(TruthChecker):
         # Exemption "Other fencing"
         if stuck is None or "obstacle" in stuck or any("FENCE_IF_STUCK" in row.facts for row in decision.rows):
             return
-        answer = lrm_of(decision.seen, node).results.get(record["request_id"])
+        answer = lrm_of(decision.seen, node).get_answer(record["request_id"]).result
         is_reported = (record["state"], answer) == ("started", "success")
         is_stable = sid not in decision.status.get("crash_loops", ())
         if is_reported and is_stable and self.is_up(sid) and not self.cannot_end(node, sid):
@@ -709,10 +710,10 @@ def _find_failures(before: Snapshot, sid: str, record: ServiceRecord) -> Iterato
     """Yield each report by which the service cannot work on its node."""
     node = record.node
     lrm = lrm_of(before, node)
-    if lrm.results.get(record.request_id) in {"failed", "wrong_node"}:
+    if lrm.get_answer(record.request_id).result in {"failed", "wrong_node"}:
         yield Cause.START_FAILED, node
     lack = PREREQUISITES_REPORT.read(before, node).get(sid)
-    if isinstance(lack, Lack) and (lack.is_network or record.request_id in lrm.waits):
+    if isinstance(lack, Lack) and (lack.is_network or lrm.get_answer(record.request_id).wait):
         yield Cause.NODE_NOT_READY, node
     yield from ((Cause.NODE_CHECK_FAILED, name) for name in read_checks(before).find_failed(sid, node))
 
