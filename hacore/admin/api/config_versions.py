@@ -39,7 +39,7 @@ def note_change(view: ClusterView, sid: str, old: Resource, new: Resource) -> Re
     is_marked_outdated = not is_redefined and new.restart_version == old.restart_version
     if record is None or is_stopped or is_marked_outdated:
         return replace(new, earlier_configs=[], equal_versions=[])
-    started_version = view.lrms[record.node].versions.get(sid, 0)
+    started_version = view.lrms[record.node].get_report(sid).version
     earlier = [*old.earlier_configs, EarlierConfig(old.version, old.standby_version, old_digest)]
     started = [entry for entry in earlier if entry.version == started_version]
     later = [entry for entry in earlier if entry.version > started_version]

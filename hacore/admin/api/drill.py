@@ -117,7 +117,7 @@ def _is_serving(view: ClusterView, sid: str, node: str) -> bool:
     record, lrm = view.manager.services.get(sid), view.lrms[node]
     if record is None or sid not in view.resources or (record.state, record.node) != ("started", node):
         return False
-    return view.is_running(sid) and is_ready(lrm.health.get(record.request_id, {}))
+    return view.is_running(sid) and is_ready(lrm.get_answer(record.request_id).health)
 
 
 def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
@@ -310,7 +310,7 @@ def _check_visit(before: ClusterView, view: ClusterView, sid: str, node: str) ->
     lrm, pending = view.lrms[node], []
     if (problem := lrm.problems.get(sid)) and problem != before.lrms[node].problems.get(sid):
         raise OperationFailedError(str(problem.reason))
-    for part, health in lrm.health.get(view.manager.services[sid].request_id, {}).items():
+    for part, health in lrm.get_answer(view.manager.services[sid].request_id).health.items():
         subject = part or sid
         text = join_texts(": ", f"{subject} on {node}", health.state, health.explain().describe_with_advice(subject))
         if health.state in {STARTING, "waiting"}:

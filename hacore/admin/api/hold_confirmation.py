@@ -62,7 +62,7 @@ def explain_lack(view: ClusterView, sid: str, names: Sequence[str]) -> str:
 
 def _read_report(view: ClusterView, sid: str) -> HoldsReport:
     record = view.manager.services.get(sid)
-    return view.lrms[record.node].holds.get(sid, NO_HOLDS) if record else NO_HOLDS
+    return view.lrms[record.node].get_report(sid).holds if record else NO_HOLDS
 
 
 def match_declarations(sids: Collection[str]) -> Goal:

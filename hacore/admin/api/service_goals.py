@@ -249,7 +249,7 @@ def finish_first_start(sid: str, view: ClusterView) -> Obstacles:
     if resource and record and resource.state == "started" and view.snapshot[lrm_key(resource.node)].value is not None:
         lrm = view.lrms[resource.node]
         has_unit = any(name.startswith("unit:") for name in (sid, *resource.part_ids()))
-        if has_unit and sid not in lrm.problems and record.request_id not in lrm.results:
+        if has_unit and sid not in lrm.problems and not lrm.get_answer(record.request_id).result:
             yield ""
 
 

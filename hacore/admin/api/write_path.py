@@ -203,7 +203,7 @@ def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
     record = view.manager.services.get(sid) if resource.state == "started" and resource.version else None
     if record is None or not record.running or record.state not in RESTARTABLE_STATES:
         return False
-    return resource.needs_restart(view.lrms[record.node].versions.get(sid, 0))
+    return resource.needs_restart(view.lrms[record.node].get_report(sid).version)
 
 
 def warn_of_services(draft: Draft, sids: Iterable[str]) -> None:

@@ -32,6 +32,6 @@ class ClusterView(EvidenceView, frozen=True):
         record = self.manager.services[sid]
         if record.state != "started" or sid in self.problems or not self.has_current_report(record.node):
             return ""
-        parts = self.lrms[record.node].health.get(record.request_id, {})
+        parts = self.lrms[record.node].get_answer(record.request_id).health
         reasons = (explain_part(part, health) for part, health in parts.items() if health.state == UNOBSERVED)
         return str(next(reasons, ""))

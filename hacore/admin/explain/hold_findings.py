@@ -11,7 +11,7 @@ from hacore.core.documents.resources import NOTHING
 from hacore.core.documents.unowned import Unowned, describe_missing, unowned_of
 from hacore.core.findings.codes import Findings, WarningCode
 from hacore.core.findings.phrases import Remedy, advise_command, join_remedies, join_texts
-from hacore.core.protocol.service_results import NO_HOLDS, HoldState
+from hacore.core.protocol.service_results import HoldState
 
 
 def check_side_effects(view: ClusterView) -> Findings:
@@ -38,14 +38,14 @@ def _explain_side_effects(view: ClusterView, sid: str, found: Unowned) -> tuple[
     cause = found.describe(sid)
     if found.missing:
         cause += f"; {describe_missing(sid, found.missing, found.node)}"
-    if starter := view.lrms[found.node].holds.get(sid, NO_HOLDS).starter:
+    if starter := view.lrms[found.node].get_report(sid).holds.starter:
         cause += f"; {starter.text}, so it could run twice after a failover"
         declaration = join_texts("; then ", starter.advice, declaration)
     return cause, Remedy(f"{found.advise(sid)}; if it belongs to {sid}, {declaration}", (found.command,))
 
 
 def check_unknown_holds(view: ClusterView, sid: str, service: ServiceStatus) -> Findings:
-    states = view.lrms[service.node].holds.get(sid, NO_HOLDS).states
+    states = view.lrms[service.node].get_report(sid).holds.states
     declared = view.resources[sid].holds if service.running and sid in view.resources else []
     if unknown := [name for name in declared if states.get(name) is HoldState.UNKNOWN]:
         yield WarningCode.HOLD_UNKNOWN(

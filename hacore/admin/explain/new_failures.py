@@ -21,18 +21,18 @@ def is_serving(view: ClusterView, sid: str) -> bool:
 
 def has_old_results(sid: str, view: ClusterView) -> bool:
     """Whether the node's report is about earlier health checks of the service."""
-    return view.lrms[view.services[sid].node].check_versions.get(sid, 0) != view.resources[sid].check_version
+    return view.lrms[view.services[sid].node].get_report(sid).check_version != view.resources[sid].check_version
 
 
 def list_new_failures(before: ClusterView, view: ClusterView, sid: str) -> Findings:
     """Yield the failures that the nodes have reported since ``before``, of a service that should run."""
     service = view.services[sid]
     node = service.node
-    exits = view.lrms[node].exits.get(sid, 0) - before.lrms.get(node, _NO_REPORT).exits.get(sid, 0)
+    exits = view.lrms[node].get_report(sid).exits - before.lrms.get(node, _NO_REPORT).get_report(sid).exits
     was_serving = sid in before.services and is_serving(before, sid)
     is_restart = sid in before.resources and view.resources[sid].restart_version > before.resources[sid].restart_version
     # A restart often follows a crash that the node has yet to report. That one says nothing about the new run.
-    is_former_run = is_restart and view.lrms[node].versions.get(sid, 0) < view.resources[sid].restart_version
+    is_former_run = is_restart and view.lrms[node].get_report(sid).version < view.resources[sid].restart_version
     had_unreported_end = is_restart and sid in before.evidence and not was_serving
     former_exits = 1 if is_former_run or had_unreported_end else 0
     if not service.running:  # otherwise the problem may be that of an earlier move

@@ -72,13 +72,13 @@ class EvidenceView(DocumentView, frozen=True):
         """Return what the report of its node shows about a service whose start the master has recorded."""
         lrm = self.lrms[record.node]
         outdated = self.explain_old_report(sid, record)
-        result = lrm.results.get(record.request_id)
+        result = lrm.get_answer(record.request_id).result
         if not self.has_current_report(record.node):
             return RunEvidence("unknown", outdated)
         # An exit stays true when the evidence from before it has expired, as while the stop waits for a mount.
-        if lrm.is_paused(sid) or result in {"down", "failed"}:
+        if lrm.get_report(sid).is_paused or result in {"down", "failed"}:
             return RunEvidence("down")
-        absent = select_absent(lrm.health.get(record.request_id, {}))
+        absent = select_absent(lrm.get_answer(record.request_id).health)
         for part, health in absent.items():
             if health.state in {FAILED, STUCK}:
                 return RunEvidence("down", failure=explain_part(part, health))
@@ -112,9 +112,11 @@ class EvidenceView(DocumentView, frozen=True):
         """Return why the LRM's last report on the service no longer counts; "" if it does."""
         node = record.node
         lrm = self.lrms[record.node]
-        if self._outdated_nodes[node] or lrm.results.get(record.request_id) != "success":
+        if self._outdated_nodes[node] or lrm.get_answer(record.request_id).result != "success":
             return self._outdated_nodes[node]
-        if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
+        if (
+            lrm.mode == "shutdown" or lrm.get_answer(record.request_id).is_not_running
+        ):  # no record shows the stops for a shutdown
             return "that node stops its services for a shutdown"
         if hangs := hangs_of(self.snapshot, node).keys() & {HangingJob(sid), *Facility}:
             return describe_hang(min(hangs, key=str))
@@ -135,7 +137,7 @@ class EvidenceView(DocumentView, frozen=True):
         record = self.manager.services.get(sid)
         if record is None or not self.has_current_report(record.node):
             return None
-        return self.lrms[record.node].waits.get(record.request_id)
+        return self.lrms[record.node].get_answer(record.request_id).wait
 
     def get_pause_s(self, sid: str, cause: Cause) -> float:
         """Return the length of the pause for which the service waits, if it has this cause; otherwise 0."""

@@ -134,10 +134,10 @@ def _find_early_crash(view: ClusterView, sid: str) -> Reason | None:
     record = view.manager.services[sid]
     lrm = view.lrms[record.node]
     id_ = record.request_id
-    if record.state != "started" or record.running or lrm.results.get(id_) != "success":
+    if record.state != "started" or record.running or lrm.get_answer(id_).result != "success":
         return None
-    loop = lrm.crash_loops.get(id_)
-    return None if not loop or loop.is_looping or is_ready(lrm.health.get(id_, {})) else loop.first_cause
+    loop = lrm.get_answer(id_).crash_loop
+    return None if not loop or loop.is_looping or is_ready(lrm.get_answer(id_).health) else loop.first_cause
 
 
 def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: str) -> Finding:
@@ -146,7 +146,7 @@ def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: 
     outlook = ""
     problem = f"it is unknown whether {sid} runs on {node}"
     remedy = "if that lasts, run `hacore doctor` there"
-    parts = view.lrms[node].health.get(service.request_id or "", {})
+    parts = view.lrms[node].get_answer(service.request_id or "").health
     if service.state == "recovery":
         problem = f"it is unknown whether {sid} runs"
         remedy = "check that in Proxmox VE"

@@ -51,7 +51,7 @@ def build_services(view: EvidenceView, problems: Mapping[str, Finding]) -> dict[
         current = LrmStatus() if view.explain_old_report(sid, record) else lrm
         outcome = current.results.get(record.request_id)
         parts = current.health.get(record.request_id, {})
-        if lrm.is_paused(sid):
+        if lrm.get_report(sid).is_paused:
             outcome = None  # it dates from before the lock
         health = summarize_health(parts) if record.state == "started" else None
         replica_wait = checks.explain_replica_wait(sid, manager)
@@ -69,7 +69,7 @@ def build_services(view: EvidenceView, problems: Mapping[str, Finding]) -> dict[
             health_reason=(health and health.reason) or None,
             unmonitored=_explain_unmonitored(manager, resource, record, outcome, parts),
             followed=record.followed,
-            restart=_find_pending_restart(resource, record, lrm.versions.get(sid, 0)),
+            restart=_find_pending_restart(resource, record, lrm.get_report(sid).version),
             failed_nodes=record.failed_nodes,
             failed_cycles=record.failed_cycles,
             problem=problems[sid].text if sid in problems else None,
@@ -78,13 +78,13 @@ def build_services(view: EvidenceView, problems: Mapping[str, Finding]) -> dict[
             members=_list_members(view, sid, record, exits, report),
             maintenance_node=record.maintenance_node or None,
             request_id=record.request_id or None,
-            outcome=lrm.results.get(record.request_id),
+            outcome=lrm.get_answer(record.request_id).result,
             comment=mask_secrets(resource.comment) if resource else "",
             returns_to=returns.get(sid),
             failed_move=_explain_failed_move(record) if sid in returns else None,
             start_order=waits.get(sid),
             wait=view.get_wait(sid),
-            busy=lrm.busy.get(sid),
+            busy=lrm.get_report(sid).busy,
             shortage=get_reason(view.rejections.get(sid, ()), ROOM) or None,
             node_check=None if replica_wait else held.get(sid),
             replica_wait=replica_wait or None,
@@ -116,7 +116,7 @@ def _list_members(
     resource = view.resources.get(sid)
     if resource is None:
         return []
-    started_version = view.lrms[record.node].versions.get(sid, 0)
+    started_version = view.lrms[record.node].get_report(sid).version
     if not (outcome or parts) and view.get_pause_s(sid, Cause.CRASH_PAUSE):
         parts = dict.fromkeys(resource.list_part_ids(sid), Health(WAITING))  # a group that has ended has no report
     members = []
@@ -127,7 +127,7 @@ def _list_members(
 
 
 def _find_action(view: EvidenceView, record: ServiceRecord) -> ActionStatus | None:
-    for part, health in view.lrms[record.node].health.get(record.request_id, {}).items():
+    for part, health in view.lrms[record.node].get_answer(record.request_id).health.items():
         if (action := health.action) and view.has_current_report(record.node):
             age_s = round(max(0.0, view.time_of_day_s - action.began_at_s), 1)
             return ActionStatus(action.kind, part or None, age_s, action.limit_s)

@@ -24,7 +24,7 @@ def check_stops(view: ClusterView) -> Findings:
 def check_stop_waits(view: ClusterView, sid: str) -> Findings:
     """Yield the work for which the service's stop or move waits. Such a wait ends by itself."""
     record = view.manager.services[sid]
-    for part, health in view.lrms[record.node].health.get(record.request_id, {}).items():
+    for part, health in view.lrms[record.node].get_answer(record.request_id).health.items():
         action = health.action
         if action and action.exceeded_timeout_s is not None and view.has_current_report(record.node):
             yield _describe_extension(sid, record.node, part, action, action.exceeded_timeout_s)
@@ -67,7 +67,7 @@ def describe_kills(before: ClusterView, view: ClusterView) -> Iterator[str]:
     """
     for node, lrm in sorted(view.lrms.items()):
         for sid, kills in sorted(lrm.kills.items()):
-            known = before.lrms[node].kills.get(sid, []) if node in before.lrms else []
+            known = before.lrms[node].get_report(sid).kills if node in before.lrms else []
             for kill in kills:
                 if kill not in known:
                     subject = sid if kill.part == sid else f"{kill.part} of {sid}"

@@ -186,7 +186,9 @@ def may_run_after_failure(view: ClusterView, sid: str) -> bool:
     if (record := view.manager.services.get(sid)) is None:
         return False
     lrm = view.lrms[record.node]
-    is_stuck = sid in lrm.problems and lrm.problems[sid].is_cleanup and lrm.results.get(record.request_id) == "unknown"
+    is_stuck = (
+        sid in lrm.problems and lrm.problems[sid].is_cleanup and lrm.get_answer(record.request_id).result == "unknown"
+    )
     return record.state == "error" or bool(record.failed_stops or is_stuck or describe_failing_stop(view, sid, record))
 
 
@@ -221,7 +223,7 @@ def _judge_active(view: ClusterView, sid: str, service: ServiceStatus) -> Servic
         return ServiceState.UNKNOWN
     if service.state == "request_stop":
         return ServiceState.STOPPING
-    if view.lrms[service.node].is_paused(sid):
+    if view.lrms[service.node].get_report(sid).is_paused:
         return ServiceState.WAITING
     if service.state == "started":
         return _judge_started(view, sid, service)

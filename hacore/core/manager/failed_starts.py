@@ -99,7 +99,7 @@ def _runs(state: RoundState, record: ServiceRecord) -> bool:
 
 def _has_present_config(state: RoundState, sid: str) -> bool:
     """Whether the service was last started with the settings that it has now."""
-    started_version = state.lrm(state.records[sid].node).versions.get(sid, 0)
+    started_version = state.lrm(state.records[sid].node).get_report(sid).version
     return sid in state.resources and state.resources[sid].has_config_of(started_version)
 
 
@@ -193,7 +193,7 @@ def _find_begun_start(state: RoundState, record: ServiceRecord | None) -> str:
     """Return the request id of a start that the LRM may have begun; "" if there is none."""
     if record is None or record.state != "started" or record.running:
         return ""
-    return "" if record.request_id in state.lrm(record.node).waits else record.request_id
+    return "" if state.lrm(record.node).get_answer(record.request_id).wait else record.request_id
 
 
 def _forget_explained(state: RoundState) -> None:

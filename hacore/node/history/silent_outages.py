@@ -85,7 +85,7 @@ class SilentOutages:
         for sid in sorted(self._paused - locked):
             record = snapshot[STATUS].value["services"][sid]
             request_id = record.get("request_id", "")
-            runs = lrm.results.get(request_id) == "success" and is_ready(lrm.health.get(request_id, {}))
+            runs = lrm.get_answer(request_id).result == "success" and is_ready(lrm.get_answer(request_id).health)
             # A shutdown ends a lock without a new result.
             if runs and record["state"] == "started" and lrm.mode != "shutdown":
                 self._paused.remove(sid)

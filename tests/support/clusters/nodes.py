@@ -187,7 +187,9 @@ class HacoreNodes(Nodes, ABC):
         for sid, record in status.services.items():
             lrm = lrm_of(seen, record.node)
             wanted = resources[sid].state
-            if record.state != wanted or (wanted == "started" and lrm.results.get(record.request_id) != "success"):
+            if record.state != wanted or (
+                wanted == "started" and lrm.get_answer(record.request_id).result != "success"
+            ):
                 return False
             if (wanted == "started") != (sid in running) or (sid in running and running[sid][0] != record.node):
                 return False

@@ -145,7 +145,7 @@ class GuideCluster(NamespaceCluster):
         seen = self.read()
         record = status_of(seen).services.get(sid)
         if record and record.state == "started" and record.running:
-            return record.node if lrm_of(seen, record.node).results.get(record.request_id) == "success" else ""
+            return record.node if lrm_of(seen, record.node).get_answer(record.request_id).result == "success" else ""
         return ""
 
     def wait_for_move(self, sid: str, away_from: str) -> str:

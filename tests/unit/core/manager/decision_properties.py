@@ -185,7 +185,7 @@ def check_no_move_while_running(run: DecisionRun) -> None:
     """A record changes its node when its LRM reports that it no longer runs there, after fencing, or when stopped."""
     for step in run.steps:
         if step.new.node != step.old.node and not (step.old.handed_over and step.new.state == "new"):
-            published = run.lrm(step.old.node).results.get(step.old.request_id)
+            published = run.lrm(step.old.node).get_answer(step.old.request_id).result
             fenced = step.old.state == "recovery" or (step.old.state == "fence" and step.new.node == step.old.target)
             assert (step.old.state in MOVING_STATES and published == "success") or fenced or step.old.state == "stopped"
 
