@@ -154,7 +154,8 @@ class _Examination:
                 yield FileSystemFault.SHUT_DOWN, self._describe(mount)
         yield from self._find_kernel_faults(mounts, space)
         space, _ = self._measure(self._list_other_places())
-        others = [mount for point in space if (mount := procfs.find_mount(point, self._mounts)) and mount not in mounts]
+        found = (procfs.find_mount(point, self._mounts) for point in space)
+        others = [other for other in found if other and other not in mounts]
         yield from self._find_kernel_faults(others, space)
         if self._devices or mounts or others:
             yield from self._find_printed_faults([*mounts, *others])

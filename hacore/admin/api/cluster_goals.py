@@ -22,10 +22,8 @@ def drain_node(node: str, view: ClusterView) -> Obstacles:
     """Wait until the node is in maintenance or offline, and none of its services may run there."""
 
     def may_run_there(record: ServiceRecord) -> bool:
-        is_stopped = (record.state, view.lrms[record.node].get_answer(record.request_id).result) == (
-            "freeze",
-            "success",
-        )
+        result = view.lrms[record.node].get_answer(record.request_id).result
+        is_stopped = record.state == "freeze" and result == "success"
         is_idle = is_stopped or record.state in {"stopped", "request_start"}
         return node in {record.node, record.target} and not is_idle
 

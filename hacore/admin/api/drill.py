@@ -158,8 +158,8 @@ def _find_obstacles(cluster: StoreConnection, view: ClusterView, sids: Sequence[
             yield f"the health check of {sid} cannot be run on {home}; see `hacore status`"
         elif sid in expected.unplaced:
             yield f"if {home} fails, {sid} has no node: {expected.reasons[sid]}"
-        elif reason := expected.stranded.get(sid) or expected.waiting.get(sid):
-            yield f"if {home} fails, {sid} {reason}"
+        elif obstacle := expected.stranded.get(sid) or expected.waiting.get(sid):
+            yield f"if {home} fails, {sid} {obstacle}"
         elif rejection := find_move_rejection(view.state.placement, sid, home):
             yield f"{sid} could not return to {home}: {rejection.reason}; {rejection.filter.advice}"
 

@@ -75,8 +75,6 @@ ADMISSION_TIMEOUT_S = 30.0
 """How long ``change`` waits for the master to admit a configuration that the other nodes must search for."""
 DISMISSAL_FEATURE = "the dismissal of failed starts"
 OVERRIDE_ADVICE = "if you are sure that it runs on no other node, add --no-check"
-START_REFUSALS = frozenset({WarningCode.SERVICE_ERROR, WarningCode.SHUT_DOWN})
-"""The findings under which the requested state started would not start a service."""
 _DEFINITION_FIELDS = (
     "config",
     "version",
@@ -206,7 +204,7 @@ class ServiceEditor(StoreConnection):
     def start(self, sid: str, *, dry_run: bool = False) -> Applied:
         """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
         for finding in list_findings(read_view(self)):
-            if finding.code in START_REFUSALS and finding.subject in {"", sid}:
+            if finding.code.traits.refuses_start and finding.subject in {"", sid}:
                 raise RefusedError(goals.explain_findings([finding]))
         return self.change(sid, state="started", dry_run=dry_run)
 

@@ -66,7 +66,7 @@ class StuckStops:
 
     def find_in_plan(self, expected: Plan) -> dict[str, str]:
         """Return the reasons for the moves that the master would begin by itself."""
-        stuck = {}
+        stuck: dict[str, str] = {}
         for event in expected.events:
             if event.kind == "service_state" and event.fields["to"] in {"migrate", "relocate"}:
                 stuck |= self.find_in_moves([event.fields["sid"]], may_be_live=event.fields["to"] == "migrate")

@@ -25,7 +25,7 @@ from hacore.admin.explain.hold_findings import check_side_effects
 from hacore.admin.explain.node_findings import check_crash_coverage, check_leases, check_node
 from hacore.admin.explain.reported_findings import check_reports
 from hacore.admin.explain.service_findings import check_service
-from hacore.admin.explain.service_outages import apply_roles
+from hacore.admin.explain.service_outages import link_consequences
 from hacore.admin.explain.standby_findings import check_standbys
 from hacore.admin.explain.storage_findings import check_late_mounts, check_local_data
 from hacore.admin.explain.timer_status import check_timers
@@ -38,7 +38,7 @@ def list_findings(view: ClusterView) -> list[Finding]:
     """Return all findings that are not dismissed, beginning with the reason why the states are outdated."""
     dismissed = dismissed_of(view.snapshot)
     findings = [finding for finding in _check_all(view) if not (finding.event and finding.occurrence in dismissed)]
-    return apply_roles(findings)
+    return link_consequences(findings)
 
 
 def list_dismissible(view: ClusterView) -> list[Finding]:

@@ -22,9 +22,8 @@ from hacore.admin.explain.problems import (
 )
 from hacore.admin.explain.vocabulary import ServiceState, find_service_state
 from hacore.core.documents.notices import Notice, NoticeLevel, Notification
-from hacore.core.findings.codes import WarningCode
 from hacore.core.findings.phrases import format_age, join_texts
-from hacore.core.findings.traits import Role, Source
+from hacore.core.findings.traits import Source
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.node.history.cluster_history import FAILOVERS, ClusterHistory
 
@@ -134,7 +133,7 @@ class _Comparison:
         if old and (_has_just_improved(old, self._view.time_of_day_s) or old.is_flapping):
             new = replace(new, is_flapping=True)
             lines.append(f"  This keeps returning, so its end is reported after {format_age(FLAPPING_DELAY_S)}.")
-        unnamed = [sid for sid in new.services if sid != problem.subject or problem.code.role is Role.CAUSE]
+        unnamed = [sid for sid in new.services if sid != problem.subject]
         title = join_texts("; ", problem.headline, *self._describe_services(unnamed))
         return ProblemChange(
             new, True, SHORT_DELAY_S if is_urgent else LONG_DELAY_S, f"{new.level.upper()}: {title}", lines
@@ -158,7 +157,7 @@ class _Comparison:
             return False
         unsettled = {sid for sid in services if self._states.get(sid, ServiceState.STOPPED) not in _SETTLED_STATES}
         # Otherwise a service that fails for a cause of its own would hide the next loss of its former node.
-        if not _is_of_own_failure(id_):
+        if not id_.startswith(Source.SERVICE.identify("")):
             unsettled = unsettled.difference(*(problem.services for problem in self._present.values()))
         return not unsettled
 
@@ -173,12 +172,6 @@ class _Comparison:
         for text, names in list(groups.items())[:MAX_TITLE_NAMES]:
             verb = "are" if names[1:] else "is"
             yield f"{abbreviate_names(names, MAX_TITLE_NAMES)} {verb} {prefix}{text}"
-
-
-def _is_of_own_failure(id_: str) -> bool:
-    """Whether the id is that of a service's own failure, or of a finding that can explain one."""
-    kind = id_.partition("/")[0]
-    return kind == Source.SERVICE or any(code == kind and code.role is Role.CAUSE for code in WarningCode)
 
 
 def _get_level(problem: ClusterProblem) -> NoticeLevel:

@@ -16,7 +16,6 @@ from msgspec import Struct
 from hacore.admin.explain.summary import Summary
 from hacore.core.documents.names import join_names
 from hacore.core.findings.codes import Finding, WarningCode
-from hacore.core.findings.phrases import join_texts
 from hacore.core.findings.traits import Role, Source, Subject
 
 MAX_NAMES = 10
@@ -130,8 +129,6 @@ def build_problem(id_: str, findings: Sequence[Finding]) -> ClusterProblem:
     # If a service waits for an operator's command, then that matters more than what hacore would do next.
     step = min(steps, key=lambda finding: (not finding.commands, not finding.outlook))
     remedy = step.remedy or next((finding.remedy for finding in steps if finding.remedy), "")
-    if lead.code.role is Role.CAUSE and step is not lead:
-        remedy = join_texts("; ", lead.remedy, step.remedy)
     outages = [finding for finding in findings if finding.is_outage]
     is_critical = outages or any(finding.code.traits.is_critical for finding in findings)
     return ClusterProblem(
@@ -157,7 +154,7 @@ _POSITIONS = {code: position for position, code in enumerate(WarningCode)}
 def _rank_finding(finding: Finding) -> tuple[bool, bool, int]:
     """Return a key by which a cause precedes its consequences. Findings with equal keys keep their order."""
     code = finding.code
-    is_ordered = code.role is Role.CAUSE or code.traits.source in {Source.CLUSTER, Source.MACHINE, Source.REPLICA}
+    is_ordered = code.traits.source in {Source.CLUSTER, Source.MACHINE, Source.REPLICA}
     is_dependent = code is WarningCode.WAITS_FOR_SERVICE or code.role is Role.CONSEQUENCE
     return is_dependent, code.subject is Subject.SERVICE, _POSITIONS[code] if is_ordered else len(_POSITIONS)
 

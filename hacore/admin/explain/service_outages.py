@@ -134,32 +134,14 @@ def _find_awaited(view: ClusterView, sid: str) -> str:
 # ---------------------------------------------------------------------------------------- findings of other makers
 
 
-def apply_roles(findings: Sequence[Finding]) -> list[Finding]:
-    """Link each failing service with the findings whose codes declare that they explain its failure, or follow from it.
-
-    Their makers cannot do that, because a node that finds a full disk does not know whether its service runs.
-    """
-    failures = [finding for finding in findings if _is_failure(finding)]
-    failing = {failure.subject for failure in failures}
-    unexplained = {failure.subject for failure in failures if not failure.caused_by}
-    explanations: dict[str, str] = {}
-    for finding in findings:
-        if finding.code.role is Role.CAUSE and finding.subject in unexplained:
-            explanations.setdefault(Source.SERVICE.identify(finding.subject), finding.id)
-    interrupted = {finding.subject for finding in failures if finding.is_outage}
+def link_consequences(findings: Sequence[Finding]) -> list[Finding]:
+    """Link the findings whose codes have the role CONSEQUENCE to the failure of their service, if it is down."""
+    failures = (finding for finding in findings if finding.code.traits.source is Source.SERVICE)
+    interrupted = {failure.subject for failure in failures if failure.is_outage}
 
     def link(finding: Finding) -> Finding:
-        if finding.caused_by or finding.subject not in failing:
-            return finding
-        if finding.code.role is Role.CONSEQUENCE and finding.subject in interrupted:
+        if finding.code.role is Role.CONSEQUENCE and finding.subject in interrupted and not finding.caused_by:
             return replace(finding, caused_by=Source.SERVICE.identify(finding.subject))
-        return replace(finding, caused_by=explanations.get(finding.id, ""))
+        return finding
 
     return [link(finding) for finding in findings]
-
-
-def _is_failure(finding: Finding) -> bool:
-    """Whether the finding shows that its service fails. One in a crash loop runs between its crashes."""
-    return finding.code is WarningCode.CRASH_LOOP or (
-        finding.is_outage and finding.code.traits.source is Source.SERVICE
-    )

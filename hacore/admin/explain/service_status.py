@@ -14,7 +14,7 @@ from hacore.core.documents.checks import (
     has_unmonitored_part,
     is_unmonitored,
 )
-from hacore.core.documents.lrm_status import LrmStatus, member_key
+from hacore.core.documents.lrm_status import NO_ANSWER
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord, Status
 from hacore.core.documents.node_reports import (
     reports_on_new_service,
@@ -43,14 +43,14 @@ def build_services(view: EvidenceView, problems: Mapping[str, Finding]) -> dict[
     checks = view.state.placement.checks
     waits = describe_waits(view.snapshot)
     conflicts = _explain_admissions(view)
-    exits = sum((Counter(view.lrms[node].exits) for node in manager.nodes), Counter[str]())
+    exits = _count_exits(view)
     for sid in sorted({*view.resources, *manager.services}):
         resource = view.resources.get(sid)
         record = manager.services.get(sid) or ServiceRecord(state="", node=view.resources[sid].node, request_id="")
         lrm = view.lrms[record.node]
-        current = LrmStatus() if view.explain_old_report(sid, record) else lrm
-        outcome = current.results.get(record.request_id)
-        parts = current.health.get(record.request_id, {})
+        answer = NO_ANSWER if view.explain_old_report(sid, record) else lrm.get_answer(record.request_id)
+        outcome = answer.result or None
+        parts = answer.health
         if lrm.get_report(sid).is_paused:
             outcome = None  # it dates from before the lock
         health = summarize_health(parts) if record.state == "started" else None
@@ -74,11 +74,11 @@ def build_services(view: EvidenceView, problems: Mapping[str, Finding]) -> dict[
             failed_cycles=record.failed_cycles,
             problem=problems[sid].text if sid in problems else None,
             last_failure=str(lrm.problems[sid].reason) if sid in lrm.problems else None,
-            exits=exits[sid],
+            exits=exits[sid, WHOLE],
             members=_list_members(view, sid, record, exits, report),
             maintenance_node=record.maintenance_node or None,
             request_id=record.request_id or None,
-            outcome=lrm.get_answer(record.request_id).result,
+            outcome=lrm.get_answer(record.request_id).result or None,
             comment=mask_secrets(resource.comment) if resource else "",
             returns_to=returns.get(sid),
             failed_move=_explain_failed_move(record) if sid in returns else None,
@@ -96,6 +96,17 @@ def build_services(view: EvidenceView, problems: Mapping[str, Finding]) -> dict[
     return services
 
 
+def _count_exits(view: EvidenceView) -> Counter[tuple[str, str]]:
+    """Return the unexpected exits on all nodes, by service and by member or WHOLE."""
+    exits = Counter[tuple[str, str]]()
+    for node in view.manager.nodes:
+        for sid, report in view.lrms[node].services.items():
+            exits[sid, WHOLE] += report.exits
+            for member, count in report.member_exits.items():
+                exits[sid, member] += count
+    return exits
+
+
 def _list_addresses(view: EvidenceView, sid: str) -> list[str]:
     resource = view.resources.get(sid)
     if not (resource and view.describe):
@@ -108,7 +119,7 @@ def _list_members(
     view: EvidenceView,
     sid: str,
     record: ServiceRecord,
-    exits: Counter[str],
+    exits: Counter[tuple[str, str]],
     report: tuple[str | None, Mapping[str, Health]],
 ) -> list[PartStatus]:
     """Return the status of each configured member of a group, or of a service with its addresses and disks."""
@@ -122,7 +133,7 @@ def _list_members(
     members = []
     for part in dict.fromkeys(resource.list_part_ids(sid)):
         is_new = resource.is_part_new(part, started_version)
-        members.append(_build_part(part, exits[member_key(sid, part)], record, outcome, parts, is_new=is_new))
+        members.append(_build_part(part, exits[sid, part], record, outcome, parts, is_new=is_new))
     return members
 
 

@@ -66,9 +66,9 @@ def describe_kills(before: ClusterView, view: ClusterView) -> Iterator[str]:
     That includes other services than the command's own, because it may stop their dependents and companions, too.
     """
     for node, lrm in sorted(view.lrms.items()):
-        for sid, kills in sorted(lrm.kills.items()):
+        for sid, report in sorted(lrm.services.items()):
             known = before.lrms[node].get_report(sid).kills if node in before.lrms else []
-            for kill in kills:
+            for kill in report.kills:
                 if kill not in known:
                     subject = sid if kill.part == sid else f"{kill.part} of {sid}"
                     yield f"warning: {subject} was killed on {node}, because {kill.cause}; unsaved data may be lost"

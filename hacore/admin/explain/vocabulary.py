@@ -186,9 +186,8 @@ def may_run_after_failure(view: ClusterView, sid: str) -> bool:
     if (record := view.manager.services.get(sid)) is None:
         return False
     lrm = view.lrms[record.node]
-    is_stuck = (
-        sid in lrm.problems and lrm.problems[sid].is_cleanup and lrm.get_answer(record.request_id).result == "unknown"
-    )
+    has_failed_cleanup = sid in lrm.problems and lrm.problems[sid].is_cleanup
+    is_stuck = has_failed_cleanup and lrm.get_answer(record.request_id).result == "unknown"
     return record.state == "error" or bool(record.failed_stops or is_stuck or describe_failing_stop(view, sid, record))
 
 

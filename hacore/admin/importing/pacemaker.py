@@ -21,7 +21,7 @@ from hacore.admin.importing.cib_rules import CibRules, hold_crowded
 from hacore.admin.importing.cib_services import compare_colocations, compare_dependencies, form_services
 from hacore.admin.importing.cib_status import read_status
 from hacore.admin.importing.cib_takeover import hold_changes
-from hacore.admin.importing.translation import NODES_ENTRY, SETTINGS_ENTRY, Translation
+from hacore.admin.importing.translation import NODES_ENTRY, SETTINGS_ENTRY, Origin, Translation
 
 GENERAL_DIFFERENCES = (
     "hacore monitors all resources at one interval, timing.monitor_interval. It calls only start, stop, monitor and "
@@ -106,7 +106,7 @@ def translate_cib(path: Path, content: bytes) -> Translation:
 
 def _assign_remarks(cib: Cib) -> None:
     """Give the remarks on the options and operations of a resource, or of its group, the entry of its service."""
-    entries = {}
+    entries: dict[Origin, tuple[str, ...]] = {}
     for part in cib.parts:
         options = [child for parent in part.parents for child in parent.children if child.tag.endswith("_attributes")]
         for owner in (part.element, *options):

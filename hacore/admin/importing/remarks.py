@@ -6,6 +6,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from enum import StrEnum, auto
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import asdict
@@ -122,7 +123,7 @@ def _merge(text: str, repeats: Sequence[Remark]) -> MergedRemark:
     services: list[str] = []
     for remark in repeats:
         services += remark.services or filter(None, [remark.sid])
-    merged = {
+    merged: dict[str, Any] = {
         "text": text,
         "services": tuple(dict.fromkeys(services)),
         "causes": tuple(dict.fromkeys(cause for remark in repeats for cause in remark.causes)),

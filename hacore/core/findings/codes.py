@@ -237,7 +237,7 @@ class WarningCode(StrEnum):
     DISK_FULL = "disk_full", "node"
     """The disk with the node's state is nearly full, or refuses writes. Starts of services may fail there."""
     SAFETY_TASK_FAILED = "safety_task_failed", "node"
-    """A background task that guards against a double run or a late write fails. The node's journal has the error."""
+    """A background task fails that inspects the node, or guards against a double run or a late write."""
     NODE_OVERCOMMITTED = "node_overcommitted", "node"
     """Its services have declared more [memory](services.md#what-if-not-everything-fits) than it has."""
     NODE_CHECK_FAILING = "node_check_failing", "node", "warning", Traits(source=Source.CHECK, costs_redundancy=True)
@@ -355,7 +355,7 @@ class WarningCode(StrEnum):
     """The service runs without one with which it must stay, or next to one from which it should stay apart."""
     TIMER_FAILING = "timer_failing", "service", "warning", Traits(is_past=True)
     """A [timer](service-types.md#timers) has no next run, or its last one has failed or has no result."""
-    DISK_NEARLY_FULL = "disk_nearly_full", "service", "warning", Traits(role=Role.CAUSE)
+    DISK_NEARLY_FULL = "disk_nearly_full", "service"
     """A file system that the service manages or holds has used 90 % of its space, or of its inodes."""
     DISK_PINNED = "disk_pinned", "service"
     """Another mount namespace, such as that of a monitoring container, would keep its disk mounted after a stop."""
@@ -482,7 +482,7 @@ class Finding(Struct, frozen=True):
     failure: Reason | None = None
     """The report or the verdict from which the cause is taken, if there is one. Several findings may share it."""
     event: str = ""
-    """Set if `hacore node dismiss` can end the finding. It distinguishes this occurrence from a later one."""
+    """Set if `hacore node dismiss` hides the finding. It distinguishes this occurrence from a later one."""
     item: str = ""
     """Which of several things of the subject it is about, such as a mount point. Each is a problem of its own."""
     caused_by: str = ""

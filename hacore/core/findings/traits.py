@@ -20,7 +20,7 @@ class Subject(StrEnum):
     NODE = "node"
     SERVICE = "service"
     MACHINE = "this machine"
-    """Only a check on the machine finds the finding. The subject is empty, or names a file, a unit or the like."""
+    """Only a check on the machine shows it. The subject is empty, or names a file, a unit or the like."""
 
 
 class Severity(StrEnum):
@@ -69,8 +69,6 @@ class Source(StrEnum):
 class Role(StrEnum):
     """What a finding about a service has to do with an outage of that service."""
 
-    CAUSE = auto()
-    """It explains why the service fails, so it leads the problem and its notification."""
     PART = auto()
     """It describes the outage."""
     CONSEQUENCE = auto()

@@ -249,7 +249,7 @@ def collect_crash_loops(
     status: Status, resources: Mapping[str, Resource], lrms: Mapping[str, LrmStatus]
 ) -> dict[str, CrashLoop]:
     """Return ``Status.crash_loops`` with the LRMs' reports. An operator's stop ends a crash loop."""
-    reported = {}
+    reported: dict[str, CrashLoop] = {}
     for lrm in lrms.values():
         reported |= {request_id: answer.crash_loop for request_id, answer in lrm.answers.items() if answer.crash_loop}
     loops = {}

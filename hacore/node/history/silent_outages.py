@@ -73,19 +73,20 @@ class SilentOutages:
 
     def _follow_locks(self, snapshot: Snapshot, base: Entry) -> Iterator[Entry]:
         lrm = lrm_of(snapshot, self._node)
-        if not (lrm.busy or self._paused or self._locked):
+        locks = {sid: report.busy for sid, report in lrm.services.items() if report.busy and report.busy.is_paused}
+        if not (locks or self._paused or self._locked):
             return
         active = list_active_services(snapshot, self._node)
-        locked = set(filter(lrm.is_paused, active))
+        locked = locks.keys() & active
         for sid in sorted(locked - self._locked):
             self._paused.add(sid)
-            yield replace(base, event=PAUSE_EVENT, services=[sid], about={"lock": shorten(lrm.busy[sid].operation)})
+            yield replace(base, event=PAUSE_EVENT, services=[sid], about={"lock": shorten(locks[sid].operation)})
         self._locked = locked
         self._paused.intersection_update(active)
         for sid in sorted(self._paused - locked):
             record = snapshot[STATUS].value["services"][sid]
-            request_id = record.get("request_id", "")
-            runs = lrm.get_answer(request_id).result == "success" and is_ready(lrm.get_answer(request_id).health)
+            answer = lrm.get_answer(record.get("request_id", ""))
+            runs = answer.result == "success" and is_ready(answer.health)
             # A shutdown ends a lock without a new result.
             if runs and record["state"] == "started" and lrm.mode != "shutdown":
                 self._paused.remove(sid)

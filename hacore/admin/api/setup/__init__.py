@@ -85,13 +85,6 @@ def _find_trusted_watchdog() -> watchdog_info.WatchdogInfo | None:
 
 
 START_TIMEOUT_S, ANSWER_TIMEOUT_S, RETRY_INTERVAL_S = 120.0, 20.0, 2.0
-ABOUT_OTHER_MACHINES = {
-    WarningCode.ETCD_MEMBER_DOWN,
-    WarningCode.ETCD_TOO_FEW_MEMBERS,
-    WarningCode.NODE_WITHOUT_VOTE,
-    WarningCode.AUTHORITY_SINGLE_COPY,
-}
-"""Warnings that are expected until all machines have joined."""
 
 
 class Setup(Struct, frozen=True):
@@ -229,8 +222,9 @@ def summarise(directory: Path, etcd_members: list[str]) -> Setup:
     """Return the result for this machine, with the warnings of the doctor."""
     config = load_config(directory)
     is_incomplete = isinstance(config.store, EtcdBackend) and len(etcd_members) < len(config.store.endpoints)
-    expected = ABOUT_OTHER_MACHINES if is_incomplete else set()
-    warnings = [found for found in run_checks(directory) if found.code not in expected]
+    warnings = list(run_checks(directory))
+    if is_incomplete:
+        warnings = [found for found in warnings if not found.code.traits.is_expected_in_setup]
     return Setup(config.node or None, sorted(etcd_members), warnings, config.is_pair)
 
 
