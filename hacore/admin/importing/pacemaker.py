@@ -21,7 +21,8 @@ from hacore.admin.importing.cib_rules import CibRules, hold_crowded
 from hacore.admin.importing.cib_services import compare_colocations, compare_dependencies, form_services
 from hacore.admin.importing.cib_status import read_status
 from hacore.admin.importing.cib_takeover import hold_changes
-from hacore.admin.importing.translation import NODES_ENTRY, SETTINGS_ENTRY, Origin, Translation
+from hacore.admin.importing.remarks import Origin
+from hacore.admin.importing.translation import NODES_ENTRY, SETTINGS_ENTRY, Translation
 
 GENERAL_DIFFERENCES = (
     "hacore monitors all resources at one interval, timing.monitor_interval. It calls only start, stop, monitor and "
