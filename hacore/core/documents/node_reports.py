@@ -419,7 +419,7 @@ def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:
     for sid, record in status.services.items():
         is_foreign = record.state not in {*NOT_RUNNING_STATES, "new"} and record.node != node
         if name in status.replicas.get(sid, ()) and (is_foreign or record.state in {"fence", "recovery"}):
-            return f"{sid} uses {name}, and is in state {record.state} on {record.node}; see `hacore status`"
+            return f"{sid} uses {name}, and may still run on {record.node}; see `hacore why {sid}`"
     return ""
 
 

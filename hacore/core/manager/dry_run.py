@@ -249,10 +249,17 @@ def _find_stranded(view: RoundState, blocked: Mapping[str, list[Rejection]]) -> 
         elif record.state == "started" and (lacks_room or state == "maintenance"):
             stranded[sid] = f"cannot leave {record.node}: {describe_rejections(rejections)}"
         elif record.state == "error" and state == "maintenance":
-            stranded[sid] = f"cannot leave {record.node}, because its state is error"
+            stranded[sid] = f"cannot leave {record.node}, because {_explain_stay(sid, record)}"
         elif record.state in _UNRECOVERED_STATES and state not in HEALTHY_NODE_STATES:
-            stranded[sid] = f"is not recovered from {record.node}, because its state is {record.state}"
+            stranded[sid] = f"is not recovered from {record.node}, because {_explain_stay(sid, record)}"
     return stranded
+
+
+def _explain_stay(sid: str, record: ServiceRecord) -> str:
+    """Return why the master leaves a service on its node although others could take it, and the way out."""
+    if record.state == "error":
+        return f"it could not be stopped; fix the cause, and run `hacore stop {sid}`"
+    return f"it may still run there; see `hacore why {sid}`"
 
 
 def simulate_round(
@@ -494,7 +501,9 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
     status = status_of(snapshot)
     records = status.services
     state = status.nodes.get(node)
-    here = {sid for sid, resource in resources_of(snapshot).items() if resource.node == node}
+    resources = resources_of(snapshot)
+    here = {sid for sid, resource in resources.items() if resource.node == node}
+    unmanaged = {sid for sid in here if resources[sid].state == "ignored"}
     here |= {sid for sid, record in records.items() if node in {record.node, record.target}}
     if here:
         states = {records[sid].state for sid in here & records.keys()}
@@ -502,6 +511,8 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
             advice = f"node drain {node}"
         elif state != "online" and states & {"new", "freeze"}:  # no lock shows that these have ended
             advice = f"node fence {node} --already-off` if it is off, or `hacore status"
+        elif here == unmanaged:
+            advice = f"remove {min(here)}"
         else:
             advice = f"move {min(here)} NODE" if states == {"stopped"} else "status"
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")

@@ -121,8 +121,10 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
             yield f"{sid} is no longer managed"
         elif new[sid].node != node:
             yield f"{sid} is on {new[sid].node}"
+        elif new[sid].state == "freeze" and old_record.state != "freeze":
+            yield f"{sid} is still left alone for the update"
         elif new[sid].state != old_record.state:
-            yield f"{sid} is in state {new[sid].state}, and was {old_record.state}"
+            yield f"{sid} has another status than before"
         # One that was starting may have become healthy, and a backup may have stopped one that was running.
         elif old_record.running and not new[sid].running and not lrm.get_report(sid).busy:
             yield f"{sid} is not running"
@@ -131,8 +133,8 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
     has_services = node in status.find_nodes_with("started")
     if has_services and (lrm.mode not in {"active", "maintenance"} or has_released_lock(snapshot, node)):
         yield "hacore does not monitor its services yet"
-    if new and (state := status.nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES:
-        yield f"its state is {state}"
+    if new and status.nodes.get(node) not in HEALTHY_NODE_STATES:
+        yield "it is not online"
 
 
 def explain_upgrade_wait(snapshot: Snapshot, node: str) -> str:

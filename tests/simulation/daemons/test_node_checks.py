@@ -175,7 +175,8 @@ def test_cold_start_waits_for_the_first_node_that_passes(first: str) -> None:
     cluster.run(60)
     assert cluster.list_warnings("no_suitable_node") == [
         "ct:1 waits for a suitable node: "
-        "ct:1 starts when a node passes its checks: the check gateway fails on n1: injected fault; see `hacore export`"
+        "ct:1 starts when a node passes its checks: the check gateway fails on n1: injected fault; "
+        "fix what the check tests; `hacore export` shows it"
     ]
     assert cluster.is_running(*SIDS[1:])
     cluster.repair(first)

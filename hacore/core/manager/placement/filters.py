@@ -99,7 +99,7 @@ class _UnownedFilter(NodeFilter):
 class _StrictRuleFilter(NodeFilter):
     """Rejects the nodes that a strict rule forbids."""
 
-    advice = "see `hacore export`"
+    advice = "change that rule with `hacore edit`"
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         return "" if placement.rules.allows(sid, node) else self.explain_all(placement, sid, frozenset({node}))
@@ -127,7 +127,7 @@ class _ReplicaFilter(NodeFilter):
 class _NodeCheckFilter(NodeFilter):
     """Rejects the nodes on which a check that the service needs does not pass."""
 
-    advice = "see `hacore export`"
+    advice = "fix what the check tests; `hacore export` shows it"
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         reports = placement.checks.of_service(sid, node)
@@ -140,7 +140,7 @@ class _NodeCheckFilter(NodeFilter):
 class _ApartFilter(NodeFilter):
     """Rejects the nodes of services that this one must be kept apart from."""
 
-    advice = "see `hacore export`"
+    advice = "change that rule with `hacore edit`"
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         blockers = placement.blockers(sid, node)

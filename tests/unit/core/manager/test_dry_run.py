@@ -179,7 +179,8 @@ def test_service_in_error_does_not_leave_for_a_maintenance() -> None:
     cluster = running_cluster()
     cluster.add(WEB, "error", "n1", "1")
     found = plan(cluster.snapshot(), with_command("enable-node-maintenance n1"))
-    assert found.stranded == {WEB: "cannot leave n1, because its state is error"}
+    advice = f"fix the cause, and run `hacore stop {WEB}`"
+    assert found.stranded == {WEB: f"cannot leave n1, because it could not be stopped; {advice}"}
 
 
 def test_node_that_does_not_return_from_a_reboot() -> None:
@@ -189,4 +190,4 @@ def test_node_that_does_not_return_from_a_reboot() -> None:
     cluster.lose_nodes("n1")
     found = plan(cluster.snapshot(), keep_documents, ["n1"])
     assert found.nodes == {WEB: "n2", VM: "n1"}
-    assert found.stranded.keys() == {VM}
+    assert found.stranded == {VM: f"is not recovered from n1, because it may still run there; see `hacore why {VM}`"}

@@ -90,12 +90,13 @@ def test_lrm_has_released_its_node_when_it_no_longer_owns_the_lock() -> None:
 DIFFERENCES: dict[str, tuple[dict[str, Any], str]] = {
     "gone": (status(services={}), "proc:web is no longer managed"),
     "moved": (web(node="node2"), "proc:web is on node2"),
-    "frozen": (web(state="freeze"), "proc:web is in state freeze, and was started"),
+    "frozen": (web(state="freeze"), "proc:web is still left alone for the update"),
+    "failed": (web(state="error"), "proc:web has another status than before"),
     "down": (web(running=False), "proc:web is not running"),
     "silent": ({LRM: {"mode": "restart"}}, "hacore has not yet reported that it is back"),
     "idle": ({LRM: {"mode": "idle"}}, "hacore does not monitor its services"),
     "no lock": ({agent_lock_key("node1"): Lock().to_document()}, "hacore does not monitor its services"),
-    "lost": (status(nodes={"node1": "unknown"}), "its state is unknown"),
+    "lost": (status(nodes={"node1": "unknown"}), "it is not online"),
 }
 
 
