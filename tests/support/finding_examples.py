@@ -33,8 +33,9 @@ from hacore.node.reporter.inspections.hanging_mounts import warn_of_hanging_moun
 from hacore.node.reporter.inspections.pinned_disks import warn_of_pin
 from hacore.node.reporter.inspections.state_space import warn_of_state_disk
 from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
+from tests.support.reasons import make_reason
 from tests.support.reported import report_fact, report_findings
-from tests.unit.admin.cli.fake_cluster import NODES, make_check_report, make_report, resource
+from tests.unit.admin.cli.fake_cluster import NODES, make_check_report, make_report, make_success, resource
 
 WEB, NOW_S, GIB = "proc:web", 1_000_000.0, 2**30
 SECOND_NETWORK = "10.0.1.0/24"
@@ -59,6 +60,10 @@ class Example(Struct, frozen=True):
     """Fields of the master's ``Status``."""
     lrm: Mapping[str, Any] = {}
     """Fields of the ``LrmStatus`` of node1."""
+    report: Mapping[str, Any] = {}
+    """Fields of its ``ServiceReport`` on the service."""
+    answer: Mapping[str, Any] = {}
+    """Fields of its ``RequestAnswer`` to the request in the record. Only the request of RUNNING has a result."""
     view: Mapping[str, Any] = {}
     """Fields of the ``ClusterView``."""
     revision: int = 1
@@ -67,12 +72,15 @@ class Example(Struct, frozen=True):
     def build_documents(self) -> dict[str, Any]:
         record = {**RUNNING, **self.record}
         nodes = {**dict.fromkeys(NODES, "online"), **self.nodes}
+        report = make_success(**self.report)
+        if self.answer:
+            report["answers"].setdefault(record["request_id"], {}).update(self.answer)
         documents: dict[str, Any] = {
             MEMBERS: NODES,
             MANAGER_LOCK_KEY: Lock("node3", 1, 0, 9.0).to_document(),
             RESOURCES: {WEB: {**resource("node1"), **self.config}},
             STATUS: {"master": "node3", "nodes": nodes, "services": {WEB: record}, **self.status},
-            **make_report("node1", "1", **self.lrm),
+            **make_report("node1", {WEB: report}, **self.lrm),
             **self.documents,
         }
         for node in NODES:
@@ -89,9 +97,13 @@ class Example(Struct, frozen=True):
 
 
 def report_pause(cause: Cause, pause_s: float) -> dict[str, Any]:
-    """Return the fields by which an LRM reports a pause of proc:web, whether or not its request is answered."""
-    wait = dump(JobWait(Reason(cause, WEB, "it has failed"), pause_s))
-    return {"waits": {"1": wait, "2": wait}}
+    """Return the field of a ``RequestAnswer`` by which an LRM reports a pause of proc:web."""
+    return {"wait": dump(JobWait(Reason(cause, WEB, "it has failed"), pause_s))}
+
+
+def report_problem(reason: Reason, **flags: object) -> dict[str, Any]:
+    """Return the field of a ``ServiceReport`` by which an LRM reports a failed operation."""
+    return {"problem": {"detail": dump(reason), "at_s": NOW_S, **flags}}
 
 
 def in_state(state: str, documents: Mapping[str, Any] = {}, **changes: Any) -> Example:
@@ -100,15 +112,16 @@ def in_state(state: str, documents: Mapping[str, Any] = {}, **changes: Any) -> E
 
 
 def with_hold(state: str) -> Example:
-    return Example(config={"holds": ["container:web"]}, lrm={"holds": {WEB: {"states": {"container:web": state}}}})
+    return Example(config={"holds": ["container:web"]}, report={"holds": {"states": {"container:web": state}}})
 
 
 def with_health(state: str) -> Example:
-    return Example(lrm={"health": {"1": {WHOLE: {"state": state, "reason": "refused"}}}})
+    return Example(answer={"health": {WHOLE: {"state": state, "reason": "refused"}}})
 
 
-def with_members(*, lrm: dict[str, Any], **settings: Any) -> Example:
-    return Example(config={"config": {"members": ["proc:a", "proc:b"]}, **settings}, lrm=lrm)
+def with_members(health: Mapping[str, Any], **settings: Any) -> Example:
+    """The service is a group of proc:a and proc:b, which have this health."""
+    return Example(config={"config": {"members": ["proc:a", "proc:b"]}, **settings}, answer={"health": health})
 
 
 def with_copy(state: str) -> Example:
@@ -155,9 +168,9 @@ FAILING_CHECK = {
     **make_rule("node-check", check={"command": "false"}),
     **{f"checks/{node}": {"rule": {"state": "failing", "reason": "exit code 1"}} for node in NODES},
 }
-PROBLEM = {"reason": "no space left", "at_s": NOW_S}
-FAILURE = {"problems": {WEB: PROBLEM}}
-BACKUP = {"busy": {WEB: {"operation": "backup"}}}
+NO_SPACE = make_reason("no space left")
+FAILURE = report_problem(NO_SPACE)
+BACKUP = {"busy": {"operation": "backup"}}
 CLONE = {"instance": "1", "hostname": "clone", "firmware_id": "", "mac_addresses": [], "directory": "/etc/hacore"}
 REFUSED_MACHINE = {"refused/node1": [{"machine": CLONE, "at_s": NOW_S, "has_seen_node": True}]}
 STRANDED = in_state("recovery", ONLY_ON_NODE1, nodes=NODE1_LOST)
@@ -218,13 +231,13 @@ EXAMPLES = {
     WarningCode.SERVICE_UNREADABLE: Example(config={"state": "on"}),
     WarningCode.SERVICE_UNPROCESSED: Example(status={"services": {}}),
     WarningCode.SERVICE_ERROR: in_state("error"),
-    WarningCode.SERVICE_PROBLEM: in_state("started", lrm=FAILURE),
+    WarningCode.SERVICE_PROBLEM: in_state("started", report=FAILURE),
     WarningCode.SERVICE_UNHEALTHY: with_health("unhealthy"),
     WarningCode.HEALTH_UNKNOWN: with_health("unknown"),
     WarningCode.STEP_PENDING: with_health("starting"),
-    WarningCode.MEMBER_STUCK: with_members(lrm={"health": {"1": {"proc:b": {"state": "stuck", "reason": "busy"}}}}),
+    WarningCode.MEMBER_STUCK: with_members({"proc:b": {"state": "stuck", "reason": "busy"}}),
     WarningCode.NOT_MONITORED: with_health(UNMONITORED),
-    WarningCode.LAST_FAILURE: Example(record={"state": "migrate", "target": "node2"}, lrm=FAILURE),
+    WarningCode.LAST_FAILURE: Example(record={"state": "migrate", "target": "node2"}, report=FAILURE),
     WarningCode.WAITS_FOR_FENCING: in_state("fence", nodes={"node1": "fence"}),
     WarningCode.NO_SUITABLE_NODE: STRANDED,
     WarningCode.NODE_UNSUITABLE: STRANDED,
@@ -234,11 +247,11 @@ EXAMPLES = {
     WarningCode.WAITS_FOR_NODE: in_state("new", nodes=NODE1_LOST),
     WarningCode.MAY_RUN_ELSEWHERE: in_state("new", {"presence/node2": {"2": "running"}}),
     WarningCode.WAITS_FOR_SERVICE: in_state("started", make_rule("start-order", after=["proc:db"])),
-    WarningCode.WAITS_FOR_OPERATION: in_state("request_stop", config={"state": "stopped"}, lrm=BACKUP),
-    WarningCode.SERVICE_LOCKED: Example(lrm={"busy": {WEB: {"operation": "backup", "is_in_progress": False}}}),
+    WarningCode.WAITS_FOR_OPERATION: in_state("request_stop", config={"state": "stopped"}, report=BACKUP),
+    WarningCode.SERVICE_LOCKED: Example(report={"busy": {"operation": "backup", "is_in_progress": False}}),
     WarningCode.LOCAL_DATA: Example({"localdata/node1": {WEB: ["/var/lib/web"]}}),
     WarningCode.LATE_MOUNT: Example({"latemounts/node1": {"mount:/srv/web": {"sids": [WEB], "uuids": ["0b1c"]}}}),
-    WarningCode.SIDE_EFFECT: Example(lrm={"side_effects": {WEB: ["mount:/backup"]}}),
+    WarningCode.SIDE_EFFECT: Example(report={"side_effects": ["mount:/backup"]}),
     WarningCode.HOLD_MISSING: with_hold("missing"),
     WarningCode.HOLD_UNKNOWN: with_hold("unknown"),
     WarningCode.MOVE_FAILED: Example(
@@ -248,7 +261,7 @@ EXAMPLES = {
     WarningCode.RULE_UNMET: Example(
         status={"services": {WEB: RUNNING, "proc:db": {**RUNNING, "node": "node2"}}},
         documents=make_rule("resource-affinity", affinity="positive", resources=[WEB, "proc:db"])
-        | make_report("node2", "1"),
+        | make_report("node2", {"proc:db": make_success()}),
     ),
     WarningCode.WAITS_FOR_DEPENDENTS: Example(
         config={"version": 1, "restart_version": 1},

@@ -17,7 +17,7 @@ from tests.support.finding_examples import EXAMPLES
 from tests.support.needs import needs
 from tests.support.processes import run_captured
 from tests.support.repository import ROOT
-from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_check_report, make_report
+from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_check_report, make_report, make_success
 
 ALERTS = ROOT / "packaging/monitoring/alerts.yml"
 DASHBOARD = ALERTS.with_name("dashboard.json")
@@ -49,7 +49,7 @@ FAULTS = [
 def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
     """The series of `hacore cluster metrics` for a healthy cluster."""
     populated_cluster.put(RESOURCES, {"proc:web": populated_cluster.value(RESOURCES)["proc:web"]})
-    populated_cluster.write(**make_report("node1", "1"))
+    populated_cluster.write(**make_report("node1", {"proc:web": make_success()}))
     for node in ("node2", "node3"):
         populated_cluster.put(PREREQUISITES_REPORT.key(node), make_check_report(populated_cluster.value(RESOURCES)))
     services = {"proc:web": {"state": "started", "node": "node1", "request_id": "1", "running": True}}

@@ -11,7 +11,7 @@ CASES = {
     "no address": (Example(), []),
     "a check": (Example(config={"config": ADDRESS, "health": {"tcp": "127.0.0.1:80"}}), []),
     "the check of an image": (
-        Example(config={"config": ADDRESS}, lrm={"health": {"1": {"": {"state": "healthy"}}}}),
+        Example(config={"config": ADDRESS}, answer={"health": {"": {"state": "healthy"}}}),
         [],
     ),
     "a node check": (Example(FAILING_CHECK, config={"config": ADDRESS}), []),

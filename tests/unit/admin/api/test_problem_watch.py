@@ -15,7 +15,7 @@ from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.cli import main
 from hacore.admin.explain.problem_changes import LONG_DELAY_S
-from hacore.core.documents.document_keys import STATUS, lrm_key
+from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.notices import NOTICES
 from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.locks import heartbeat_key
@@ -171,11 +171,9 @@ def test_one_start_reports_an_outage_at_boot(site: Site, monkeypatch: pytest.Mon
 @pytest.mark.parametrize("text", ["exited right after its start", "the agent has failed: CANARY (exit code 1)"])
 def test_message_has_the_cause_but_no_output(site: Site, text: str) -> None:
     ((sid, record),) = site.cluster.value(STATUS)["services"].items()
-    request_id = record["request_id"]
-    key = lrm_key(record["node"])
     detail = {"code": "failed", "subject": sid, "text": text, "output": "CANARY"}
-    problems = {sid: {"reason": f"{text}: 'CANARY'", "at_s": 1.0, "detail": detail}}
-    site.cluster.put(key, {**site.cluster.value(key), "results": {request_id: "unknown"}, "problems": problems})
+    answers = {record["request_id"]: {"result": "unknown"}}
+    site.cluster.update_report(record["node"], sid, answers=answers, problem={"detail": detail, "at_s": 1.0})
     site.run(60)
     assert text.partition(":")[0].encode() in site.posts[0]
     assert "CANARY" not in repr((site.posts, site.cluster.value(NOTICES)))

@@ -12,7 +12,7 @@ import pytest
 from hacore import Cluster
 from hacore.admin.api.control import Operation
 from hacore.admin.api.goals import Progress
-from hacore.core.documents.document_keys import COMMANDS, RULES, lrm_key
+from hacore.core.documents.document_keys import COMMANDS, RULES
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT
 from hacore.core.errors import (
     ArgumentError,
@@ -117,7 +117,7 @@ def test_wait_for_a_change_includes_its_restart(api: Cluster, cluster: FakeClust
     with cluster.run_master():
         change = api.change(WEB, command="exec ./new", stop_timeout_s=3, restart=True)
     assert (change.restarts, change.progress().done) == ((WEB,), None)
-    cluster.update(lrm_key("node1"), versions={WEB: 1})
+    cluster.update_report("node1", WEB, version=1)
     assert change.progress().done
 
 

@@ -19,13 +19,14 @@ from unittest.mock import patch
 
 import pytest
 from click.testing import CliRunner, Result
+from msgspec.structs import replace
 
 from hacore.admin.cli import main
 from hacore.admin.cli.plan_commands import ConfigurationChange
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS, STATUS, lrm_key
-from hacore.core.documents.lrm_status import LrmStatus
-from hacore.core.documents.manager_status import status_of
+from hacore.core.documents.lrm_status import NO_ANSWER, NO_SERVICE_REPORT, LrmStatus, ServiceReport
+from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, checked_entry
 from hacore.core.documents.progress import LastRound, progress_key
@@ -55,9 +56,14 @@ def make_stored_rule(kind: str, *sids: str, **fields: Any) -> dict[str, Any]:
     return {"type": kind, "resources": [*sids], **fields}
 
 
-def make_report(node: str, *request_ids: str, **fields: Any) -> dict[str, JSON]:
-    """Return the documents of an LRM that holds its lock, and has answered these requests with success."""
-    status = {"mode": "active", "results": dict.fromkeys(request_ids, "success"), **fields}
+def make_success(request_id: str = "1", **fields: Any) -> dict[str, JSON]:
+    """Return a ``ServiceReport`` that answers the request with success, and has these further fields."""
+    return {"answers": {request_id: {"result": "success"}}, **fields}
+
+
+def make_report(node: str, services: Mapping[str, JSON], **fields: Any) -> dict[str, JSON]:
+    """Return the documents of an LRM that holds its lock, and has these reports by service."""
+    status = {"mode": "active", "services": dict(services), **fields}
     return {lrm_key(node): status, agent_lock_key(node): Lock(node, 1).to_document()}
 
 
@@ -96,6 +102,20 @@ def pretend_local_cluster(monkeypatch: pytest.MonkeyPatch, **machines: JSON) -> 
     monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": machines})
 
 
+def _answer_requests(
+    status: Status, node: str, answers: Mapping[str, str], reports: Mapping[str, ServiceReport]
+) -> dict[str, ServiceReport]:
+    """Return the reports with a result for each request to the node, and without answers to other requests."""
+    answered = {sid: replace(report, answers={}) for sid, report in reports.items()}
+    for sid, record in status.services.items():
+        if record.node == node:
+            report = reports.get(sid, NO_SERVICE_REPORT)
+            answer = report.answers.get(record.request_id, NO_ANSWER)
+            answer = replace(answer, result=answers.get(record.state, "success"))
+            answered[sid] = replace(report, answers={record.request_id: answer})
+    return answered
+
+
 @cache
 def _make_empty_store() -> bytes:
     """Return the file of a new store. Tests copy it, because creating one waits for the disk several times."""
@@ -125,6 +145,11 @@ class FakeCluster:
     def update(self, key: str, **fields: JSON) -> None:
         """Replace some fields of a document."""
         self.put(key, self.value(key) | fields)
+
+    def update_report(self, node: str, sid: str, **fields: JSON) -> None:
+        """Replace some fields of the ``ServiceReport`` in the status of the node's LRM."""
+        services = self.value(lrm_key(node))["services"]
+        self.update(lrm_key(node), services={**services, sid: services[sid] | fields})
 
     def configure(self, *sids: str) -> None:
         """Replace all services: the first is on node1, the second on node2, the third on node3."""
@@ -230,11 +255,16 @@ class FakeCluster:
         with self.assert_unchanged():
             return self.run_expecting(2, *words).stderr
 
-    def run_round(self, answers: Mapping[str, str] = {}, online: Collection[str] = NODES, **fields: Any) -> None:
+    def run_round(
+        self,
+        answers: Mapping[str, str] = {},
+        online: Collection[str] = NODES,
+        reports: Mapping[str, ServiceReport] = {},
+    ) -> None:
         """Run one round of a master on the first node, and of every online LRM.
 
         ``answers`` maps the state of a service to the LRM's result for it; other requests succeed.
-        ``fields`` are further fields of each LRM's status.
+        ``reports`` has all else that each LRM reports, by service.
         """
         seen = self.snapshot()
         decision = decide(self.nodes[0], seen, NodeObservations(online=frozenset(online)))
@@ -242,15 +272,11 @@ class FakeCluster:
         writes = dict(decision.writes)
         for node in online:
             mode = "maintenance" if node in status.maintenance else "disarm" if status.disarm else "active"
-            results = {
-                record.request_id: answers.get(record.state, "success")
-                for record in status.services.values()
-                if record.node == node
-            }
-            report = dump(LrmStatus(mode, 1 if mode == "disarm" else 0, results, **fields))
+            lrm = LrmStatus(mode, 1 if mode == "disarm" else 0, _answer_requests(status, node, answers, reports))
+            report = dump(lrm)
             if seen[lrm_key(node)].value != report:
                 writes[lrm_key(node)] = report
-            owner = node if results and mode != "disarm" else ""
+            owner = node if lrm.answers and mode != "disarm" else ""
             if Lock.from_document(seen[agent_lock_key(node)]).owner != owner:
                 writes[agent_lock_key(node)] = Lock(owner, 1).to_document()
             new = {
@@ -297,7 +323,10 @@ class FakeCluster:
 
     @contextmanager
     def run_master(
-        self, answers: Mapping[str, str] = {}, online: Collection[str] = NODES, **fields: Any
+        self,
+        answers: Mapping[str, str] = {},
+        online: Collection[str] = NODES,
+        reports: Mapping[str, ServiceReport] = {},
     ) -> Iterator[None]:
         """Settle the services; until the context ends, run a round whenever a command or the API waits."""
         self.put_manager_lock(self.nodes[0], 1, 0, 1.0)
@@ -305,7 +334,7 @@ class FakeCluster:
         rounds = count(1)
 
         def work() -> None:
-            self.run_round(answers, online, **fields)
+            self.run_round(answers, online, reports)
             if next(rounds) % ROUNDS_PER_RENEWAL == 0:
                 self._renew()
 

@@ -18,7 +18,7 @@ from hacore.node.config.machine import CONFIG_NAME
 from hacore.services import systemd
 from hacore.services.unit import unit_reader
 from tests.support.fence_agent import write_fence_agent
-from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_record, make_report
+from tests.unit.admin.cli.fake_cluster import ONLINE, FakeCluster, make_record, make_report, make_success
 
 SYSTEMCTL = """#!/bin/sh
 case "$*" in *StatusText*) cat {state}/hacore; exit;; esac
@@ -56,7 +56,7 @@ class HealthyHost:
         patch.setattr(machine_checks, "can_abort_connections", lambda: True)
         cluster.put(SETTINGS, {"fencing": {"node2": [[{"agent": "fence_stand_in", "parameters": {}}]]}})
         cluster.put(RESOURCES, {"unit:web": {"node": "node2"}})
-        cluster.write(**make_report("node2", "1"))
+        cluster.write(**make_report("node2", {"unit:web": make_success()}))
         cluster.put_record("unit:web", make_record("started", "node2", running=True), nodes=ONLINE)
         patch.setattr(StatusReader, "_watch_master", lambda reader: (read_unchecked(reader.store), True))
 

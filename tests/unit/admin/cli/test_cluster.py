@@ -50,12 +50,12 @@ def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: Fak
             cluster.run_ok("node drain node3 --timeout 10")
 
 
-@pytest.mark.parametrize(("results", "is_done"), [({}, None), ({"1": "success"}, True)])
+@pytest.mark.parametrize(("result", "is_done"), [("", None), ("success", True)])
 def test_maintenance_waits_for_a_frozen_service_unless_it_was_stopped(
-    cluster: FakeCluster, results: dict[str, str], is_done: bool | None
+    cluster: FakeCluster, result: str, is_done: bool | None
 ) -> None:
     cluster.put_record("proc:a", make_record("freeze", "node3"), nodes={"node3": "maintenance"}, maintenance=["node3"])
-    cluster.put("lrm/node3", {"results": results})
+    cluster.put("lrm/node3", {"services": {"proc:a": {"answers": {"1": {"result": result}}}}})
     assert check_goal(partial(drain_node, "node3"), ClusterView(cluster.snapshot(), 0.0)).done is is_done
 
 

@@ -33,7 +33,15 @@ from tests.support.cluster_operator import (
 from tests.support.clusters.process_cluster import operate
 from tests.support.fence_agent import write_fence_agent
 from tests.support.reported import report_fact
-from tests.unit.admin.cli.fake_cluster import NODES, ONLINE, FakeCluster, make_record, make_report, resource
+from tests.unit.admin.cli.fake_cluster import (
+    NODES,
+    ONLINE,
+    FakeCluster,
+    make_record,
+    make_report,
+    make_success,
+    resource,
+)
 from tests.unit.admin.cli.healthy_host import HealthyHost
 
 WEB = "proc:web"
@@ -223,7 +231,7 @@ def test_fence_devices(operator: Operator, tmp_path: Path, monkeypatch: pytest.M
 
 def test_dismissal(cluster: FakeCluster, operator: Operator) -> None:
     cluster.put_record(WEB, make_record("started", running=True), nodes=ONLINE)
-    cluster.write(**make_report("node1", "1", side_effects={WEB: ["mount:/mnt"]}))
+    cluster.write(**make_report("node1", {WEB: make_success(side_effects=["mount:/mnt"])}))
     operator.dismiss("mount:/mnt")
     assert cluster.resources[WEB]["dismissed"] == ["mount:/mnt"]
 

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from hacore.admin.api.drill import DrillReport
-from hacore.core.documents.document_keys import STATIC_STATS, lrm_key
+from hacore.core.documents.document_keys import STATIC_STATS
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.resources import resources_of
 from tests.unit.admin.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
@@ -81,7 +81,8 @@ def drill_with_dependents(cluster: FakeCluster, sid: str, health: str) -> Any:
         cluster.run_round()
         records = status_of(cluster.snapshot()).services
         if records[WEB].node == "node2" and records["proc:proxy"].running:
-            cluster.update(lrm_key(records[sid].node), health={records[sid].request_id: {"": {"state": health}}})
+            answer = {"result": "success", "health": {"": {"state": health}}}
+            cluster.update_report(records[sid].node, sid, answers={records[sid].request_id: answer})
 
     chain = {WEB: resource("node1"), "proc:app": resource("node2"), "proc:proxy": resource("node3")}
     cluster.put(RESOURCES, chain | {"proc:off": resource("node3", "stopped")})

@@ -14,7 +14,7 @@ def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
     cluster.run_ok(f"{SHOP} --set app.environment.A=5ecret --secret app.environment.B=/etc/b")
     assert "5ecret" not in cluster.run_ok("export")
     cluster.put(STATUS, {"nodes": {"node1": "online"}})
-    cluster.put(lrm_key("node1"), {"exits": {"group:shop/proc:app": 2}})
+    cluster.put(lrm_key("node1"), {"services": {"group:shop": {"member_exits": {"proc:app": 2}}}})
     assert "proc:app unknown 2" in cluster.run_flat("status group:shop")
     assert 'hacore_member_exits_total{member="proc:app",service="group:shop"} 2' in cluster.run_ok("cluster metrics")
     assert "has not been started on this machine" in cluster.run_refused("logs proc:app")
@@ -51,7 +51,7 @@ def test_status_shows_a_waiting_start(cluster: FakeCluster) -> None:
 
 def test_report_from_before_a_member_was_added_does_not_show_it_as_running(cluster: FakeCluster) -> None:
     def list_states(started_version: int) -> list[str]:
-        cluster.update(lrm_key("node1"), versions={"group:shop": started_version})
+        cluster.update_report("node1", "group:shop", version=started_version)
         return [member.state for member in ClusterView(cluster.snapshot(), 0.0).services["group:shop"].members]
 
     cluster.run_ok(f"{ADD} --members unit:a")

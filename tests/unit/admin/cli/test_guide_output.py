@@ -11,13 +11,12 @@ import pytest
 
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES, STATUS, UPDATE
 from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.config.machine import CONFIG_NAME
-from tests.support.finding_examples import NOW_S, UNANSWERED, WEB, report_pause
+from tests.support.finding_examples import NOW_S, UNANSWERED, WEB, report_pause, report_problem
 from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, make_record, make_report, run_hacore
 from tests.unit.admin.cli.installed_agents import agents
@@ -152,8 +151,8 @@ def test_web_server(create: ClusterFactory, monkeypatch: pytest.MonkeyPatch) -> 
         cluster.run_ok(read_example("recipes/haproxy.md", r"    hacore (add proc:web .*?)\n").replace("nginx", "ngnix"))
         cluster.settle(MACHINES)
     reason = Reason(Cause.OTHER, "", "ngnix: not found (exit code 127)")
-    problems = {WEB: {"reason": str(reason), "at_s": NOW_S, "detail": dump(reason)}}
-    cluster.write(**make_report("alpha", problems=problems, **report_pause(Cause.RETRY_PAUSE, 4)))
+    answers = {UNANSWERED["request_id"]: report_pause(Cause.RETRY_PAUSE, 4)}
+    cluster.write(**make_report("alpha", {WEB: {"answers": answers, **report_problem(reason)}}))
     cluster.update(STATUS, services={WEB: make_record("started", "alpha", failed_cycles=3) | UNANSWERED})
     stop_clock(cluster, monkeypatch)
     with compare_with_golden("guide web-server", cluster.directory) as shell:

@@ -15,6 +15,7 @@ from hacore.admin.explain.vocabulary import ServiceState
 from hacore.admin.explain.why import explain
 from hacore.core.documents.checks import UNMONITORED
 from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.lrm_status import RequestAnswer, ServiceReport
 from hacore.core.documents.node_reports import AUTOSTART_REPORT
 from hacore.core.documents.resources import resources_of
 from hacore.core.protocol.reasons import Cause, Reason
@@ -24,7 +25,15 @@ from hacore.node.history.cluster_history import ClusterHistory
 from hacore.services.engines import ListedContainer
 from tests.support.finding_examples import with_health, with_members
 from tests.support.json_answers import decode_answer
-from tests.unit.admin.cli.fake_cluster import ONLINE, RESOURCES, FakeCluster, make_record, make_report, resource
+from tests.unit.admin.cli.fake_cluster import (
+    ONLINE,
+    RESOURCES,
+    FakeCluster,
+    make_record,
+    make_report,
+    make_success,
+    resource,
+)
 from tests.unit.admin.cli.transcript import compare_with_golden
 
 WEB, DB, MOUNT = "proc:web", "proc:db", "mount:/mnt/backup"
@@ -185,7 +194,7 @@ def warned(cluster: FakeCluster) -> FakeCluster:
     records = {sid: make_record("started", "node1", sid, running=True) for sid in (WEB, DB)}
     cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node1")})
     cluster.put(STATUS, {"master": "node1", "nodes": ONLINE, "services": records})
-    cluster.write(**make_report("node1", WEB, DB, side_effects={WEB: [MOUNT], DB: [MOUNT]}))
+    cluster.write(**make_report("node1", {sid: make_success(sid, side_effects=[MOUNT]) for sid in records}))
     return cluster
 
 
@@ -269,8 +278,8 @@ SHOP = "container:shop"
 POLICY = Reason(Cause.OTHER, "", "the container shop-web-1 has the restart policy always", advice="remove that setting")
 
 
-def report_shop(state: HoldState, *, is_adopted: bool = True) -> dict[str, HoldsReport]:
-    return {WEB: HoldsReport({SHOP: state}, is_adopted)}
+def report_shop(state: HoldState, *, is_adopted: bool = True) -> dict[str, ServiceReport]:
+    return {WEB: ServiceReport(holds=HoldsReport({SHOP: state}, is_adopted))}
 
 
 def change_holds(cluster: FakeCluster, command: str) -> Result:
@@ -292,7 +301,7 @@ def test_hold_that_the_running_service_lacks_is_refused(
     cluster.mark_updated()
     cluster.put(RESOURCES, {} if is_new else {WEB: resource("node1")})
     before = resources_of(cluster.snapshot())
-    with cluster.run_master(holds=report_shop(state)):
+    with cluster.run_master(reports=report_shop(state)):
         result = change_holds(cluster, command)
     if state is HoldState.MISSING:
         assert result.exit_code == 1
@@ -306,7 +315,7 @@ def test_hold_that_the_running_service_lacks_is_refused(
 
 def test_add_fails_if_the_start_does_not_create_the_hold(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hold_confirmation, "LATE_HOLD_S", 0.0)
-    with cluster.run_master(holds=report_shop(HoldState.MISSING, is_adopted=False)):
+    with cluster.run_master(reports=report_shop(HoldState.MISSING, is_adopted=False)):
         result = change_holds(cluster, "add")
     assert result.exit_code == 1
     assert f"was never seen to have {SHOP}" in " ".join(result.output.split())
@@ -314,8 +323,8 @@ def test_add_fails_if_the_start_does_not_create_the_hold(cluster: FakeCluster, m
 
 
 def test_add_fails_with_the_complete_declaration_of_what_its_start_has_created(cluster: FakeCluster) -> None:
-    holds = {WEB: HoldsReport({"mount:/srv": HoldState.ACTIVE, "container:typo": HoldState.MISSING}, starter=POLICY)}
-    with cluster.run_master(side_effects={WEB: [SHOP]}, holds=holds):
+    holds = HoldsReport({"mount:/srv": HoldState.ACTIVE, "container:typo": HoldState.MISSING}, starter=POLICY)
+    with cluster.run_master(reports={WEB: ServiceReport(side_effects=[SHOP], holds=holds)}):
         result = cluster.run(f"add {WEB} --command ./run --holds mount:/srv --holds container:typo --timeout 100")
     text = " ".join(result.output.split())
     assert result.exit_code == 1
@@ -326,7 +335,7 @@ def test_add_fails_with_the_complete_declaration_of_what_its_start_has_created(c
 def test_stored_service_whose_hold_was_never_seen_cannot_move_until_that_is_corrected(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1", holds=[SHOP])})
     with cluster.run_master():
-        cluster.run_round(holds=report_shop(HoldState.MISSING))
+        cluster.run_round(reports=report_shop(HoldState.MISSING))
         assert cluster.list_warnings("hold_missing").keys() == {WEB}
         assert f"`hacore set {WEB} --holds NAME`" in cluster.run_refused(f"move {WEB} node2")
         cluster.run_ok(f"set {WEB} --holds nothing")
@@ -334,8 +343,8 @@ def test_stored_service_whose_hold_was_never_seen_cannot_move_until_that_is_corr
 
 
 def test_service_without_evidence_of_life_is_not_called_running(cluster: FakeCluster) -> None:
-    health = {str(number): {WHOLE: Health(UNMONITORED)} for number in range(20)}
-    with cluster.run_master(health=health):
+    answers = {str(number): RequestAnswer(health={WHOLE: Health(UNMONITORED)}) for number in range(20)}
+    with cluster.run_master(reports={WEB: ServiceReport(answers)}):
         assert "nothing shows whether it works" in cluster.run_flat(f"add {WEB} --command ./run --timeout 100")
     view = with_health(UNMONITORED).build_view()
     status = build_status(view)
@@ -346,7 +355,7 @@ def test_service_without_evidence_of_life_is_not_called_running(cluster: FakeClu
 
 
 def test_group_runs_although_one_member_has_no_evidence_of_life() -> None:
-    view = with_members(lrm={"health": {"1": {"proc:a": {"state": UNMONITORED}}}}).build_view()
+    view = with_members({"proc:a": {"state": UNMONITORED}}).build_view()
     status = build_status(view)
     assert status.service_states[WEB] is ServiceState.RUNNING
     assert [member.state for member in status.services[WEB].members] == [UNMONITORED, "running"]

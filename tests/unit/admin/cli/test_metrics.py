@@ -17,7 +17,7 @@ from hacore.core.documents.document_keys import STATUS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
 from tests.support.etcd.stand_in import write_store_config
-from tests.unit.admin.cli.fake_cluster import FakeCluster, make_record, make_report
+from tests.unit.admin.cli.fake_cluster import FakeCluster, make_record, make_report, make_success
 
 
 def read_metrics(cluster: FakeCluster) -> dict[str, float]:
@@ -39,7 +39,7 @@ def test_cluster_metrics(populated_cluster: FakeCluster) -> None:
     populated_cluster.put(
         STATUS, {"master": "node2", "nodes": {"node1": "fence", "node2": "online"}, "services": services}
     )
-    populated_cluster.write(**make_report("node2", "2"))
+    populated_cluster.write(**make_report("node2", {"proc:a": make_success("2")}))
     populated_cluster.put_manager_lock("node2", 16_777_217, 3, 9.0)
     with populated_cluster.renew_manager_lock():
         metrics = read_metrics(populated_cluster)

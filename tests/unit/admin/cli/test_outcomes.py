@@ -3,6 +3,7 @@
 import pytest
 
 from hacore.core.documents.document_keys import RULES, STATUS
+from hacore.core.documents.lrm_status import RequestAnswer, ServiceReport
 from hacore.core.documents.manager_status import CrashLoop
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import Problem
@@ -23,8 +24,8 @@ def services(cluster: FakeCluster) -> None:
     cluster.settle(rounds=8)
 
 
-def make_problem(sid: str, reason: str) -> dict[str, Problem]:
-    return {sid: Problem(Reason(Cause.OTHER, sid, reason), 1.0)}
+def report_failure(sid: str, reason: str) -> dict[str, ServiceReport]:
+    return {sid: ServiceReport(problem=Problem(Reason(Cause.OTHER, sid, reason), 1.0))}
 
 
 def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -91,7 +92,7 @@ def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
                 "unit:a --ip-last",
                 "vm:100 --ip 203.0.113.50/8",
             )
-        with cluster.run_master({"started": "failed"}, problems=make_problem("proc:bad", "./ngnix: not found")):
+        with cluster.run_master({"started": "failed"}, reports=report_failure("proc:bad", "./ngnix: not found")):
             shell.run("add proc:bad --command 'exec ./ngnix'")
         with cluster.replace_sleep(lambda: None):
             shell.run("add proc:early --command 'exec ./early'")
@@ -117,10 +118,9 @@ def test_start(cluster: FakeCluster) -> None:
             if not record.get("running"):
                 cluster.run_round()
                 return
+            answer = RequestAnswer(crash_loop=CrashLoop(1, make_reason("exit code 3")))
             for _ in range(2):
-                cluster.run_round(
-                    exits={DB: 1}, crash_loops={record["request_id"]: CrashLoop(1, make_reason("exit code 3"))}
-                )
+                cluster.run_round(reports={DB: ServiceReport({record["request_id"]: answer}, exits=1)})
 
         with cluster.replace_sleep(crash_when_running):
             shell.run(f"start {DB}")
@@ -138,7 +138,7 @@ def test_stop(cluster: FakeCluster) -> None:
             shell.run_refused("stop", "web", "proc:x", "proc:web --timeout -1", "proc:web --timeout nan0")
             shell.run_each(f"stop {DB}", "--timeout 0", "")
         shell.note("Each stop fails, until the cause is fixed.")
-        with cluster.run_master({"request_stop": "stuck"}, problems=make_problem(WEB, "/srv is busy")):
+        with cluster.run_master({"request_stop": "stuck"}, reports=report_failure(WEB, "/srv is busy")):
             for verb in ("stop", "start", "stop"):
                 shell.run(f"{verb} {WEB}")
             assert cluster.records[WEB]["stop_tried"]
@@ -152,7 +152,8 @@ def test_stop(cluster: FakeCluster) -> None:
 
 
 def test_restart(cluster: FakeCluster) -> None:
-    with compare_with_golden("restart", cluster.directory) as shell, cluster.run_master(versions={WEB: 1}):
+    restarted = {WEB: ServiceReport(version=1)}
+    with compare_with_golden("restart", cluster.directory) as shell, cluster.run_master(reports=restarted):
         shell.run_each(f"restart {WEB}", "--dry-run", "")
         shell.run_refused("restart", "proc:wbe")
         cluster.run_ok(f"stop {DB}")
@@ -172,7 +173,7 @@ def test_move(cluster: FakeCluster) -> None:
             cluster.run_ok(f"stop {DB} --timeout 9")
             shell.run(f"move {DB} node1")
             shell.run(f"move {WEB} --dry-run")
-        with cluster.run_master({"relocate": "failed"}, problems=make_problem(WEB, "/srv is busy")):
+        with cluster.run_master({"relocate": "failed"}, reports=report_failure(WEB, "/srv is busy")):
             shell.run(f"move {WEB} node1")
         with cluster.run_master(online=["node1", "node3"]):
             shell.run(f"move {WEB} node2")
@@ -196,7 +197,7 @@ def test_announced_failback_is_no_failure_of_the_move(cluster: FakeCluster, answ
 
 def test_corrected_command_is_not_blamed_for_the_old_failure(cluster: FakeCluster) -> None:
     for _ in range(5):
-        cluster.run_round({"started": "failed"}, problems=make_problem(WEB, "./ngnix: not found"))
+        cluster.run_round({"started": "failed"}, reports=report_failure(WEB, "./ngnix: not found"))
     assert "not found" in cluster.run(f"set {WEB} --comment", "web server").output
     assert cluster.change(f"set {WEB} --command ./nginx").warnings == []
 
@@ -281,5 +282,5 @@ def test_cluster_shutdown(cluster: FakeCluster) -> None:
             shell.run("cluster shutdown")
             shell.run("cluster shutdown --cancel")
         shell.note("Each stop fails.")
-        with cluster.run_master({"request_stop": "stuck"}, problems=make_problem(WEB, "/srv is busy")):
+        with cluster.run_master({"request_stop": "stuck"}, reports=report_failure(WEB, "/srv is busy")):
             shell.run("cluster shutdown")

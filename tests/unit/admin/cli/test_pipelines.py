@@ -8,6 +8,7 @@ import pytest
 
 from hacore.admin.cli.control_commands import MoveChange
 from hacore.core.documents.document_keys import RULES, STATUS
+from hacore.core.documents.lrm_status import RequestAnswer, ServiceReport
 from hacore.core.documents.node_reports import CHECKS_REPORT, PREREQUISITES_REPORT
 from hacore.core.protocol.service_results import WHOLE, Health, Problem
 from tests.support.json_answers import decode_answer
@@ -38,8 +39,8 @@ def report_late(
         number = next(rounds)
         is_new = number > LATE_ROUNDS
         earlier = HEALTHY if number == 1 else old_result
-        health = {cluster.records[sid]["request_id"]: {part: result if is_new else earlier}}
-        cluster.run_round(health=health, check_versions={sid: version} if is_new and version else {})
+        answers = {cluster.records[sid]["request_id"]: RequestAnswer(health={part: result if is_new else earlier})}
+        cluster.run_round(reports={sid: ServiceReport(answers, check_version=version if is_new else 0)})
         cluster.put_manager_lock("node1", 1, number, 1.0)
 
     report()
@@ -139,7 +140,8 @@ def test_nothing_is_stopped_for_a_mistake_or_a_preview(cluster: FakeCluster) -> 
 def test_service_that_cannot_be_stopped_stays_until_a_later_run(cluster: FakeCluster) -> None:
     deploy(cluster, DB + WEB)
     line = f"apply --prune --stop --timeout 60 {cluster.write_file(WEB + GROUP)}"
-    with cluster.run_master({"request_stop": "stuck"}, problems={"proc:db": Problem(make_reason("/srv is busy"), 1.0)}):
+    busy = ServiceReport(problem=Problem(make_reason("/srv is busy"), 1.0))
+    with cluster.run_master({"request_stop": "stuck"}, reports={"proc:db": busy}):
         error = cluster.run_expecting(1, line).stderr
     assert "/srv is busy" in error
     assert "The file was not applied" in error

@@ -6,7 +6,16 @@ from hacore.admin.cli.results import Change
 from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.core.protocol.requests import JSON
 from tests.support.json_answers import decode_answer
-from tests.unit.admin.cli.fake_cluster import NODES, ONLINE, RESOURCES, STATUS, FakeCluster, make_record, make_report
+from tests.unit.admin.cli.fake_cluster import (
+    NODES,
+    ONLINE,
+    RESOURCES,
+    STATUS,
+    FakeCluster,
+    make_record,
+    make_report,
+    make_success,
+)
 from tests.unit.admin.cli.transcript import compare_with_golden
 
 SID, NAME = "mirror:db", "mirror:r0"
@@ -35,7 +44,7 @@ def degraded(cluster: FakeCluster) -> FakeCluster:
     """The service runs on node1, and the replica on node2 is outdated."""
     cluster.write(**{RESOURCES: {SID: {"node": "node1"}}, KEY: {"current": ["node1"]}})
     place(cluster, "started")
-    cluster.write(**make_report("node1", "1"))
+    cluster.write(**make_report("node1", {SID: make_success()}))
     report(cluster, "node1", is_primary=True)
     return cluster
 

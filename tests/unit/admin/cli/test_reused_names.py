@@ -79,7 +79,7 @@ def test_service_inherits_nothing_from_a_node_that_is_off(cluster: FakeCluster) 
     cluster.run_ok(f"{ADD} --state stopped")
     cluster.settle()
     problem = dump(Problem(make_reason("old"), 1))
-    cluster.put(lrm_key("node3"), {"exits": {"proc:web/proc:part": 1}, "problems": {"proc:web": problem}})
+    cluster.put(lrm_key("node3"), {"services": {"proc:web": {"member_exits": {"proc:part": 1}, "problem": problem}}})
     cluster.put(COPIES_REPORT.key("node3"), {"proc:web": {"state": "stopped", "at_s": 1, "count": 1}})
     cluster.put(PREREQUISITES_REPORT.key("node3"), {"proc:web": "old"})
     cluster.update(STATUS, failures={"node2": {"proc:web": 1}})
@@ -87,9 +87,10 @@ def test_service_inherits_nothing_from_a_node_that_is_off(cluster: FakeCluster) 
     def list_remains() -> list[object]:
         cluster.settle(REMAINING)
         seen = cluster.snapshot()
-        lrm = lrm_of(seen, "node3")
+        report = lrm_of(seen, "node3").get_report("proc:web")
         reports = [COPIES_REPORT.read(seen, "node3"), PREREQUISITES_REPORT.read(seen, "node3")]
-        return [lrm.exits, lrm.problems, *reports, cluster.value(STATUS).get("failures", {}).get("node2")]
+        failures = cluster.value(STATUS).get("failures", {}).get("node2")
+        return [report.member_exits, report.problem, *reports, failures]
 
     assert all(list_remains())
     cluster.run_ok("remove proc:web")
@@ -107,8 +108,8 @@ def test_service_inherits_nothing_within_one_round_of_the_master(cluster: FakeCl
     cluster.settle()
     cluster.put(heartbeat_key("node1"), 1)
     with cluster.run_master(online=REMAINING):
-        cluster.put(lrm_key("node3"), {"exits": {"proc:web": 1}})
+        cluster.put(lrm_key("node3"), {"services": {"proc:web": {"exits": 1}}})
         cluster.run_ok("remove proc:web")
         cluster.run_ok(f"apply {exported}" if is_in_file else ADD)
     cluster.settle(REMAINING)
-    assert lrm_of(cluster.snapshot(), "node3").exits == {}
+    assert lrm_of(cluster.snapshot(), "node3").get_report("proc:web").exits == 0

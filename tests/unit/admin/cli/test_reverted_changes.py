@@ -9,7 +9,7 @@ import pytest
 
 from hacore.admin.api.config_versions import note_change
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.core.documents.document_keys import RESOURCES, STATUS, lrm_key
+from hacore.core.documents.document_keys import RESOURCES, STATUS
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.redaction import hide_document, mask_document
 from hacore.core.documents.resources import Resource, resources_of
@@ -66,9 +66,9 @@ def test_restart_now_is_only_for_a_change_that_needs_it(running: FakeCluster) ->
 def test_start_in_between_needs_a_restart(running: FakeCluster, is_reported_late: bool) -> None:
     set_commands(running, "exec sleep 1")
     if not is_reported_late:
-        running.update(lrm_key("node1"), versions={WEB: 1})
+        running.update_report("node1", WEB, version=1)
     set_commands(running, FIRST)
-    running.update(lrm_key("node1"), versions={WEB: 1})
+    running.update_report("node1", WEB, version=1)
     assert read_restart(running) == "needed"
     set_commands(running, "exec sleep 1")
     assert read_restart(running) is None

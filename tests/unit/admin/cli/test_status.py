@@ -23,6 +23,7 @@ from tests.unit.admin.cli.fake_cluster import (
     FakeCluster,
     make_record,
     make_report,
+    make_success,
     pretend_local_cluster,
     resource,
 )
@@ -55,8 +56,8 @@ def busy_cluster(cluster: FakeCluster) -> FakeCluster:
             },
             "resources": {**configured, "proc:new": resource("node1"), "proc:own": resource("node1", "ignored")},
             "commands": {"last_id": 9, "queue": [{"id": 9, "text": "stop proc:a 10"}]},
-            **make_report("node1", "1", mode="maintenance"),
-            "lrm/node2": {"mode": "restart", "generation": 2, "results": {"1": "success"}},
+            **make_report("node1", {"proc:a": make_success()}, mode="maintenance"),
+            "lrm/node2": {"mode": "restart", "generation": 2, "services": {"proc:a": make_success()}},
             agent_lock_key("node2"): Lock("node2", 3, 1, 7.51).to_document(),
             agent_lock_key("node3"): Lock(FENCING_OWNER, 5, 0, 7.51).to_document(),
         }

@@ -37,6 +37,7 @@ from tests.support.finding_examples import (
     in_state,
     make_rule,
     report_pause,
+    report_problem,
     with_health,
     with_members,
 )
@@ -47,6 +48,7 @@ from tests.unit.admin.cli.fake_cluster import (
     make_record,
     make_report,
     make_stored_rule,
+    make_success,
     resource,
     run_hacore,
 )
@@ -59,10 +61,6 @@ HISTORY = [
     Entry(NOW_S - 2400, "node2", "service_started", 2, [DB]),
 ]
 FAILED_START = Entry(NOW_S - 180, "node1", "start_failed", 3, [WEB])
-
-
-def report_problem(reason: Reason) -> dict[str, Any]:
-    return {"problems": {WEB: {"reason": str(reason), "at_s": NOW_S, "detail": dump(reason)}}}
 
 
 def report_crashes(reason: Reason, **more: bool) -> dict[str, Any]:
@@ -81,7 +79,9 @@ def with_others(example: Example, *sids: str, node: str = "node2", **settings: A
     record = documents["manager/status"]["services"][WEB] if node == "node1" else {**RUNNING, "node": node}
     records = {**documents["manager/status"]["services"], **dict.fromkeys(sids, record)}
     resources = {**documents[RESOURCES], **dict.fromkeys(sids, resource(node, **settings))}
-    added = {RESOURCES: resources, **({} if node == "node1" else make_report(node, "1"))}
+    added = {RESOURCES: resources}
+    if node != "node1":
+        added |= make_report(node, dict.fromkeys(sids, make_success()))
     return replace(example, status={**example.status, "services": records}, documents={**example.documents, **added})
 
 
@@ -91,7 +91,7 @@ def drain(*nodes: str) -> Example:
 
 GROUP = Example(
     config={"config": {"members": ["proc:a", "proc:b"]}, "comment": "the shop", "health": {"tcp": "127.0.0.1:80"}},
-    lrm={"health": {"1": {WHOLE: {"state": "healthy"}}}},
+    answer={"health": {WHOLE: {"state": "healthy"}}},
     documents={
         RULES: {
             "home": make_stored_rule("node-affinity", WEB, nodes={"node1": 0}),
@@ -105,7 +105,8 @@ NO_USER = report_problem(
 EXIT = Reason(Cause.OTHER, WEB, "exited right after its start", "bad option; use -p")
 CRASHING = in_state(
     "started",
-    lrm=report_problem(EXIT) | report_pause(Cause.CRASH_PAUSE, 2),
+    report=report_problem(EXIT),
+    answer=report_pause(Cause.CRASH_PAUSE, 2),
     status=report_crashes(EXIT, is_down=True),
 )
 NO_SECRET = {
@@ -125,11 +126,11 @@ REQUIRED_STOPPED = replace(
 REFUSED = Reason(Cause.UNHEALTHY, WEB, "health check failed: Connection refused at 127.0.0.1:58081")
 SICK = Example(
     record={"running": False, "failed_nodes": ["node2"]},
-    lrm={"health": {"1": {WHOLE: {"state": "starting"}}}},
+    answer={"health": {WHOLE: {"state": "starting"}}},
     status=report_crashes(REFUSED),
-    documents={"lrm/node2": {"mode": "active", **report_problem(REFUSED)}},
+    documents={"lrm/node2": {"mode": "active", "services": {WEB: report_problem(REFUSED)}}},
 )
-EXITED = Example(lrm={"health": {"1": {WHOLE: {"state": "unobserved", "reason": "a main process has exited"}}}})
+EXITED = Example(answer={"health": {WHOLE: {"state": "unobserved", "reason": "a main process has exited"}}})
 
 
 def stop_haproxy(*nodes: str) -> Example:
@@ -144,8 +145,11 @@ DETAILS = ("status", f"status {WEB}", "status --check")
 SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "all is well": (with_others(GROUP, DB), *DETAILS, "status --verbose", f"status {WEB} --check", "status proc:wbe"),
     "a long name": (with_others(Example(), LONG), "status"),
-    "the command is misspelt": (with_others(Example(record=FAILED_EVERYWHERE, lrm=NOT_FOUND | PAUSED), DB), *DETAILS),
-    "the user does not exist": (Example(record=FAILED_EVERYWHERE, lrm=NO_USER | PAUSED), f"status {WEB}"),
+    "the command is misspelt": (
+        with_others(Example(record=FAILED_EVERYWHERE, report=NOT_FOUND, answer=PAUSED), DB),
+        *DETAILS,
+    ),
+    "the user does not exist": (Example(record=FAILED_EVERYWHERE, report=NO_USER, answer=PAUSED), f"status {WEB}"),
     "it keeps crashing": (CRASHING, f"status {WEB}"),
     "it has crashed on each node": (
         replace(CRASHING, record={**CRASHING.record, "failed_nodes": ["node3", "node2"]}),
@@ -171,7 +175,7 @@ SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     ),
     "no standby has the disk": (EXAMPLES[WarningCode.NO_STANDBY], "status", "status --check"),
     "the last start on a standby has failed": (EXAMPLES[WarningCode.STANDBY_NOT_READY], "status"),
-    "the stop has failed": (in_state("error", lrm=FAILURE), "status"),
+    "the stop has failed": (in_state("error", report=FAILURE), "status"),
     "a node has just stopped responding": (Example(nodes=NODE1_LOST), "status"),
     "a node is lost": (with_others(in_state("fence", nodes={"node1": "fence"}), DB, node="node1"), "status"),
     "a disk is nearly full": (EXAMPLES[WarningCode.DISK_NEARLY_FULL], "status", "status --check"),
@@ -199,7 +203,7 @@ def shown(monkeypatch: pytest.MonkeyPatch) -> list[Example]:
         return replace(view, votes=Votes(3, {node: 1 for node in NODES if view.is_online(node)}))
 
     def read_history(_: object) -> ClusterHistory:
-        return ClusterHistory([*HISTORY, FAILED_START] if examples[-1].lrm == NOT_FOUND | PAUSED else HISTORY)
+        return ClusterHistory([*HISTORY, FAILED_START] if examples[-1].report == NOT_FOUND else HISTORY)
 
     monkeypatch.setattr(status_reader.StatusReader, "read_view", read_view)
     monkeypatch.setattr("hacore.admin.cli.status_commands.read_history", read_history)
@@ -225,7 +229,7 @@ def test_why(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.Mon
     """The situations that the simulator's services do not get into."""
     monkeypatch.setattr(Cluster, "why", lambda _, sid: explain(shown[-1].build_view(), ClusterHistory(HISTORY), sid))
     scenes = {name: example for name, (example, *lines) in SCENES.items() if lines[-1] == f"status {WEB}"}
-    moved = Example(record={"node": "node2"}, documents=make_report("node2", "1"))
+    moved = Example(record={"node": "node2"}, documents=make_report("node2", {WEB: make_success()}))
     with compare_with_golden("why causes", cluster.directory) as transcript:
         for situation, example in {**scenes, "the history lacks the failover so far": moved}.items():
             shown.append(example)
@@ -253,12 +257,12 @@ def test_states_have_colors_on_a_terminal(cluster: FakeCluster, shown: list[Exam
 def test_pending_restart(
     cluster: FakeCluster, shown: list[Example], version: int, restart_version: int, note: str
 ) -> None:
-    shown.append(Example(config={"version": 2, "restart_version": restart_version}, lrm={"versions": {WEB: version}}))
+    shown.append(Example(config={"version": 2, "restart_version": restart_version}, report={"version": version}))
     assert f"running node1 6 days {note} NODE".replace("  ", " ") in cluster.run_flat("status")
 
 
 def test_health_of_each_member(cluster: FakeCluster, shown: list[Example]) -> None:
-    shown.append(with_members(lrm={"health": {"1": {"proc:a": {"state": "unhealthy", "reason": "no answer"}}}}))
+    shown.append(with_members({"proc:a": {"state": "unhealthy", "reason": "no answer"}}))
     assert "proc:a running 0 unhealthy: no answer proc:b running 0" in cluster.run_flat(f"status {WEB}")
 
 

@@ -8,14 +8,15 @@ from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMembe
 from hacore.core.protocol.reasons import Cause, Reason
 from tests.support.finding_examples import (
     NO_DISK,
-    NOW_S,
     RUNNING,
     WEB,
     Example,
     make_rule,
+    report_problem,
     with_members,
 )
-from tests.unit.admin.cli.fake_cluster import NODES, resource
+from tests.support.reasons import make_reason
+from tests.unit.admin.cli.fake_cluster import NODES, make_report, resource
 
 ADDRESSES = {f"10.0.0.{number}": node for number, node in enumerate(NODES, 1)}
 UP, GONE, SLOW = EtcdContact.HAS_LEADER, EtcdContact.NO_CONNECTION, EtcdContact.STALLED
@@ -32,20 +33,15 @@ def probe(*contacts: EtcdContact) -> dict[str, object]:
 
 DEAD = probe(GONE, UP, UP)
 DISK_FAILURE = Reason(Cause.FAILED, "proc:a", "the disk UUID=0b1c has failed")
-BUSY = {"reason": "/srv is still mounted", "at_s": NOW_S, "is_cleanup": True}
+BUSY = make_reason("/srv is still mounted")
+BROKEN_MEMBERS = {
+    "proc:a": {"state": "failed", "reason": DISK_FAILURE.text, "detail": dump(DISK_FAILURE)},
+    "proc:b": {"state": "stuck", "reason": BUSY.text},
+}
 LOST_DISK = replace(
-    with_members(
-        lrm={
-            "results": {"1": "unknown"},
-            "problems": {WEB: BUSY},
-            "health": {
-                "1": {
-                    "proc:a": {"state": "failed", "reason": DISK_FAILURE.text, "detail": dump(DISK_FAILURE)},
-                    "proc:b": {"state": "stuck", "reason": BUSY["reason"]},
-                }
-            },
-        }
-    ),
+    with_members(BROKEN_MEMBERS),
+    report=report_problem(BUSY, is_cleanup=True),
+    answer={"result": "unknown", "health": BROKEN_MEMBERS},
     documents={"prerequisites/node2": {WEB: NO_DISK}},
 )
 FAILED_JOB = {
@@ -69,7 +65,6 @@ def with_dependent(example: Example, record: dict[str, object]) -> Example:
             **example.documents,
             RESOURCES: {WEB: resource("node1"), DB: resource("node2")},
             **make_rule("start-order", resources=[DB], after=[WEB], strict=True, restart=True),
-            "lrm/node2": {"mode": "active"},
-            "lock/agent/node2": {"owner": "node2", "token": 1},
+            **make_report("node2", {}),
         },
     )

@@ -35,9 +35,9 @@ from tests.support.finding_examples import (
     FAILING_CHECK,
     FAILURE,
     LAST_TO_RUN,
+    NO_SPACE,
     NODE1_LOST,
     NOW_S,
-    PROBLEM,
     REPLICATED,
     RUNNING,
     SECOND_NETWORK,
@@ -49,6 +49,7 @@ from tests.support.finding_examples import (
     make_etcd,
     make_rule,
     report_pause,
+    report_problem,
     with_copy,
     with_members,
     with_replica,
@@ -74,12 +75,12 @@ FURTHER_EXAMPLES = [
     (WarningCode.NODE_DEFECTIVE, Example({"heartbeat/node1": {"at_s": NOW_S}})),
     (WarningCode.SECOND_COPY_RUNNING, with_copy("stuck")),
     (WarningCode.REPLICA_OUTDATED, with_replica(link="resyncing", is_current=False)),
-    (WarningCode.STEP_PENDING, with_members(lrm={}, version=2, added_versions={"proc:b": 2})),
+    (WarningCode.STEP_PENDING, with_members({}, version=2, added_versions={"proc:b": 2})),
     (WarningCode.SERVICE_ERROR, Example(config={"state": "disabled"}, record={"state": "error", "stop_tried": True})),
     (WarningCode.NO_SUITABLE_NODE, Example(record={"state": "new", "node": "typo", "running": False})),
     (WarningCode.NO_SUITABLE_NODE, replace(STRANDED, documents=FAILING_CHECK)),
     (WarningCode.NO_SUITABLE_NODE, replace(STRANDED, status=REPLICATED, documents=CURRENT_ON_NODE1)),
-    (WarningCode.STEP_PENDING, Example(lrm=BACKUP)),
+    (WarningCode.STEP_PENDING, Example(report=BACKUP)),
     (
         WarningCode.RULE_UNMET,
         Example(
@@ -111,7 +112,7 @@ def after_boot() -> ClusterView:
         EXAMPLES[WarningCode.REPORT_OUTDATED].build_view(),
         EXAMPLES[WarningCode.NODE_OFFLINE].build_view(),
         EXAMPLES[WarningCode.NODE_HANGING].build_view(),
-        Example(lrm={"results": {"1": "unknown"}, **FAILURE}).build_view(),
+        Example(report=FAILURE, answer={"result": "unknown"}).build_view(),
     ],
     ids=["earlier boot", "no lock", "offline", "check hangs", "check fails"],
 )
@@ -125,10 +126,10 @@ def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None
 
 def after_failure(tries: int = 0, result: str = "", pause_s: float = 0, **record: object) -> Example:
     """An operation has failed on node1, which may have answered the master's request with ``result``."""
-    lrm = {"results": {"1": result} if result else {}, "problems": {WEB: {**PROBLEM, "tries": tries}}}
+    answer = {"result": result}
     if pause_s:
-        lrm |= report_pause(Cause.RETRY_PAUSE, pause_s)
-    return Example(record={"running": False, **record}, lrm=lrm)
+        answer |= report_pause(Cause.RETRY_PAUSE, pause_s)
+    return Example(record={"running": False, **record}, report=report_problem(NO_SPACE, tries=tries), answer=answer)
 
 
 def with_voters(*problems: str) -> Example:
@@ -141,7 +142,7 @@ def with_departure(is_switched_off: bool) -> Example:
     return Example(nodes=NODE1_LOST, documents={"heartbeat/node1": {"departed": True, "switched_off": is_switched_off}})
 
 
-FAILING_STOP = {"problems": {WEB: {**PROBLEM, "is_for_shutdown": True}}}
+FAILING_STOP = report_problem(NO_SPACE, is_for_shutdown=True)
 WARNINGS = [
     (after_failure(), "has failed on node1: no space left; it is started again"),
     (after_failure(tries=9, pause_s=60), "could not be started on node1: no space left; another attempt in "),
@@ -157,8 +158,8 @@ WARNINGS = [
     (after_failure(state="relocate", target="node2", failed_nodes=["node1"]), "on node1: no space left"),
     (after_failure(node="node2", failed_nodes=["node1"]), "on node1: no space left"),
     (after_failure(state="error", target="node2"), "may still run on node1 or node2"),
-    (Example(lrm={"mode": "shutdown", **FAILING_STOP}), "cannot be stopped for the shutdown of node1"),
-    (in_state("freeze", lrm={"mode": "restart", **FAILING_STOP}), "cannot be stopped for the shutdown of node1"),
+    (Example(lrm={"mode": "shutdown"}, report=FAILING_STOP), "cannot be stopped for the shutdown of node1"),
+    (in_state("freeze", lrm={"mode": "restart"}, report=FAILING_STOP), "cannot be stopped for the shutdown of node1"),
     (Example(nodes={"node1": "fence"}, documents=LAST_TO_RUN), "hacore node fence node1 --already-off"),
     (with_departure(False), "node1 is offline: it has shut down in order"),
     (with_departure(True), "node1 is offline: it does not answer"),
@@ -285,7 +286,7 @@ def test_each_code_has_an_example() -> None:
 
 
 def test_group_that_is_starting_shows_its_progress() -> None:
-    example = replace(with_members(lrm={"health": {"2": {"proc:b": {"state": "waiting"}}}}), record=UNANSWERED)
+    example = replace(with_members({"proc:b": {"state": "waiting"}}), record=UNANSWERED)
     assert [member.state for member in example.build_view().services[WEB].members] == ["running", "waiting"]
     assert [it.code for it in example.list_findings()] == [WarningCode.IN_TRANSITION]
 

@@ -14,7 +14,7 @@ from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from tests.support.finding_examples import EXAMPLES, NODE1_LOST, NOW_S, WEB, Example, in_state
 from tests.support.reported import report_findings
-from tests.unit.admin.cli.fake_cluster import NODES, make_report
+from tests.unit.admin.cli.fake_cluster import NODES, make_report, make_success
 from tests.unit.admin.explain.problem_examples import DEAD, FAILED_JOB, LOST_DISK
 
 HOUR_S = 3600
@@ -23,7 +23,7 @@ SILENT = Example(nodes=NODE1_LOST, view=DEAD)
 FENCING = in_state("fence", nodes={"node1": "fence"}, view=DEAD)
 NO_MASTER = Example(view={**DEAD, "has_master": False})
 STARTING = Example(record={"node": "node2", "running": False}, nodes=NODE1_LOST, view=DEAD)
-RECOVERED = Example(make_report("node2", "1"), record={"node": "node2"}, nodes=NODE1_LOST, view=DEAD)
+RECOVERED = Example(make_report("node2", {WEB: make_success()}), record={"node": "node2"}, nodes=NODE1_LOST, view=DEAD)
 RECOVERY = Entry(NOW_S, "node3", "service_state", 5, [WEB], "node1", {"from": "recovery", "moved_to": "node2"})
 DOWN = "CRITICAL: node1 is being fenced; proc:web is possibly down"
 RUNS_AGAIN = "WARNING (was CRITICAL): proc:web is running on node2; node1 is offline"

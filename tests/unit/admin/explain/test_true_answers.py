@@ -30,14 +30,15 @@ from hacore.node.history.cluster_history import ClusterHistory
 from tests.support.finding_examples import (
     EXAMPLES,
     FAILURE,
+    NO_SPACE,
     NODE1_LOST,
     NOW_S,
     ONLY_ON_NODE1,
-    PROBLEM,
     UNANSWERED,
     WEB,
     Example,
     in_state,
+    report_problem,
     with_members,
 )
 from tests.unit.admin.cli.fake_cluster import NODES, make_report
@@ -45,7 +46,7 @@ from tests.unit.admin.explain.problem_examples import DB, FAILED_JOB, LOST_DISK,
 
 CRASH = {"crashes": 1, "detail": dump(Reason(Cause.FAILED, WEB, "the earlier error"))}
 FULL_DISK = EXAMPLES[WarningCode.DISK_NEARLY_FULL]
-FAILS_ON_FULL_DISK = replace(FULL_DISK, record=UNANSWERED, lrm=FAILURE)
+FAILS_ON_FULL_DISK = replace(FULL_DISK, record=UNANSWERED, report=FAILURE)
 
 
 def build_view(example: Example) -> ClusterView:
@@ -168,14 +169,14 @@ def test_wait_for_a_slow_move_names_the_moving_service() -> None:
 
 
 def test_group_that_starts_again_has_its_failure_as_the_cause() -> None:
-    starting = with_members(lrm={"health": {"1": {"proc:b": {"state": "waiting"}}}})
+    starting = with_members({"proc:b": {"state": "waiting"}})
     (problem,) = list_problems(replace(starting, status={"crash_loops": {WEB: CRASH}}))
     assert (problem.headline, problem.cause) == (f"{WEB} is being started again on node1", "the earlier error")
 
 
 def test_failed_member_is_the_cause_although_another_waits() -> None:
     parts = {"proc:a": {"state": "waiting"}, "proc:b": {"state": "failed", "reason": "exit code 3"}}
-    assert "exit code 3" in list_problems(with_members(lrm={"health": {"1": parts}}))[0].cause
+    assert "exit code 3" in list_problems(with_members(parts))[0].cause
 
 
 # ------------------------------------------------------------------------------------------------------- first line
@@ -222,12 +223,10 @@ STUCK = replace(LOST_DISK, documents=RECOVERS_STUCK)
     ("example", "is_fenced"),
     [
         (STUCK, True),
-        (Example(RECOVERS_STUCK, record={**HELD_MOVE, **UNANSWERED}, lrm=FAILURE), True),
+        (Example(RECOVERS_STUCK, record={**HELD_MOVE, **UNANSWERED}, report=FAILURE), True),
         (Example(RECOVERS_STUCK, record={**HELD_MOVE, **UNANSWERED}), True),
         (
-            replace(
-                STUCK, lrm={**STUCK.lrm, "results": {"1": "down"}}, status={"stuck": {"node1": {"services": [WEB]}}}
-            ),
+            replace(STUCK, answer={**STUCK.answer, "result": "down"}, status={"stuck": {"node1": {"services": [WEB]}}}),
             True,
         ),
         (Example(RECOVERS_STUCK, record=HELD_MOVE), False),
@@ -264,7 +263,7 @@ def test_only_a_long_migration_is_a_warning(writes: int, migrating_from: int | N
 
 
 def test_failed_start_after_a_move_does_not_promise_the_move() -> None:
-    failed = Example(make_report("node2", "1", **FAILURE), record={"node": "node2", **UNANSWERED})
+    failed = Example(make_report("node2", {WEB: FAILURE}), record={"node": "node2", **UNANSWERED})
     progress = check_goal(partial(complete_move, Example().build_view(), WEB, "node2", "node2"), failed.build_view())
     assert (progress.done, "no space left" in progress.text, "remains in effect" in progress.text) == (
         False,
@@ -286,23 +285,23 @@ def test_drain_whose_stop_has_failed_is_not_promised() -> None:
 
 
 RESTART = {"version": 1, "restart_version": 1}
-JUST_EXITED = Example(lrm={"health": {"1": {"": {"state": "unobserved"}}}})
+JUST_EXITED = Example(answer={"health": {"": {"state": "unobserved"}}})
 
 
 @pytest.mark.parametrize(
-    ("record", "lrm", "done"),
+    ("record", "report", "done"),
     [
-        (UNANSWERED, {"exits": {WEB: 1}, **FAILURE}, None),
-        ({}, {"exits": {WEB: 1}, "versions": {WEB: 1}}, True),
-        ({}, {"exits": {WEB: 2}, "versions": {WEB: 1}}, False),
-        (UNANSWERED, {"exits": {WEB: 1}, "problems": {WEB: {**PROBLEM, "tries": 1}}}, False),
+        (UNANSWERED, {"exits": 1, **FAILURE}, None),
+        ({}, {"exits": 1, "version": 1}, True),
+        ({}, {"exits": 2, "version": 1}, False),
+        (UNANSWERED, {"exits": 1, **report_problem(NO_SPACE, tries=1)}, False),
     ],
     ids=["crash is reported", "restart has worked", "new run has crashed", "new start has failed"],
 )
 def test_restart_is_not_blamed_for_the_crash_before_it(
-    record: dict[str, Any], lrm: dict[str, Any], done: bool | None
+    record: dict[str, Any], report: dict[str, Any], done: bool | None
 ) -> None:
-    view = Example(config=RESTART, record=record, lrm=lrm, status={"crash_loops": {WEB: CRASH}}).build_view()
+    view = Example(config=RESTART, record=record, report=report, status={"crash_loops": {WEB: CRASH}}).build_view()
     progress = check_goal(partial(reach_states, JUST_EXITED.build_view(), {WEB: "started"}), view)
     assert progress.done is done
     assert "the earlier error" not in progress.text
