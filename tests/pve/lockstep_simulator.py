@@ -46,6 +46,7 @@ from hacore_lab.sim.simulator_core import EventLog
 from hacore_lab.table_stepper import use_table_stepper
 from tests.pve.pve_daemons import MAX_RELOCATE, PveCrm, PveLrm, PveWorker
 from tests.pve.pve_variant import PVE_STATE_NAMES, PVE_TABLES, pve_timing
+from tests.support.lrm_reports import add_report
 
 
 @dataclass
@@ -420,7 +421,11 @@ class LockstepSimulator:
         """Delete the outcomes published by an earlier LRM: an LRM of Proxmox VE HA keeps them in memory only."""
         store, key = self.hardware.store, lrm_key(slot.node)
         if slot.kind == "lrm" and store[key].value:
-            self.hardware.write(key, {**store[key].value, "results": {}})
+            own = parse(store[key], LrmStatus, key)
+            for sid, report in own.services.items():
+                for request_id in report.answers:
+                    own = add_report(own, sid, request_id, result="")
+            self.hardware.write(key, dump(own))
 
     def _check_watchdogs(self) -> None:
         for node in self.hardware.slots:
@@ -467,5 +472,8 @@ class LockstepSimulator:
         else:
             mode = "restart" if signal == "restart" or duties.policy_freezes({signal}) else "shutdown"
         generation = own.generation + 1 if mode in RELEASE_MODES else own.generation
-        new_status = LrmStatus(mode, generation, own.results)
+        new_status = LrmStatus(mode, generation)
+        for sid, report in own.services.items():
+            for request_id, answer in report.answers.items():
+                new_status = add_report(new_status, sid, request_id, result=answer.result)
         self.hardware.write(lrm_key(lrm.node), dump(new_status))

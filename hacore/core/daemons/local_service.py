@@ -17,7 +17,6 @@ from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Job, Outcome, Purpose
 from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.service_results import NO_HOLDS
 from hacore.core.protocol.tables.gate_table import GATE
 
 MAX_EARLY_CHECKS = 2
@@ -344,7 +343,6 @@ class LocalServices(dict[str, LocalService]):
         self._timing = timing
         self._published = LrmStatus()
         """The status that the LRM has last read or written."""
-        self._is_boot_withdrawn = False
 
     def __missing__(self, sid: str) -> LocalService:
         self[sid] = LocalService(sid, self._timing, ReportDraft(sid, self._published))
@@ -383,9 +381,9 @@ class LocalServices(dict[str, LocalService]):
         """The outcomes for the master, by request id."""
         results = {}
         for service in self.values():
-            for request_id, answer in service.report.changed_answers.items():
-                if answer.result != self._published.get_answer(request_id).result:
-                    results[request_id] = answer.result
+            for request_id, fields in service.report.answer_changes.items():
+                if "result" in fields:
+                    results[request_id] = fields["result"]
         return results
 
     def list_unconfirmed(self, duties: NodeDuties, now_s: float) -> list[str]:
@@ -408,15 +406,10 @@ class LocalServices(dict[str, LocalService]):
             self[sid].report.discard_published_problem()
 
     def withdraw_earlier_boot(self) -> None:
-        """Withdraw what has ended with the earlier boot. A second call leaves alone what was found since the first."""
-        if self._is_boot_withdrawn:
-            return
-        self._is_boot_withdrawn = True
+        """Withdraw what has ended with the boot that the published status is from."""
         for sid, report in self._published.services.items():
-            if report.problem and report.problem.is_lasting:  # otherwise the node could be fenced for it
-                self[sid].report.discard_published_problem()
-            if report.has_holds:
-                self[sid].report.change(side_effects=[], holds=NO_HOLDS)
+            if report.problem or report.has_holds:
+                self[sid].report.withdraw_earlier_boot()
 
     def repeat_results(self, outcomes: Collection[Outcome]) -> None:
         """Have these outcomes published, even if the earlier boot has published the same."""
@@ -439,7 +432,7 @@ class LocalServices(dict[str, LocalService]):
         for sid, record in duties.status.services.items():
             version = earlier.get_report(sid).version
             is_version_lost = version and not self._published.get_report(sid).version
-            if is_version_lost and record.node == duties.node and not self[sid].report.has_news:
+            if is_version_lost and record.node == duties.node and "version" not in self[sid].report.changes:
                 self[sid].report.change(version=version)
             result = earlier.get_answer(record.request_id).result
             is_result_lost = result and not self._published.get_answer(record.request_id).result
@@ -461,6 +454,5 @@ class LocalServices(dict[str, LocalService]):
 
     def mark_published(self, status: LrmStatus) -> None:
         self._published = status
-        self._is_boot_withdrawn = False
         for sid, service in self.items():
             service.report = ReportDraft(sid, status)

@@ -236,6 +236,9 @@ class Lrm(Daemon):
         if valid[RULES].revision != self.snapshot[RULES].revision:
             self.jobs.node_checks.follow_rules(duties.rules, self.now_s)
         self.services.follow_status(self.duties)
+        # Only a read shows that. After a write, the last snapshot would have this boot's reports withdrawn.
+        if not is_from_this_boot(valid, lrm_key(self.node), self.node):
+            self.services.withdraw_earlier_boot()
         self.snapshot = valid
         self._read_s = self.now_s
         self._has_documents = True
@@ -268,11 +271,8 @@ class Lrm(Daemon):
     def _record_outcomes(self) -> None:
         ended = [news for news in self.jobs.outcomes if isinstance(news, Outcome)]
         self.copies.note_outcomes(ended, self.duties)
-        has_booted = not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node)
-        if has_booted:
-            self.services.withdraw_earlier_boot()
         self.jobs.record_outcomes(self.jobs.outcomes, self.duties, self.now_s)
-        if has_booted:
+        if not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node):
             self.services.repeat_results(ended)
         if self.is_shutting_down:
             self.jobs.stops.report(self.duties)

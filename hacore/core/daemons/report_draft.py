@@ -19,13 +19,18 @@ _NO_CRASHES = CrashLoop()
 
 
 class ReportDraft(Struct):
-    """The next report on one service. The first change copies the published one."""
+    """The next report on one service: the published one, and the fields that have changed since.
+
+    A changed copy of the whole report would revert what a later read shows, such as a write that got no answer.
+    """
 
     sid: str
     published: LrmStatus
     """The status that the LRM has last read or written."""
-    changed: ServiceReport | None = None
-    """None while no write is due. It has only the changed answers, also those of workers that outlast their request."""
+    changes: dict[str, Any] = {}
+    """The new values, by field of the report."""
+    answer_changes: dict[str, dict[str, Any]] = {}
+    """The same for each answer. By request id, because a worker may outlast its request."""
     is_problem_obsolete: bool = False
     """Whether the service has run on another node since its problem was published. No write is due for that."""
     stopped_request: str = ""
@@ -34,21 +39,18 @@ class ReportDraft(Struct):
     @property
     def has_news(self) -> bool:
         """Whether a write is due."""
-        return self.changed is not None
+        return bool(self.changes or self.answer_changes)
 
     @property
     def newest(self) -> ServiceReport:
         """The report with all changes. For its answers, see :meth:`get_answer`."""
-        return self.changed or self.published.get_report(self.sid)
-
-    @property
-    def changed_answers(self) -> Mapping[str, RequestAnswer]:
-        """By request id."""
-        return self.changed.answers if self.changed else {}
+        report = self.published.get_report(self.sid)
+        return replace(report, **self.changes) if self.changes else report
 
     def get_answer(self, request_id: str) -> RequestAnswer:
         """Return the newest answer to a request, whether it is published or not."""
-        return self.changed_answers.get(request_id) or self.published.get_answer(request_id)
+        answer = self.published.get_answer(request_id)
+        return replace(answer, **self.answer_changes[request_id]) if request_id in self.answer_changes else answer
 
     def get_crash_loop(self, duties: NodeDuties) -> CrashLoop:
         """Return the service's crashes in a row, including those on its earlier nodes."""
@@ -69,14 +71,12 @@ class ReportDraft(Struct):
 
     def change(self, **fields: Any) -> None:
         """Set fields of the report. A write becomes due if that changes it."""
-        report = replace(self.newest, **fields)
-        if report != self.newest:
-            self.changed = replace(report, answers=dict(self.changed_answers))
+        report = self.newest
+        self.changes |= {name: value for name, value in fields.items() if value != getattr(report, name)}
 
     def change_answer(self, request_id: str, **fields: Any) -> None:
         """Set fields of the answer to a request. A write becomes due in any case."""
-        answer = replace(self.get_answer(request_id), **fields)
-        self.changed = replace(self.newest, answers={**self.changed_answers, request_id: answer})
+        self.answer_changes.setdefault(request_id, {}).update(fields)
 
     def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
         """Keep what a job has found, whether or not that answers a request."""
@@ -160,20 +160,24 @@ class ReportDraft(Struct):
         """Leave the published problem out of the next report. A newer one stays."""
         self.is_problem_obsolete = self.newest.problem == self.published.get_report(self.sid).problem
 
+    def withdraw_earlier_boot(self) -> None:
+        """Withdraw what has ended with the boot that the published report is from. Newer changes stay."""
+        published = self.published.get_report(self.sid)
+        if published.problem and published.problem.is_lasting:  # otherwise the node could be fenced for it
+            self.discard_published_problem()
+        if published.has_holds:
+            self.changes.setdefault("side_effects", [])
+            self.changes.setdefault("holds", NO_HOLDS)
+
     def forget_outcomes(self) -> None:
         """Drop the changes that a kill of the service makes false."""
-        if self.changed is None:
-            return
-        published = self.published.get_report(self.sid)
-        answers = {}
-        for request_id, answer in self.changed.answers.items():
-            known = self.published.get_answer(request_id)
-            kept = replace(known, crash_loop=answer.crash_loop, wait=answer.wait)
-            if kept != known:
-                answers[request_id] = kept
-        report = replace(self.changed, answers={}, cleared=published.cleared, check_version=published.check_version)
-        is_unchanged = not answers and report == replace(published, answers={})
-        self.changed = None if is_unchanged else replace(report, answers=answers)
+        self.changes.pop("cleared", None)
+        self.changes.pop("check_version", None)
+        answer_changes = {}
+        for request_id, fields in self.answer_changes.items():
+            if kept := {name: value for name, value in fields.items() if name in {"crash_loop", "wait"}}:
+                answer_changes[request_id] = kept
+        self.answer_changes = answer_changes
 
     # ----------------------------------------------------------------------------------------------- publishing
 

@@ -7,6 +7,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import explain
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES, STATIC_STATS
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.worker_requests import Start, Stop
 from hacore.core.supervision import part_machine
@@ -15,6 +16,7 @@ from hacore_lab.sim import simulated_parts
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, Symptom
 from tests.simulation.daemons.health_clusters import GROUP, SERVER
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer
+from tests.support.lrm_reports import list_reported
 
 pytestmark = pytest.mark.thorough
 SERVICES = pytest.mark.parametrize("sid", ["vm:1", GROUP])
@@ -53,7 +55,7 @@ def test_move_ends_the_start_without_a_failure(sid: str, command: str) -> None:
     cluster = hang_in_start(sid)
     cluster.give_command(command.format(sid))
     cluster.wait_for_recovery(sid, "n1")
-    assert not cluster.read("lrm/n1").get("problems")
+    assert not lrm_of(cluster.snapshot, "n1").problems
     assert cluster.show(sid).exits == 1
 
 
@@ -84,8 +86,10 @@ def test_status_shows_the_age_of_the_start_without_further_writes() -> None:
     revision = cluster.snapshot["lrm/n1"].revision
     cluster.run(30)
     assert cluster.snapshot["lrm/n1"].revision == revision
-    (health,) = cluster.read("lrm/n1")["health"].values()
-    view = ClusterView(cluster.snapshot, health[SERVER]["action"]["began_at_s"] + 12)
+    (answer,) = lrm_of(cluster.snapshot, "n1").answers.values()
+    action = answer.health[SERVER].action
+    assert action
+    view = ClusterView(cluster.snapshot, action.began_at_s + 12)
     assert f"start of {SERVER}: 12 s (limit 20 s)" in format_status(view, ClusterHistory(), verbose=False)
     assert f"start of {SERVER}: 12 s (limit 20 s)" in explain(view, ClusterHistory(), GROUP).text
 
@@ -97,7 +101,7 @@ def test_side_effect_during_the_stop_of_an_aborted_start_prevents_the_move() -> 
     cluster.begin_move("ocf:1", "n2", "relocate")
     cluster.wait_for_state("ocf:1", "started")
     assert cluster.show("ocf:1").node == "n1"
-    assert cluster.read("lrm/n1")["side_effects"] == {"ocf:1": ["container:late"]}
+    assert list_reported(lrm_of(cluster.snapshot, "n1"), "side_effects") == {"ocf:1": ["container:late"]}
 
 
 def test_rebalancing_waits_until_the_start_has_ended() -> None:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.core.documents.document_keys import lrm_key
-from hacore.core.documents.lrm_status import member_key
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.table import Table
@@ -15,6 +14,7 @@ from hacore_lab.sim.faults.fault_injection import FaultRun
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.lrm_reports import list_reported
 
 pytestmark = traced_in_long_tests
 GROUP = "group:1"
@@ -31,7 +31,8 @@ def test_members_before_a_failed_one_keep_running(position: int) -> None:
     cluster.crash(GROUP, GROUP_PARTS[position])
     cluster.assert_never(20, lambda: list_running(cluster)[:position] != GROUP_PARTS[:position])
     assert list_running(cluster) == GROUP_PARTS
-    assert cluster.read(lrm_key("n1"))["exits"] == {GROUP: 1, member_key(GROUP, GROUP_PARTS[position]): 1}
+    report = lrm_of(cluster.snapshot, "n1").get_report(GROUP)
+    assert (report.exits, report.member_exits) == (1, {GROUP_PARTS[position]: 1})
 
 
 def test_exit_notices_hasten_restarts_but_not_a_crash_loop() -> None:
@@ -50,7 +51,7 @@ def test_exit_notices_hasten_restarts_but_not_a_crash_loop() -> None:
 def test_timer_is_left_alone_and_stays_while_its_job_cannot_be_stopped() -> None:
     timer = "unit:1.timer"
     cluster = SimulatedCluster(timer)
-    cluster.assert_never(30, lambda: cluster.read(lrm_key("n1")).get("exits"))
+    cluster.assert_never(30, lambda: list_reported(lrm_of(cluster.snapshot, "n1"), "exits"))
     cluster.block_stops(timer)
     cluster.crash(timer)
     cluster.give_command(f"relocate {timer} n2")

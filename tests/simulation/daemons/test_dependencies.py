@@ -7,7 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from hacore.admin.cli.output import format_problems
-from hacore.core.daemons.service_report import ServiceReport
+from hacore.core.daemons.report_draft import ReportDraft
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import ResourceAffinity, Rule, StartOrder
 from hacore.core.findings.codes import WarningCode
@@ -16,6 +17,7 @@ from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.checked_cluster import GIB, CheckedCluster
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, together, violates
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.lrm_reports import list_results
 
 pytestmark = traced_in_long_tests
 SIDS = APP, DB, WEB = "ct:app", "vm:db", "ct:web"
@@ -43,7 +45,7 @@ class Chain(CheckedCluster):
 
     def fail_probes(self) -> None:
         self.services.unresponsive.add(DB)
-        self.wait_until(120, lambda: "unknown" in self.read("lrm/n2")["results"].values())
+        self.wait_until(120, lambda: "unknown" in list_results(lrm_of(self.snapshot, "n2")).values())
 
     def await_restart(self) -> None:
         self.wait_until(120, lambda: "start web" in self.actions and self.is_running(*SIDS))
@@ -233,7 +235,7 @@ def test_stopped_companion_of_a_group_stays_stopped_after_a_failover(restart: bo
 
 
 def test_checker_finds_a_missed_restart(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ServiceReport, "_record_start", lambda *_: None)
+    monkeypatch.setattr(ReportDraft, "_record_start", lambda *_: None)
     chain = Chain()
     crash_while_disarmed(chain)
     with violates(f"DependentsFollow: {APP} has not restarted with {DB}"):

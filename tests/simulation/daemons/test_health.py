@@ -15,6 +15,7 @@ from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.trace_check.checker import find_problems
 from tests.simulation.daemons.health_clusters import GROUP, SID, Cluster, TracedCluster
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.lrm_reports import list_reported
 
 pytestmark = traced_in_long_tests
 PATIENT_CHECK = {**QUICK_CHECK, "start_period_s": 1000}
@@ -42,7 +43,7 @@ def test_version_of_a_new_check_is_not_published_with_the_old_result(cluster: Cl
     cluster.change(SID, health=PATIENT_CHECK, check_version=1)
     for _ in range(100):
         cluster.run(0.1)
-        is_new = lrm_of(cluster.snapshot, "n1").check_versions == {SID: 1}
+        is_new = list_reported(lrm_of(cluster.snapshot, "n1"), "check_version") == {SID: 1}
         assert cluster.show(SID).health == ("starting" if is_new else "healthy")
     assert is_new
 

@@ -25,6 +25,7 @@ from hacore.core.documents.document_keys import (
     STATUS,
     UPDATE,
 )
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.validation import find_invalid_parts
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, Request
@@ -35,6 +36,7 @@ from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import SafetyChecker
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster, list_seeds
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.lrm_reports import list_results
 
 Path = tuple[Any, ...]
 
@@ -166,9 +168,9 @@ def test_invalid_document_is_reported_once_per_daemon_and_does_not_speed_up_roun
 def test_unknown_outcome_leaves_the_service_as_it_is() -> None:
     """As during a rolling update, if the LRM is newer than the master."""
     cluster = InvalidDocumentCluster()
-    (request_id,) = cluster.read("lrm/n1")["results"]
+    (request_id,) = list_results(lrm_of(cluster.snapshot, "n1"))
     for _ in range(5):
-        cluster.damage("lrm/n1", ("results", request_id), "of-a-newer-version")
+        cluster.damage("lrm/n1", ("services", "ct:1", "answers", request_id, "result"), "of-a-newer-version")
         cluster.run(1)
     assert cluster.service_state("ct:1") == "started"
     cluster.assert_unharmed()

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
@@ -22,6 +22,7 @@ from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, Symptom
 from tests.simulation.daemons.invariant_checker import InvariantChecker
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.lrm_reports import list_reported
 
 pytestmark = traced_in_long_tests
 DB, WEB, APP = "ct:1", "ct:2", "ct:3"
@@ -90,7 +91,7 @@ class ShutdownCluster(SimulatedCluster):
         self.run(3)
         assert [self.find_nodes(sid) for sid in self.sids] == [["n1"], ["n2"]][: len(self.sids)]
         assert "service_exited" not in self.events
-        assert not any(self.read(lrm_key(name))["exits"] for name in self.nodes)
+        assert not any(list_reported(lrm_of(self.snapshot, name), "exits") for name in self.nodes)
 
 
 # ------------------------------------------------------------------------------------------------- frozen services

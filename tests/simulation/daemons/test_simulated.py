@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.crm import Crm
-from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.worker_requests import Start
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
@@ -174,8 +174,8 @@ def test_restarts_among_faults(seed: int) -> None:
     }
 
     def started_versions() -> dict[str, int]:
-        lrms = {node: run.sim.store[lrm_key(node)].value for node in run.sim.nodes}
-        return {sid: lrms[node]["versions"].get(sid, 0) for sid in requested for node in operator.find_nodes(sid)}
+        lrms = {node: lrm_of(operator.snapshot, node) for node in run.sim.nodes}
+        return {sid: lrms[node].get_report(sid).version for sid in requested for node in operator.find_nodes(sid)}
 
     assert requested
     assert run.sim.run(60, lambda: started_versions() == requested), (requested, started_versions())

@@ -8,6 +8,7 @@ from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.documents.document_codec import dump
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
@@ -41,7 +42,7 @@ class StandbyCluster(SimulatedCluster):
         """Move DB to a node on which its start fails, and return it after the first attempt, as a drill does."""
         self.break_starts(node)
         self.give_command(f"relocate {DB} {node}")
-        self.wait_until(30, lambda: DB in self.read(f"lrm/{node}").get("problems", ()))
+        self.wait_until(30, lambda: DB in lrm_of(self.snapshot, node).problems)
         self.give_command(f"relocate {DB} n1")
         self.wait_for_start(DB, "n1")
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.protocol.durations import Timing
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.outage_scenarios import OutageCluster, fence_through_a_report, isolate_from_the_store
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import MISSING_PRECAUTIONS, MissingPrecaution
 from tests.simulation.tracing import traced_in_long_tests
+from tests.support.lrm_reports import list_reported
 
 pytestmark = traced_in_long_tests
 
@@ -69,7 +71,7 @@ def test_crashed_service_is_restarted_in_place(timing: Timing) -> None:
         cluster.wait_for_node("ct:2", "n2", 2 * timing.monitor_s)
     cluster.regain_store()
     cluster.assert_uninterrupted(timing.lock_ttl_s)
-    assert cluster.read("lrm/n2")["exits"] == {"ct:2": 2}
+    assert list_reported(lrm_of(cluster.snapshot, "n2"), "exits") == {"ct:2": 2}
 
 
 @pytest.mark.thorough

@@ -146,6 +146,10 @@ class RepeatingLrm(Lrm):
         duties = super()._read_duties(snapshot)
         return replace(duties, lrm_status=LrmStatus(duties.lrm_status.mode, duties.lrm_status.generation))
 
+    def _follow_documents(self, valid: Snapshot) -> None:
+        self.services._published = LrmStatus()  # otherwise it would publish the outcomes again, as after a damage
+        super()._follow_documents(valid)
+
 
 class StaleCrm(Crm):
     """Considers a node's lock expired for ever once it has expired."""

@@ -15,6 +15,7 @@ from hacore.linux import procfs
 from hacore.services.local_host import StartedConfigs
 from tests.support.cluster_operator import CommandError
 from tests.support.clusters.process_cluster import ProcessCluster
+from tests.support.lrm_reports import list_reported
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.processes import attach_loop
@@ -73,7 +74,7 @@ def test_correction_of_a_stored_name_leaves_the_service_running(tmp_path: Path) 
         cluster.wait_for("the new start record", lambda: OWN_UUID in read_started_device())
         assert [warning for warning in cluster.operator.status().warnings if warning.subject == SID] == []
         assert (list_mount_ids(directory), starts.read_text()) == (mount_ids, "\n")
-        assert not lrm_of(cluster.read(), "node1").exits
+        assert not list_reported(lrm_of(cluster.read(), "node1"), "exits")
 
         cluster.operator.stop(SID)
         assert not list_mount_ids(directory)

@@ -14,7 +14,6 @@ import pytest
 from benchmarks.builds import LAST_RELEASE, export_build
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import STATUS
-from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.stored_format import make_format_documents
 from hacore.core.protocol import previous_release
@@ -23,6 +22,7 @@ from hacore.core.protocol.service_results import Problem
 from hacore.linux.external_programs import try_program
 from tests.support.cluster_operator import CommandError
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
+from tests.support.lrm_reports import make_lrm_status
 from tests.support.needs import require
 from tests.support.old_formats import read_all
 from tests.support.reasons import make_reason
@@ -91,7 +91,7 @@ def test_each_new_feature_waits_for_the_last_update(old_build: Path) -> None:
 def test_it_reads_failures_only_in_the_form_for_a_mixed_cluster(old_build: Path) -> None:
     reason = make_reason("no disk")
     documents = {
-        "lrm/a": dump(LrmStatus(problems={"proc:a": Problem(reason, 1.0)})),
+        "lrm/a": dump(make_lrm_status("proc:a", problem=Problem(reason, 1.0))),
         "prerequisites/a": {"proc:a": dump(Lack(reason))},
     }
     assert ask(old_build, LIST_INVALID, json.dumps(documents)) == documents.keys()

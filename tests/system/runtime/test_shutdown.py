@@ -15,6 +15,7 @@ from hacore.core.findings.codes import WarningCode
 from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.nodes import MAX_WAIT_S
 from tests.support.clusters.process_cluster import ProcessCluster
+from tests.support.lrm_reports import list_reported
 from tests.system.runtime.running_clusters import (
     run_cluster,
 )
@@ -61,7 +62,7 @@ def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(
     cluster.set_power("node3", "on")
     cluster.settle()
     assert find_nodes(cluster) == before
-    assert not any(lrm_of(cluster.read(), node).exits for node in cluster.nodes)
+    assert not any(list_reported(lrm_of(cluster.read(), node), "exits") for node in cluster.nodes)
 
 
 def test_cluster_shutdown_is_explained_and_cancelled(cluster: ProcessCluster) -> None:

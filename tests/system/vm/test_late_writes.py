@@ -179,7 +179,8 @@ class GuestCluster:
         record = self._read_status().services.get(SID)
         if record is None or (record.state, record.node) != ("started", node):
             return False
-        return lrm_of(read_documents(self.directory, lrm_key(node)), node).results.get(record.request_id) == "success"
+        lrm = lrm_of(read_documents(self.directory, lrm_key(node)), node)
+        return lrm.get_answer(record.request_id).result == "success"
 
     def _read_status(self) -> Status:
         return status_of(read_documents(self.directory, STATUS))

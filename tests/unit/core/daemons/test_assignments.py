@@ -18,6 +18,7 @@ from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 from hacore.core.protocol.tables.service_table import SERVICE
+from tests.support.lrm_reports import add_report, make_lrm_status
 
 STATES = [state.name for state in SERVICE.states]
 STATES_WITHOUT_JOB = {"recovery", "fence", "freeze", "request_start"}
@@ -79,7 +80,7 @@ def test_idle_and_unclaimed_services_need_no_guarding(state: str) -> None:
     own = LrmStatus("disarm", 4)
     record = record_in(state, generation=4)
     assert node_duties(record, lrm_status=own).has_nothing_guarded() is (state in INACTIVE_STATES or state == "new")
-    answered = LrmStatus("disarm", 4, results={record.request_id: "success"})
+    answered = add_report(own, "proc:0", record.request_id, result="success")
     assert node_duties(record, lrm_status=answered).has_nothing_guarded() is (state in INACTIVE_STATES)
     assert node_duties(record_in(state, "n2"), lrm_status=own).has_nothing_guarded() is True
 
@@ -278,7 +279,7 @@ def test_host_monitors_started_services_and_aborts_only_cancelled_moves() -> Non
 @pytest.mark.parametrize("operation", [PACKAGE_UPGRADE, "backup"])
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_end_is_known_after_an_operation_that_has_paused_the_service(operation: str, is_paused: bool) -> None:
-    status = LrmStatus(busy={"proc:0": Busy(operation, is_paused=is_paused)})
+    status = make_lrm_status("proc:0", busy=Busy(operation, is_paused=is_paused))
     job = make_job(node_duties(STARTED, lrm_status=status), tries=2)
     assert (job.tries, job.is_end_known) == (2, is_paused)
 
@@ -352,7 +353,7 @@ def test_check_awaits_no_dependents() -> None:
 
 
 def test_stop_of_a_locked_service_awaits_no_dependents() -> None:
-    duties = make_duties_with_dependents(LrmStatus(busy={"proc:0": Busy("backup")}))
+    duties = make_duties_with_dependents(make_lrm_status("proc:0", busy=Busy("backup")))
     assert not duties.find_earlier_stops(Job("7", "proc:0", "request_stop", {}))
 
 
@@ -361,7 +362,7 @@ def test_stop_of_a_locked_service_awaits_no_dependents() -> None:
     [
         (record_in("relocate"), LrmStatus(is_leaving=True), True),
         (record_in("relocate"), LrmStatus(), False),
-        (record_in("relocate"), LrmStatus(is_leaving=True, results={"7": "stuck"}), False),
+        (record_in("relocate"), add_report(LrmStatus(is_leaving=True), "proc:1", "7", result="stuck"), False),
         (record_in("relocate", "n2"), LrmStatus(is_leaving=True), False),
         (record_in("migrate"), LrmStatus(is_leaving=True), False),
     ],
@@ -378,7 +379,7 @@ def test_move_for_a_shutdown_awaits_the_local_stops_of_services_that_start_later
 
 
 def test_each_job_has_what_its_service_holds_and_what_is_unrelated_to_it() -> None:
-    appeared = LrmStatus(side_effects={"proc:0": ["mount:/of-another", "mount:/unknown"]})
+    appeared = make_lrm_status("proc:0", side_effects=["mount:/of-another", "mount:/unknown"])
     configured = {
         "proc:0": Resource("n1", holds=["container:own"], dismissed=["mount:/dismissed"]),
         "proc:1": Resource("n1", holds=["mount:/of-another"]),
@@ -414,7 +415,7 @@ def test_search_for_a_new_service_includes_what_it_holds() -> None:
 
 @pytest.mark.parametrize("state", ["started", "stopped"])
 def test_side_effect_without_an_owner_requires_a_reset(state: str) -> None:
-    duties = node_duties(record_in(state), lrm_status=LrmStatus(side_effects={"proc:0": ["mount:/srv"]}))
+    duties = node_duties(record_in(state), lrm_status=make_lrm_status("proc:0", side_effects=["mount:/srv"]))
     (reason,) = duties.list_reset_reasons()
     assert "mount:/srv" in reason
     assert replace(duties, configured={"proc:0": Resource("n1", dismissed=["mount:/srv"])}).list_reset_reasons() == ()

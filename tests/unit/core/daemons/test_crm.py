@@ -9,7 +9,7 @@ from hacore.core.daemons.crm import CUT_REPORT_S, Crm
 from hacore.core.daemons.node_watch import EXPIRY_DELAY_S
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import COMMANDS, MEMBERS, PAIR_KEY, RESOURCES, RULES, SETTINGS, STATUS
-from hacore.core.documents.lrm_status import CheckReport, LrmStatus
+from hacore.core.documents.lrm_status import CheckReport
 from hacore.core.documents.manager_status import CrashLoop, NodeFailure, PowerRecord, ServiceRecord, Status
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.operator_documents import Commands
@@ -75,6 +75,7 @@ from hacore.core.protocol.tables.crm_table import (
     TOKEN_CURRENT,
     WRITE_CHANGES,
 )
+from tests.support.lrm_reports import make_lrm_status
 from tests.support.reasons import make_reason
 from tests.unit.core.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 
@@ -813,7 +814,7 @@ def test_service_with_an_invalid_configuration_keeps_its_record(crm: CrmBench) -
 
 @pytest.mark.parametrize(
     ("key", "value"),
-    [("hangs/n2", {WEB: False}), ("defects/n2", {"lrm": ""}), ("lrm/n2", {"results": {"7": "stuck"}})],
+    [("hangs/n2", {WEB: False}), ("defects/n2", {"lrm": ""}), ("lrm/n2", make_lrm_status(WEB, "7", result="stuck"))],
 )
 def test_only_the_master_counts_votes_and_only_if_it_may_need_them(key: str, value: object) -> None:
     crm, votes = CrmBench(), Votes(3, {"n1": 1})
@@ -847,7 +848,7 @@ def test_one_stuck_service_is_enough_to_count_votes(crm: CrmBench) -> None:
     crm.answers[CountVotes] = votes = Votes(3, {"n1": 1})
     crm.put(RESOURCES, {sid: Resource("n2", fence_if_stuck=True) for sid in records})
     crm.put_status(services=records)
-    crm.put("lrm/n2", {"results": {"7": "stuck"}})
+    crm.put("lrm/n2", make_lrm_status(WEB, "7", result="stuck"))
     crm.enter("master")
     assert crm.observe_all(101).votes == votes
 
@@ -856,7 +857,7 @@ def test_one_stuck_service_is_enough_to_count_votes(crm: CrmBench) -> None:
 def test_votes_are_counted_for_a_failed_service_that_cannot_be_stopped(crm: CrmBench, recover_stuck: bool) -> None:
     problem = Problem(make_reason("target is busy"), 1, is_cleanup=True, is_lasting=True)
     crm.put(SETTINGS, Settings(recover_stuck=recover_stuck))
-    crm.put("lrm/n2", LrmStatus(results={"7": "unknown"}, problems={WEB: problem}))
+    crm.put("lrm/n2", make_lrm_status(WEB, "7", result="unknown", problem=problem))
     crm.answers[CountVotes] = Votes(3, {"n1": 1})
     crm.enter("master")
     assert (crm.observe_all(101).votes is not None) == recover_stuck
@@ -874,7 +875,7 @@ def test_failed_stop_waits_for_the_votes_but_not_for_ever(crm: CrmBench) -> None
     crm.put(RESOURCES, {WEB: Resource("n2", "stopped", fence_if_stuck=True)})
     nodes = dict.fromkeys(NODES, "online")
     crm.assign("request_stop", "n2", nodes=nodes)
-    crm.put("lrm/n2", {"results": {"7": "stuck"}})
+    crm.put("lrm/n2", make_lrm_status(WEB, "7", result="stuck"))
     assert [decide(101), decide(102), decide(101 + TIMING.offline_s)] == ["request_stop", "request_stop", "fence"]
 
 

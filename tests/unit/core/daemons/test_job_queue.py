@@ -20,6 +20,7 @@ from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import ExitNotice, Job, Outcome, Purpose, ServiceNews
 from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy, Health, Problem
+from tests.support.lrm_reports import add_report, list_reported, list_results
 from tests.support.reasons import make_reason
 
 MONITOR_S = 5.0
@@ -34,10 +35,7 @@ class QueueHarness:
         self.services = LocalServices(timing)
         self.queue = JobQueue(self.services, timing)
         self.records = {f"proc:{name}": record for name, record in records.items()}
-        self.published: dict[str, str] = {}
-        self.versions: dict[str, int] = {}
-        self.exits: dict[str, int] = {}
-        self.problems: dict[str, Problem] = {}
+        self.published = LrmStatus("active")
         self.crash_loops: dict[str, CrashLoop] = {}
         self.version = self.restart_version = 0
         self.now_s = 100.0
@@ -49,8 +47,12 @@ class QueueHarness:
         options = {"version": self.version, "restart_version": self.restart_version, **self.options}
         resources = {sid: Resource(record.node, **options) for sid, record in self.records.items()}
         status = Status(services=self.records, crash_loops=self.crash_loops)
-        lrm_status = LrmStatus("active", 0, self.published, self.versions, self.exits, self.problems)
-        return NodeDuties("n1", status, resources, lrm_status, self.settings)
+        return NodeDuties("n1", status, resources, self.published, self.settings)
+
+    def put_report(self, sid: str = "proc:a", request_id: str = "7", **fields: Any) -> None:
+        """Let the LRM read that these fields are published."""
+        self.published = add_report(self.published, sid, request_id, **fields)
+        self.services.follow_status(self.duties)
 
     def next_sid(self) -> str:
         """The service whose job is next, "" if there is none."""
@@ -127,14 +129,14 @@ class QueueHarness:
         return self.queue.stops.has_stopped_all(self.duties)
 
     def make_status(self) -> LrmStatus:
-        return self.services.make_status("active", 0, self.duties)
+        return LrmStatus("active", 0, self.services.make_reports(self.duties))
 
     def publish(self) -> dict[str, str]:
         new = self.make_status()
-        self.services.mark_published()
+        self.services.mark_published(new)
         self.crash_loops = collect_crash_loops(self.duties.status, self.duties.resources, {"n1": new})
-        self.published, self.versions, self.exits, self.problems = new.results, new.versions, new.exits, new.problems
-        return new.results
+        self.published = new
+        return list_results(new)
 
     def run(self, code: str = "success", **fields: Any) -> dict[str, str]:
         """Let the next job, which is that of proc:a, end with this outcome. Returns the results that are published."""
@@ -183,7 +185,7 @@ def test_request_is_executed_once() -> None:
 
 def test_request_executed_by_an_earlier_process_run_is_not_repeated() -> None:
     node = make_node("migrate", target="n2")
-    node.published = {"7": "success"}
+    node.put_report(result="success")
     assert node.is_idle
 
 
@@ -210,12 +212,13 @@ def test_blocked_job_gains_no_place_in_the_queue() -> None:
 
 def test_checks_of_many_services_need_one_round() -> None:
     node = make_many(5 * MAX_WORKERS)
-    node.published = {record.request_id: "success" for record in node.records.values()}
+    for sid, record in node.records.items():
+        node.put_report(sid, record.request_id, result="success")
     assert all(node.spawn() for _ in node.records)
     assert node.queue.find_routine_checks(node.duties) == node.records.keys()
     node.records["proc:s0"] = make_record("request_stop", "stop")
-    node.published["1"] = "unknown"
-    node.problems["proc:s2"] = Problem(make_reason("timed out"), 0.0)
+    node.put_report("proc:s1", "1", result="unknown")
+    node.put_report("proc:s2", problem=Problem(make_reason("timed out"), 0.0))
     assert node.records.keys() - node.queue.find_routine_checks(node.duties) == {"proc:s0", "proc:s1", "proc:s2"}
     node.restart_version = 1
     assert not node.queue.find_routine_checks(node.duties)
@@ -447,7 +450,7 @@ def crash(node: QueueHarness, request_id: str, run_s: float = MONITOR_S) -> str:
 
 def test_repeated_exits_count_as_a_failure(node: QueueHarness) -> None:
     assert [crash(node, str(number)) for number in range(10, 17)] == [*("down", "down", "failed") * 2, "down"]
-    assert node.exits == {"proc:a": 7}
+    assert list_reported(node.published, "exits") == {"proc:a": 7}
 
 
 def test_exits_before_a_stable_run_do_not_count(node: QueueHarness) -> None:
@@ -459,12 +462,12 @@ def test_requested_restart_is_no_exit() -> None:
     node = start_version(1)
     node.version = node.restart_version = 2
     node.run("down")
-    assert node.exits == {}
+    assert list_reported(node.published, "exits") == {}
 
 
 def test_service_with_an_unknown_state_is_monitored_until_its_state_is_known(node: QueueHarness) -> None:
     for before, code in (("success", "unknown"), ("unknown", "unknown"), ("unknown", "success"), ("success", "down")):
-        node.published = {"7": before}
+        node.put_report(result=before)
         node.wait()
         assert node.run(code) == {"7": code}
 
@@ -473,10 +476,10 @@ def test_problem_is_published_until_it_is_over(node: QueueHarness) -> None:
     node.execute("retry", problem=Problem(make_reason("no space left"), 5.0))
     assert node.services.has_news
     node.publish()
-    assert node.problems == {"proc:a": Problem(make_reason("no space left"), 5.0, tries=1)}
+    assert node.published.problems == {"proc:a": Problem(make_reason("no space left"), 5.0, tries=1)}
     node.wait_for_job()
     node.run(started=True)
-    assert node.problems == {}
+    assert node.published.problems == {}
 
 
 def test_failed_starts_of_an_old_request_do_not_count_for_a_new_one(node: QueueHarness) -> None:
@@ -491,13 +494,14 @@ def test_failed_starts_of_an_old_request_do_not_count_for_a_new_one(node: QueueH
 
 def test_only_outcomes_of_current_requests_are_published() -> None:
     node = QueueHarness(a=make_record("started", "7"), b=make_record("started", "3", node="n2"))
-    node.published = {"3": "success", "2": "failed"}
+    node.put_report("proc:b", "3", result="success")
+    node.put_report("proc:a", "2", result="failed")
     assert node.run("failed") == {"3": "success", "7": "failed"}
 
 
 def test_outcome_is_kept_until_it_is_published(node: QueueHarness) -> None:
     node.execute("failed")
-    assert node.make_status().results == node.make_status().results == {"7": "failed"}
+    assert list_results(node.make_status()) == list_results(node.make_status()) == {"7": "failed"}
 
 
 # ------------------------------------------------------------------------------------------------------- restarts
@@ -512,8 +516,8 @@ def start_version(version: int) -> QueueHarness:
 
 
 def test_version_of_a_start_is_published() -> None:
-    assert start_version(3).versions == {"proc:a": 3}
-    assert start_version(0).versions == {}
+    assert list_reported(start_version(3).published, "version") == {"proc:a": 3}
+    assert list_reported(start_version(0).published, "version") == {}
 
 
 def test_version_is_that_of_the_job_not_of_a_later_change(node: QueueHarness) -> None:
@@ -521,7 +525,7 @@ def test_version_is_that_of_the_job_not_of_a_later_change(node: QueueHarness) ->
     node.version = 1
     node.end("success", started=True)
     node.publish()
-    assert node.versions == {}
+    assert list_reported(node.published, "version") == {}
 
 
 def test_service_that_was_found_running_keeps_its_version() -> None:
@@ -529,21 +533,21 @@ def test_service_that_was_found_running_keeps_its_version() -> None:
     node.version = 4
     node.request("started")
     node.run()
-    assert node.versions == {"proc:a": 3}
+    assert list_reported(node.published, "version") == {"proc:a": 3}
 
 
 def test_new_service_is_taken_on_with_the_current_version() -> None:
     node = make_node("new")
     node.version = node.restart_version = 2
     node.run()
-    assert node.versions == {"proc:a": 2}
+    assert list_reported(node.published, "version") == {"proc:a": 2}
 
 
 def test_version_of_a_service_that_has_left_is_dropped() -> None:
     node = start_version(3)
     node.request("started", node="n2")
     node.publish()
-    assert node.versions == {}
+    assert list_reported(node.published, "version") == {}
 
 
 def test_requested_restart_is_carried_out_at_once_and_once() -> None:
@@ -657,7 +661,7 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
         assert sum(job.state not in {"watch", "stopped"} for job in node.running.values()) <= MAX_WORKERS
     named = {record.request_id for record in node.records.values()}
     running = {job.request_id for job in node.running.values()}
-    assert {each for each in done if each in named - running} <= {*node.make_status().results}
+    assert {each for each in done if each in named - running} <= {*list_results(node.make_status())}
 
 
 @pytest.mark.parametrize(
@@ -669,12 +673,12 @@ def test_problem_outlasts_the_request_that_follows_from_it(state: str, code: str
     node.run(code, problem=problem)
     node.request(next_state)
     node.run()
-    assert node.problems == {"proc:a": problem}
+    assert node.published.problems == {"proc:a": problem}
 
 
 def test_problem_does_not_return_with_a_service_that_has_run_elsewhere() -> None:
     node = QueueHarness(a=ServiceRecord("started", "n2", "2", running=True))
-    node.problems["proc:a"] = Problem(make_reason("disk is locked"), 1.0)
+    node.put_report(problem=Problem(make_reason("disk is locked"), 1.0))
     node.receive()
     assert not node.services.has_news
     node.request("started")
@@ -698,12 +702,12 @@ def test_evidence_expires_when_the_next_check_is_overdue(
 
 
 def test_result_of_an_earlier_lrm_is_no_evidence(node: QueueHarness) -> None:
-    node.published = {"7": "success"}
+    node.put_report(result="success")
     assert node.services.list_unconfirmed(node.duties, node.now_s) == ["7"]
 
 
 def test_check_without_a_worker_is_due_again_at_once(node: QueueHarness) -> None:
-    node.published = {"7": "success"}
+    node.put_report(result="success")
     node.spawn()
     node.queue.forget_chosen()
     assert node.is_due
@@ -716,7 +720,7 @@ def test_upkeep_pauses_in_a_crash_loop(node: QueueHarness) -> None:
     assert node.run_upkeep(Timing().max_start_pause_s - 2, "held").is_start_withheld
     assert node.select_upkeep(1) is None
     assert not node.run_upkeep(1, "success").is_start_withheld
-    assert node.make_status().exits == {"proc:a": 1}
+    assert list_reported(node.make_status(), "exits") == {"proc:a": 1}
 
 
 @pytest.mark.parametrize(
@@ -772,12 +776,12 @@ def test_stop_that_cannot_end_delays_the_shutdown(node: QueueHarness, code: str,
 
 
 def test_kill_withdraws_what_a_job_has_found(node: QueueHarness) -> None:
-    node.published = {"7": "success"}
+    node.put_report(result="success")
     node.execute(holder="n2", health={"": Health("healthy")})
-    node.services["proc:a"].report.cleared = ["8"]
+    node.services["proc:a"].report.change(cleared=["8"])
     node.queue.record_kill()
     assert not node.services.has_news
-    assert node.make_status().holders == {}
+    assert node.make_status() == node.published
 
 
 def test_interrupted_round_leaves_no_batch_for_the_next_spawn() -> None:

@@ -5,6 +5,7 @@ from math import inf
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.daemons.job_queue import SLOW_JOB_S
@@ -20,8 +21,8 @@ from hacore.core.documents.document_keys import (
     UPDATE,
     machine_key,
 )
-from hacore.core.documents.lrm_status import CopyReport, LrmStatus
-from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status
+from hacore.core.documents.lrm_status import CopyReport, LrmStatus, lrm_of
+from hacore.core.documents.manager_status import CrashLoop, Disarm, ObsoleteEntries, ServiceRecord, Status, status_of
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
     COPIES_REPORT,
@@ -127,12 +128,13 @@ from hacore.core.protocol.watchdog_requests import (
     OpenWatchdog,
     ResumeWatchdog,
 )
+from tests.support.lrm_reports import add_report, list_results, make_lrm_status
 from tests.unit.core.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 
 LOCK, OWN_STATUS, WEB = "lock/agent/n1", "lrm/n1", "proc:web"
 NODES = {"n1": "online", "n2": "online"}
 MODES = ("active", "idle", "restart", "shutdown", "maintenance", "disarm")
-STARTED = LrmStatus("active", results={"7": "success"})
+STARTED = make_lrm_status(WEB, "7", mode="active", result="success")
 GATEWAY_RULES = {"gateway": NodeCheck([WEB], CheckOfNode("ping"))}
 
 
@@ -169,6 +171,24 @@ class LrmBench(DaemonBench[Lrm]):
 
     def put_own(self, **fields: Any) -> int:
         return self.put(OWN_STATUS, LrmStatus(**fields))
+
+    def put_successes(self) -> None:
+        """Publish the success of each request."""
+        status = LrmStatus()
+        for sid, record in status_of(self.snapshot).services.items():
+            status = add_report(status, sid, record.request_id, result="success")
+        self.put(OWN_STATUS, status)
+
+    @property
+    def published(self) -> LrmStatus:
+        return lrm_of(self.snapshot, "n1")
+
+    def publish_without_answer(self) -> None:
+        """Let the next write of the status be committed, and its answer be lost."""
+        transact = self.answers[Transact]
+        self.answers[Transact] = lambda request: transact(request) and TIMEOUT
+        self.perform(PUBLISH)
+        self.answers[Transact] = transact
 
     def answer_search(self, code: str) -> None:
         self.answers[FindCopies] = (Outcome("", WEB, code),)
@@ -474,9 +494,9 @@ def test_kill_discards_the_success_of_a_start(lrm: LrmBench) -> None:
 def test_kill_discards_the_version_of_the_checks_that_have_passed(lrm: LrmBench) -> None:
     lrm.put(RESOURCES, {WEB: Resource("n1", check_version=2)})
     lrm.run_jobs()
-    assert lrm.jobs.services[WEB].report.get_check_version(lrm.daemon.duties) == 2
+    assert lrm.jobs.services[WEB].report.newest.check_version == 2
     lrm.perform(KILL_SERVICES, PUBLISH)
-    assert not lrm.get(OWN_STATUS).get("check_versions")
+    assert lrm.published.get_report(WEB).check_version == 0
 
 
 def test_kill_before_the_first_read_verifies_nothing() -> None:
@@ -572,11 +592,79 @@ def test_result_is_published_again_after_its_loss_or_a_boot(lrm: LrmBench, key: 
 
 @pytest.mark.parametrize(("key", "is_kept"), [(machine_key("n1"), False), ("other", True)])
 def test_only_a_boot_withdraws_side_effects(lrm: LrmBench, key: str, is_kept: bool) -> None:
-    lrm.put_own(mode="active", side_effects={WEB: ["mount:/srv"]})
+    lrm.put(OWN_STATUS, make_lrm_status(WEB, mode="active", side_effects=["mount:/srv"]))
     lrm.put(key, {})
     lrm.read()
     lrm.perform(PUBLISH)
-    assert bool(lrm.get(OWN_STATUS).get("side_effects")) == is_kept
+    assert bool(lrm.published.get_report(WEB).side_effects) == is_kept
+
+
+@pytest.mark.parametrize("earlier", [[], ["mount:/srv"]])
+def test_outage_after_a_boot_leaves_the_side_effects_of_this_boot(lrm: LrmBench, earlier: list[str]) -> None:
+    lrm.put(OWN_STATUS, make_lrm_status(WEB, mode="active", side_effects=earlier))
+    lrm.put(machine_key("n1"), {})
+    lrm.spawn()
+    lrm.finish(started=True, side_effects=("mount:/srv",))
+    lrm.perform(PUBLISH)
+    read = lrm.answers[Read]
+    lrm.answers[Read] = TIMEOUT
+    lrm.read()
+    lrm.answers[Read] = read
+    lrm.read()
+    lrm.perform(PUBLISH)
+    assert lrm.published.get_report(WEB).side_effects == ["mount:/srv"]
+
+
+def test_kill_leaves_a_result_that_was_written_without_an_answer(lrm: LrmBench) -> None:
+    lrm.run_jobs()
+    lrm.jobs.services[WEB].report.record_crash_loop(CrashLoop(crashes=1), lrm.daemon.duties)
+    lrm.publish_without_answer()
+    lrm.perform(KILL_SERVICES)
+    lrm.read()
+    lrm.perform(PUBLISH)
+    assert list_results(lrm.published) == {"7": "success"}
+
+
+def test_exit_that_was_written_without_an_answer_counts_once(lrm: LrmBench) -> None:
+    lrm.jobs.services[WEB].report.count_exit("")
+    lrm.publish_without_answer()
+    lrm.read()
+    lrm.perform(PUBLISH)
+    assert lrm.published.get_report(WEB).exits == 1
+
+
+def test_change_before_the_first_read_leaves_the_other_published_fields() -> None:
+    """As after a stop for a shutdown, by an LRM that has started during an outage of the store."""
+    lrm = LrmBench()
+    published = make_lrm_status(WEB, version=3, exits=2, side_effects=["mount:/srv"])
+    lrm.put(OWN_STATUS, published)
+    lrm.jobs.services[WEB].report.change(busy=Busy("backup"))
+    lrm.guard()
+    lrm.perform(PUBLISH)
+    assert lrm.published == add_report(published, WEB, busy=Busy("backup"))
+
+
+def test_unpublished_change_does_not_restore_the_exits_of_a_removed_service(lrm: LrmBench) -> None:
+    revision = lrm.put(OWN_STATUS, make_lrm_status(WEB, exits=2))
+    lrm.read()
+    lrm.jobs.services[WEB].report.change(busy=Busy("backup"))
+    obsolete = {OWN_STATUS: ObsoleteEntries(revision, [WEB])}
+    lrm.put(STATUS, replace(status_of(lrm.snapshot), obsolete_entries=obsolete))
+    lrm.read()
+    lrm.perform(PUBLISH)
+    assert lrm.published.get_report(WEB).exits == 0
+
+
+@pytest.mark.parametrize("has_news", [False, True])
+def test_version_is_published_again_after_its_loss(lrm: LrmBench, has_news: bool) -> None:
+    lrm.put(OWN_STATUS, make_lrm_status(WEB, version=3))
+    lrm.read()
+    if has_news:
+        lrm.jobs.services[WEB].report.count_exit("")
+    lrm.put(OWN_STATUS, "damaged")
+    lrm.read()
+    lrm.perform(PUBLISH)
+    assert lrm.published.get_report(WEB).version == 3
 
 
 @pytest.mark.parametrize("action", [PUBLISH, SPAWN_WORKER], ids=str)
@@ -630,7 +718,7 @@ def test_slow_store_lets_publications_and_starts_take_turns(lrm: LrmBench) -> No
     lrm.finish()
     lrm.delay_s = 0.5  # leaves time for one step per round
     lrm.run_round(100)
-    assert (lrm.get(OWN_STATUS)["results"], lrm.list_spawned()) == ({"7": "success"}, [])
+    assert (list_results(lrm.published), lrm.list_spawned()) == ({"7": "success"}, [])
     lrm.run_round(lrm.now_s)
     order = [type(request) for request in lrm.asked if isinstance(request, CollectOutcomes | Spawn)]
     assert (order[0], order[-1]) == (Spawn, CollectOutcomes)
@@ -754,7 +842,8 @@ def test_stop_waits_beyond_its_limit_only_for_a_dependent_whose_stop_is_still_wo
     records = {WEB: ServiceRecord("request_stop", "n1", "7"), "group:app": ServiceRecord("request_stop", "n2", "8")}
     lrm.put_status(nodes=NODES, services=records, dependent_stops={"group:app": WEB})
     stop = RunningAction("stop", 0, 600, exceeded_timeout_s)
-    lrm.put("lrm/n2", LrmStatus(health={"8": {"proc:a": Health("waiting"), "proc:b": Health("stopping", action=stop)}}))
+    parts = {"proc:a": Health("waiting"), "proc:b": Health("stopping", action=stop)}
+    lrm.put("lrm/n2", make_lrm_status("group:app", "8", health=parts))
     assert not lrm.finds(JOB_READY, at_s=100)
     assert lrm.finds(JOB_READY, at_s=111) != is_awaited
 
@@ -857,7 +946,7 @@ def test_moves_give_way_to_stops_when_the_kill_is_near(
 def test_shutdown_drains_instead_of_stopping_a_service_with_a_side_effect(
     lrm: LrmBench, side_effects: list[str]
 ) -> None:
-    lrm.put_own(mode="active", side_effects={WEB: side_effects})
+    lrm.put(OWN_STATUS, make_lrm_status(WEB, mode="active", side_effects=side_effects))
     lrm.shut_down("failover")
     assert lrm.holds(POLICY_MIGRATE) == bool(side_effects)
 
@@ -1103,7 +1192,7 @@ def test_search_ignores_the_holds_that_a_service_lacks_where_it_runs(
 ) -> None:
     lrm.put(RESOURCES, {WEB: Resource("n2", holds=["mount:/seen", "mount:/unseen"])})
     lrm.put_status(services={WEB: record} if record else {})
-    lrm.put("lrm/n2", LrmStatus(holds={WEB: HoldsReport({"mount:/seen": HoldState.ACTIVE})}))
+    lrm.put("lrm/n2", make_lrm_status(WEB, holds=HoldsReport({"mount:/seen": HoldState.ACTIVE})))
     lrm.read()
     assert lrm.daemon.duties.make_copy_job(WEB).unseen_holds == unseen
 
@@ -1278,20 +1367,21 @@ def test_worker_that_could_not_be_spawned_is_forgotten(lrm: LrmBench) -> None:
 
 @pytest.mark.parametrize("state", ["started", "freeze", "error"])
 def test_only_services_that_were_stopped_are_published_as_such(lrm: LrmBench, state: str) -> None:
-    lrm.put_own(results={} if state == "freeze" else {"7": "success", "8": "success"})
     lrm.assign(state, ("proc:a", "proc:b"))
+    if state != "freeze":
+        lrm.put_successes()
     lrm.shut_down()
     lrm.spawn_stop()
     lrm.finish()
     lrm.perform(PUBLISH)
-    status = lrm.get(OWN_STATUS)
-    assert status["not_running"] == (["7"] if state == "started" else [])
-    assert [*status["results"]] == (["7"] if state == "freeze" else ["7", "8"])
+    not_running = [request_id for request_id, answer in lrm.published.answers.items() if answer.is_not_running]
+    assert not_running == (["7"] if state == "started" else [])
+    assert [*list_results(lrm.published)] == (["7"] if state == "freeze" else ["7", "8"])
     assert not lrm.finds(RESULTS_NEW)
 
 
 def test_kill_forgets_workers_and_makes_checks_due(lrm: LrmBench) -> None:
-    lrm.put_own(results={"7": "success"})
+    lrm.put_successes()
     lrm.spawn()
     lrm.jobs.outcomes = (Outcome("7", WEB, "success"),)
     lrm.perform(KILL_SERVICES)
@@ -1320,7 +1410,7 @@ def test_upkeep_starts_only_what_should_run(lrm: LrmBench, obstacle: str) -> Non
 def test_upkeep_starts_a_few_configured_services_at_a_time_and_answers_no_request(lrm: LrmBench) -> None:
     sids = list_sids(MAX_PROBES + 2)
     lrm.assign("started", sids)
-    lrm.put_own(results={str(number): "success" for number, _ in enumerate(sids, 7)})
+    lrm.put_successes()
     lrm.spawn()
     lrm.put(RESOURCES, {sid: Resource("n1") for sid in sids[1:]})
     lrm.finish()
@@ -1381,11 +1471,13 @@ def test_renewal_without_a_read_fails_after_the_crm_has_seen_a_mark(lrm: LrmBenc
 
 def test_stop_is_published_also_after_a_service_that_still_runs(lrm: LrmBench) -> None:
     lrm.assign("started", ("proc:a", "proc:b"))
+    lrm.put_successes()
     lrm.shut_down()
     lrm.jobs.services["proc:b"].shutdown_stop.is_done = True
     lrm.jobs.stops.report(lrm.daemon.duties)
-    assert lrm.jobs.services["proc:b"].report.answers["8"].is_not_running
-    assert not lrm.jobs.services["proc:a"].report.answers
+    lrm.perform(PUBLISH)
+    assert lrm.published.get_answer("8").is_not_running
+    assert not lrm.published.get_answer("7").is_not_running
 
 
 def test_exit_notice_does_not_end_a_running_job(lrm: LrmBench) -> None:

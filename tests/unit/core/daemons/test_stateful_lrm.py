@@ -13,6 +13,7 @@ from hypothesis.stateful import initialize, rule
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
+from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.durations import Timing
@@ -36,6 +37,7 @@ from hacore.core.protocol.watchdog_requests import (
     Refused,
     ResumeWatchdog,
 )
+from tests.support.lrm_reports import list_results
 from tests.unit.core.daemons.faulty_host import (
     ROUNDING_S,
     Fault,
@@ -342,4 +344,4 @@ def test_job_of_an_interrupted_round_is_not_spawned_after_a_recovery() -> None:
 def test_outcome_of_a_forgotten_worker_does_not_block_the_lrm() -> None:
     host = LrmMachine()
     host.run(8, faults=[Fault("Spawn", "raise_error", is_after=True)])
-    assert host.store["lrm/n1"].value["results"] == {"1": "success"}
+    assert list_results(lrm_of(host.snapshot, "n1")) == {"1": "success"}

@@ -26,7 +26,7 @@ from hacore.core.documents.load_figures import (
     dynamic_stats_of,
     static_stats_of,
 )
-from hacore.core.documents.lrm_status import LrmStatus, lrm_of
+from hacore.core.documents.lrm_status import LrmStatus, ServiceReport, lrm_of
 from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status, status_of
 from hacore.core.documents.names import InvalidNameError, check_node, check_sid
 from hacore.core.documents.node_list import node_names_of
@@ -35,6 +35,7 @@ from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.protocol.store_requests import Snapshot
+from tests.support.lrm_reports import make_lrm_status
 from tests.unit.core.manager.cluster_state import make_snapshot
 
 EMPTY = Snapshot({}, 0)
@@ -43,12 +44,12 @@ EMPTY = Snapshot({}, 0)
 def test_absent_documents_do_not_share_their_defaults() -> None:
     status_of(EMPTY).nodes["n1"] = "online"
     commands_of(EMPTY).queue.append(Command(1, "arm-ha"))
-    lrm_of(EMPTY, "n1").results["1"] = "success"
-    assert (Status().nodes, Commands().queue, LrmStatus().results) == ({}, [], {})
+    lrm_of(EMPTY, "n1").services["vm:1"] = ServiceReport(exits=1)
+    assert (Status().nodes, Commands().queue, LrmStatus().services) == ({}, [], {})
     assert ServiceRecord("started", "n1", "1").failed_nodes is not ServiceRecord("started", "n1", "1").failed_nodes
 
 
-@pytest.mark.parametrize("field", sorted({*LrmStatus.__struct_fields__} - {"generation"}))
+@pytest.mark.parametrize("field", sorted({*LrmStatus.__struct_encode_fields__} - {"generation"}))
 def test_invalid_entry_of_an_lrm_status_leaves_the_other_fields_valid(field: str) -> None:
     seen = leave_out_invalid(make_snapshot({lrm_key("n1"): {"generation": 4, field: {"vm:1": 1.5}}}))
     assert lrm_of(seen, "n1") == LrmStatus(generation=4)
@@ -73,7 +74,7 @@ EXAMPLES = {
     DYNAMIC_STATS: DynamicStats({"n1": Usage(1.5, 2**31)}, {"vm:1": Usage(0.25, 2**30)}),
     MEMBERS: ["n1", "n2"],
     COMMANDS: Commands(3, [Command(3, "arm-ha")]),
-    lrm_key("n1"): LrmStatus("active", 2, {"4": "success"}),
+    lrm_key("n1"): make_lrm_status("vm:1", "4", mode="active", generation=2, result="success"),
 }
 
 

@@ -2,9 +2,12 @@
 
 import pytest
 
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.own_causes import OMITTED, drop_event_output, drop_output
 from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.service_results import Health
 from hacore.core.protocol.store_requests import Document, Snapshot
+from tests.support.lrm_reports import make_lrm_status
 
 
 def reduce_document(key: str, value: JSON) -> JSON:
@@ -28,9 +31,11 @@ def reduce_document(key: str, value: JSON) -> JSON:
 )
 def test_texts(text: str, own: str) -> None:
     detail = {"code": "failed", "subject": "proc:web", "text": text, "output": "CANARY", "advice": "do: this"}
-    report = {"problems": {"proc:power": {"reason": text, "detail": detail}}}
-    reduced = {"problems": {"proc:power": {"reason": own, "detail": {**detail, "text": own, "output": ""}}}}
+    report = {"services": {"proc:power": {"problem": {"detail": detail}}}}
+    reduced = {"services": {"proc:power": {"problem": {"detail": {**detail, "text": own, "output": ""}}}}}
     assert reduce_document("lrm/node1", report) == reduced
+    of_previous_release = {"problems": {"proc:power": {"reason": text}}}
+    assert reduce_document("lrm/node1", of_previous_release) == {"problems": {"proc:power": {"reason": own}}}
     assert reduce_document("presence/node1", {"7 reason": text}) == {"7 reason": own}
     assert drop_event_output("operation_failed", {"problem": text}) == {"problem": own}
     assert drop_event_output("operation_failed", {"problem": own}) == {"problem": own}
@@ -50,8 +55,9 @@ def test_texts(text: str, own: str) -> None:
 )
 def test_results_of_checks(result: str, own: str) -> None:
     assert reduce_document("checks/node1", {"db": {"reason": result}}) == {"db": {"reason": own}}
-    health = {"7": {"": {"state": "unhealthy", "reason": result}}}
-    assert reduce_document("lrm/node1", {"health": health})["health"]["7"][""]["reason"] == own
+    status = make_lrm_status("proc:web", "7", health={"": Health("unhealthy", result)})
+    reduced = make_lrm_status("proc:web", "7", health={"": Health("unhealthy", own)})
+    assert reduce_document("lrm/node1", dump(status)) == dump(reduced)
     assert drop_event_output("node_check", {"problem": result}) == {"problem": own}
     assert drop_event_output("node_check", {"problem": own}) == {"problem": own}
 

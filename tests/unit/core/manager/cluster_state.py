@@ -41,6 +41,7 @@ from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.core.protocol.table import CompiledTable, Match
 from hacore.services.registry import describe_service
+from tests.support.lrm_reports import add_report
 
 NODES = ("n1", "n2", "n3")
 MASTER_NODE = "n3"
@@ -97,7 +98,15 @@ class ClusterState:
 
     def answer(self, code: str, request_id: str = REQUEST_ID) -> None:
         """The LRM of n1 has published this result."""
-        self.lrms["n1"].results[request_id] = code
+        requested = {record.request_id: sid for sid, record in self.status.services.items()}
+        self.put_report(requested.get(request_id, WEB), request_id, result=code)
+
+    def put_report(self, sid: str, request_id: str = REQUEST_ID, *, node: str = "n1", **fields: Any) -> None:
+        """The node's LRM has published these fields of the service's report, or of its answer to the request."""
+        self.lrms[node] = add_report(self.lrms[node], sid, request_id, **fields)
+
+    def set_mode(self, node: str, mode: str) -> None:
+        self.lrms[node] = replace(self.lrms[node], mode=mode)
 
     def expire(self, *nodes: str) -> None:
         """The locks of exactly these nodes have expired."""

@@ -2,7 +2,7 @@
 
 from hypothesis import strategies as st
 
-from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.lrm_status import LrmStatus, RequestAnswer, ServiceReport
 from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status
 from hacore.core.documents.operator_documents import Command, Commands
 from hacore.core.documents.resources import Resource
@@ -47,11 +47,17 @@ resources = st.builds(
     state=st.sampled_from(["started", "started", "started", "stopped", "disabled", "ignored"]),
     failback=st.booleans(),
 )
+reports = st.builds(
+    ServiceReport,
+    answers=st.dictionaries(
+        st.integers(1, LAST_REQUEST_ID).map(str), st.builds(RequestAnswer, result=answers), max_size=6
+    ),
+)
 lrms = st.builds(
     LrmStatus,
     mode=modes,
     generation=st.integers(0, 2),
-    results=st.dictionaries(st.integers(1, LAST_REQUEST_ID).map(str), answers, max_size=6),
+    services=st.fixed_dictionaries({SIDS[0]: reports}),  # the master finds an answer by its request id alone
 )
 disarms = st.sampled_from(
     [

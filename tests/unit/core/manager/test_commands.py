@@ -27,7 +27,6 @@ from hacore.core.documents.instructions import (
     list_instructions,
     parse_instruction,
 )
-from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import Disarm, status_of
 from hacore.core.documents.names import InvalidNameError
 from hacore.core.documents.operator_documents import Command, Commands, commands_of
@@ -38,6 +37,7 @@ from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.placement.filters import STRICT_RULE
 from hacore.core.manager.round_state import MAX_REFUSALS
 from hacore.core.protocol.store_requests import Snapshot
+from tests.support.lrm_reports import make_lrm_status
 from tests.unit.core.manager.cluster_state import (
     MASTER_NODE,
     VM,
@@ -239,7 +239,7 @@ def test_service_that_could_not_leave_for_maintenance_stays_where_a_later_comman
     snapshot = cluster.settle(with_commands(snapshot, f"migrate {WEB} n2"))
     moving = status_of(snapshot).services[WEB]
     assert (moving.state, moving.target) == ("relocate", "n2")
-    done = {lrm_key("n1"): dump(LrmStatus("active", 0, {moving.request_id: "success"}))}
+    done = {lrm_key("n1"): dump(make_lrm_status(WEB, moving.request_id, mode="active", result="success"))}
     arrived = status_of(cluster.settle(with_documents(snapshot, done))).services[WEB]
     assert (arrived.state, arrived.node) == ("started", "n2")
 

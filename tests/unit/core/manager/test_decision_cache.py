@@ -18,6 +18,7 @@ from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.store_requests import Document, Snapshot
+from tests.support.lrm_reports import make_lrm_status
 from tests.unit.core.manager.cluster_state import (
     NODES,
     VM,
@@ -79,7 +80,7 @@ def test_stop_of_a_dependent_costs_no_step_of_other_services() -> None:
     rules = {"needs": StartOrder(["proc:app"], ["proc:db"], restart=True)}
     before = with_documents(cluster.snapshot(), {RULES: dump(rules)})
     cluster.decide(before, cache)
-    crashed = with_documents(before, {"lrm/n2": {"mode": "active", "results": {"3": "down"}}})
+    crashed = with_documents(before, {"lrm/n2": dump(make_lrm_status("proc:db", "3", mode="active", result="down"))})
     with patch.object(services, "step", wraps=services.step) as step:
         cluster.decide(crashed, cache)
     assert {call.args[1] for call in step.call_args_list} == {"proc:app", "proc:db"}

@@ -10,7 +10,7 @@ from hacore.core.manager.dry_run import plan, with_documents
 from hacore.core.manager.queries import find_delayed_returns, read_state
 from hacore.core.protocol.service_results import WHOLE, Health, RunningAction
 from hacore.services.registry import describe_service
-from tests.unit.core.manager.cluster_state import REQUEST_ID, WEB, ClusterState
+from tests.unit.core.manager.cluster_state import WEB, ClusterState
 
 DB = "proc:db"
 
@@ -32,7 +32,7 @@ def test_move_that_is_due_is_no_delayed_return() -> None:
 def test_return_after_a_slow_start() -> None:
     cluster = make_cluster()
     cluster.add(WEB, "started")
-    cluster.lrms["n1"].health[REQUEST_ID] = {WHOLE: Health("starting", action=RunningAction("start", 0.0, None))}
+    cluster.put_report(WEB, health={WHOLE: Health("starting", action=RunningAction("start", 0.0, None))})
     assert find_delayed_returns(read_state(cluster.snapshot())) == {WEB: "n2"}
 
 

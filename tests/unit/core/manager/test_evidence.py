@@ -46,6 +46,7 @@ from hacore.core.protocol.tables.service_table import (
     START_RECORDED,
     SUCCEEDED,
 )
+from tests.support.lrm_reports import make_lrm_status
 from tests.unit.core.manager.cluster_state import (
     MASTER_NODE,
     NODES,
@@ -156,7 +157,7 @@ def test_power_off_does_not_count_for_a_node_that_has_received_a_service() -> No
     cluster = make_cluster("off")
     cluster.add("proc:a", "stopped", "n1", "6", resource=Resource("n1", "disabled"))
     cluster.add(WEB, "started", "n2")
-    cluster.lrms["n2"] = LrmStatus("active", results={"7": "down"}, holders={"7": "n1"})
+    cluster.put_report(WEB, node="n2", result="down", holder="n1")
     decision = cluster.decide()
     assert ({*decision.holders}, decision.writes[STATUS]["services"][WEB]["node"]) == ({"n1"}, "n1")
     assert only_event(decision, "service_followed") == {"sid": WEB, "node": "n2", "target": "n1"}
@@ -224,7 +225,7 @@ def test_marked_node_that_may_be_booting_is_powered_off_only_for_a_service_or_an
         ("started", "online", LrmStatus("restart"), False),
         ("migrate", "lost", LrmStatus(), True),
         ("migrate", "expired", LrmStatus(), False),
-        ("migrate", "online", LrmStatus(results={"7": "success"}), False),
+        ("migrate", "online", make_lrm_status(WEB, "7", result="success"), False),
         ("freeze", "expired", LrmStatus("restart"), True),
         ("freeze", "off", LrmStatus("restart"), False),
         ("freeze", "lost", LrmStatus("restart", 1), False),
@@ -383,7 +384,7 @@ def test_earlier_disk_is_held_until_the_service_has_stopped(
         master.decide()
         assert master.admitted[A].earlier_configs == [{"disks": "x"}]
     master.records[A] = ServiceRecord(state, "n1", "7", target)
-    master.cluster.lrms["n1"] = LrmStatus(results={"7": evidence})
+    master.cluster.lrms["n1"] = make_lrm_status(A, "7", result=evidence)
     if evidence == "fenced":
         master.cluster.fence("n1")
     master.decide()
@@ -444,7 +445,7 @@ def begin_step(cluster: ClusterState, state: str = "started", **fields: Any) -> 
 
 @pytest.mark.parametrize("state", ["started", "request_stop"])
 def test_start_has_not_succeeded_before_the_service_is_healthy(state: str) -> None:
-    lrm = LrmStatus(results={"7": "success"}, health={"7": {"": Health("starting")}})
+    lrm = make_lrm_status(WEB, "7", result="success", health={"": Health("starting")})
     assert FACTS[SUCCEEDED](begin_step(ClusterState(lrms={"n1": lrm}), state)) == (state != "started")
 
 
@@ -466,7 +467,7 @@ def test_successful_start_ends_the_failure_on_its_node() -> None:
 
 @pytest.mark.parametrize(("state", "answer"), [("relocate", ""), ("request_stop", "stuck")])
 def test_move_of_a_service_that_cannot_be_stopped_stays_unanswered(state: str, answer: str) -> None:
-    cluster = ClusterState(lrms={"n1": LrmStatus(results={"7": "stuck"})})
+    cluster = ClusterState(lrms={"n1": make_lrm_status(WEB, "7", result="stuck")})
     cluster.add(WEB, state)
     round_state = begin_round(cluster)
     round_state.unstoppable = {WEB}
@@ -479,7 +480,7 @@ def test_move_of_a_service_that_cannot_be_stopped_stays_unanswered(state: str, a
 )
 def test_only_a_rebooting_node_is_awaited(condition: str, mode: str, is_overdue: bool) -> None:
     cluster = make_cluster(condition)
-    cluster.lrms["n1"].mode = mode
+    cluster.set_mode("n1", mode)
     assert FACTS[NODE_OVERDUE](begin_step(cluster)) == is_overdue
     assert nodes.FACTS[node_table.LRM_LEAVING](nodes.NodeStep(begin_round(cluster), "n1", ()))
 
@@ -500,14 +501,14 @@ def test_service_with_a_side_effect_is_lost_only_with_a_reset_or_a_power_off(
     cluster = ClusterState(locks={"n1": Lock(owner, 5)})
     cluster.lose_nodes("n1", condition="overdue")
     cluster.observe(powered_off=frozenset({"n1"} if is_off else ()))
-    cluster.lrms["n1"] = LrmStatus("active", results={"7": "success"}, side_effects={WEB: ["mount:/srv"]})
+    cluster.put_report(WEB, result="success", side_effects=["mount:/srv"])
     cluster.add(WEB, "started")
     assert has_fact(cluster, fact) == bool(owner or is_off)
 
 
 @pytest.mark.parametrize("side_effects", [[], ["mount:/srv"]])
 def test_stopped_service_with_a_side_effect_does_not_follow_its_configured_node(side_effects: list[str]) -> None:
-    cluster = ClusterState(lrms={"n1": LrmStatus(side_effects={WEB: side_effects})})
+    cluster = ClusterState(lrms={"n1": make_lrm_status(WEB, side_effects=side_effects)})
     cluster.add(WEB, "stopped", resource=Resource("n2"))
     assert has_fact(cluster, CONFIGURED_ELSEWHERE) == (not side_effects)
 

@@ -10,6 +10,7 @@ from hacore.core.documents.resources import Resource
 from hacore.core.manager import failed_starts
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import Problem
+from tests.support.lrm_reports import make_lrm_status
 from tests.unit.core.manager.cluster_state import NODES, REQUEST_ID, WEB, ClusterState
 
 EXITED = Reason(Cause.FAILED, WEB, "its process 17 has ended")
@@ -27,10 +28,10 @@ class FailingState(ClusterState):
         self.status = status_of(self.apply())
 
     def fail(self, node: str, reason: Reason) -> None:
-        self.report(node, LrmStatus("active", problems={WEB: Problem(reason, 0.0, tries=1)}))
+        self.report(node, make_lrm_status(WEB, mode="active", problem=Problem(reason, 0.0, tries=1)))
 
     def start(self, node: str) -> None:
-        self.report(node, LrmStatus("active", results={REQUEST_ID: "success"}))
+        self.report(node, make_lrm_status(WEB, REQUEST_ID, mode="active", result="success"))
 
     def list_failed(self) -> list[str]:
         return sorted(self.status.failed_starts.get(WEB, ()))
@@ -80,7 +81,7 @@ def test_passed_health_check_ends_the_outage_unless_it_has_passed_before(was_hea
     cluster.resources[WEB] = Resource("n1", health={"tcp": "80"})
     cluster.status.crash_loops = {WEB: CrashLoop(3, is_looping=True)}
     cluster.fail("n1", UNHEALTHY)
-    given_up = LrmStatus("active", results={REQUEST_ID: "failed"}, problems={WEB: Problem(UNHEALTHY, 0.0)})
+    given_up = make_lrm_status(WEB, REQUEST_ID, mode="active", result="failed", problem=Problem(UNHEALTHY, 0.0))
     cluster.report("n2", given_up, is_running=was_healthy)
     cluster.start("n1")
     assert cluster.list_failed() == failed
@@ -89,7 +90,7 @@ def test_passed_health_check_ends_the_outage_unless_it_has_passed_before(was_hea
 def test_rollback_of_a_release_that_fails_its_health_check() -> None:
     cluster = FailingState()
     cluster.resources[WEB] = Resource("n1", health={"tcp": "80"})
-    cluster.report("n1", LrmStatus("active", results={REQUEST_ID: "down"}), is_running=True)
+    cluster.report("n1", make_lrm_status(WEB, REQUEST_ID, mode="active", result="down"), is_running=True)
     cluster.status.crash_loops = {WEB: CrashLoop(3, is_looping=True)}
     cluster.fail("n1", UNHEALTHY)
     cluster.fail("n2", UNHEALTHY)

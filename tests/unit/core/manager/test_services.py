@@ -85,10 +85,8 @@ class ServiceCase:
 
     def build_cluster(self) -> ClusterState:
         cluster = ClusterState()
-        results = {REQUEST_ID: self.lrm_result} if self.lrm_result else {}
-        cluster.lrms["n1"] = LrmStatus(
-            self.mode, self.generation, results, holders={REQUEST_ID: self.holder} if self.holder else {}
-        )
+        cluster.lrms["n1"] = LrmStatus(self.mode, self.generation)
+        cluster.put_report(self.sid, result=self.lrm_result, holder=self.holder)
         cluster.settings.rebalance_on_start = self.rebalance
         record = ServiceRecord(**{"node": "n1", "request_id": REQUEST_ID, **self.old})
         cluster.add_service(
@@ -111,7 +109,7 @@ class ServiceCase:
             cluster.lose_nodes(*{"n1", "n2"} - {record.node if self.node == "fenced" else ""})
             cluster.status.nodes[MASTER_NODE] = "maintenance"
             cluster.status.maintenance = [MASTER_NODE]
-            cluster.lrms[MASTER_NODE].mode = "maintenance"
+            cluster.set_mode(MASTER_NODE, "maintenance")
         if self.command:
             cluster.add_command(self.command.format(sid=self.sid))
         return cluster
@@ -414,9 +412,11 @@ def test_outcomes_of_other_requests_change_nothing(case: ServiceCase) -> None:
     cluster = case.build_cluster()
     decision = cluster.decide()
     others = dict.fromkeys(("1", "6", f"{REQUEST_ID}0", "shutdown proc:web"), "success") | {"5": "failed", "4": "down"}
-    cluster.lrms["n1"].results |= others
-    cluster.lrms["n1"].holders["6"] = "n2"
-    cluster.lrms["n2"].results = {REQUEST_ID: "failed", **others}
+    for request_id, result in others.items():
+        cluster.put_report(case.sid, request_id, result=result)
+        cluster.put_report(case.sid, request_id, node="n2", result=result)
+    cluster.put_report(case.sid, "6", holder="n2")
+    cluster.put_report(case.sid, node="n2", result="failed")
     assert cluster.decide() == decision
 
 
@@ -442,7 +442,7 @@ def test_case_fails_without_its_row() -> None:
 def test_failed_cleanup_may_fence_but_a_failed_monitor_never_does(is_cleanup: bool, fence_if_stuck: bool) -> None:
     cluster = cluster_with("started", "n1", "1", resource=Resource("n1", fence_if_stuck=fence_if_stuck))
     cluster.answer("unknown", "1")
-    cluster.lrms["n1"].problems[WEB] = Problem(make_reason("no route"), 1.0, is_cleanup=is_cleanup)
+    cluster.put_report(WEB, problem=Problem(make_reason("no route"), 1.0, is_cleanup=is_cleanup))
     is_fenced = "fence_started" in event_kinds(cluster.decide())
     assert is_fenced == (is_cleanup and fence_if_stuck)
 

@@ -27,7 +27,7 @@ def snapshot(changed: Mapping[str, object] = {}) -> Snapshot:
         STATUS: {"master": "node2", "nodes": {"node1": "online", "node2": "online"}, "services": services},
         MANAGER_LOCK_KEY: Lock("node2", 1, 1, 9.0).to_document(),
         agent_lock_key("node1"): Lock("node1", 1, 1, 9.0).to_document(),
-        LRM: {"mode": "active", "generation": 0, "results": {}},
+        LRM: {"mode": "active", "generation": 0, "services": {}},
         **changed,
     }
     return make_snapshot(documents)
@@ -112,7 +112,7 @@ def test_draining_node_that_keeps_a_service_is_no_difference() -> None:
 
 
 def test_service_that_a_backup_has_stopped_is_no_difference() -> None:
-    lrm = {"mode": "active", "busy": {"proc:web": {"operation": "backup"}}}
+    lrm = {"mode": "active", "services": {"proc:web": {"busy": {"operation": "backup"}}}}
     assert find_difference(web(running=False) | {LRM: lrm}) == ""
 
 

@@ -6,13 +6,13 @@ import pytest
 
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, STATUS
-from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.departure import CLAIM_KEY, can_leave, is_peer_leaving, leave_pair
 from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY
 from hacore.core.membership.machine_requests import CallStore, Pause
 from hacore.core.protocol.locks import DEPARTED, Lock, agent_lock_key, heartbeat_key
+from tests.support.lrm_reports import make_lrm_status
 from tests.unit.core.membership.scripted_machine import (
     LOG_FILE,
     OWN,
@@ -43,7 +43,7 @@ def machine(machine: ScriptedMachine) -> ScriptedMachine:
     ("documents", "is_spare"),
     [
         ({}, True),
-        ({STATUS: FROZEN, "lrm/a": LrmStatus(results={"7": "success"})}, True),
+        ({STATUS: FROZEN, "lrm/a": make_lrm_status("ct:1", "7", result="success")}, True),
         ({STATUS: FROZEN}, False),
         ({agent_lock_key("a"): Lock("a", 1).to_document()}, False),
         ({heartbeat_key("a"): {}}, False),

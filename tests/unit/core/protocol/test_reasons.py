@@ -15,7 +15,7 @@ def test_code_and_field_of_a_later_release_are_read() -> None:
 def test_report_without_a_reason_shows_its_text() -> None:
     text = "proc:web: it has no user; run `useradd app`"
     status = convert_for_reading("lrm/a", {"problems": {"proc:web": {"reason": text, "at_s": 1.0}}})
-    assert msgspec.convert(status["problems"]["proc:web"], Problem).reason.describe("proc:web") == text
+    assert msgspec.convert(status["services"]["proc:web"]["problem"], Problem).reason.describe("proc:web") == text
 
 
 def test_subject_is_left_out_only_if_it_was_named() -> None:

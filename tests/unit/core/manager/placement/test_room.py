@@ -19,6 +19,7 @@ from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import assign_first_nodes, plan, with_documents
 from hacore.core.manager.queries import find_shortages
 from hacore.services.registry import describe_service
+from tests.support.lrm_reports import make_lrm_status
 from tests.unit.core.manager.cluster_state import (
     NODES,
     ClusterState,
@@ -51,7 +52,8 @@ class SizedCluster(ClusterState):
         self.rules["near"] = ResourceAffinity([*sids], "positive")
 
     def drain(self, node: str) -> None:
-        self.status.nodes[node] = self.lrms[node].mode = "maintenance"
+        self.status.nodes[node] = "maintenance"
+        self.set_mode(node, "maintenance")
         self.status.maintenance = [node]
 
     def find(self, *sids: str) -> str:
@@ -245,7 +247,8 @@ def test_failback_waits_for_room_also_with_a_cache() -> None:
     cluster.resources["vm:100"].state, cluster.status.services["vm:100"].state = "stopped", "request_stop"
     snapshot = cluster.snapshot()
     assert not cluster.decide(snapshot, cache).writes
-    snapshot = with_documents(snapshot, {"lrm/n1": {"mode": "active", "results": {"of vm:100": "success"}}})
+    stopped = make_lrm_status("vm:100", "of vm:100", mode="active", result="success")
+    snapshot = with_documents(snapshot, {"lrm/n1": dump(stopped)})
     written = apply_decision(snapshot, cluster.decide(snapshot, cache))
     assert status_of(written).services["proc:a"].target == "n1"
 
@@ -298,7 +301,7 @@ def test_waiting_start_can_be_stopped_and_is_not_frozen() -> None:
 def test_new_service_on_a_full_node_is_started_only_if_it_runs_already(is_running: bool, expected: str) -> None:
     cluster = SizedCluster(8, 8, 8)
     cluster.add("proc:a", "new", resource=Resource("n1", memory="16G"))
-    cluster.lrms["n1"].results["7"], cluster.lrms["n1"].not_running = "success", [] if is_running else ["7"]
+    cluster.put_report("proc:a", result="success", is_not_running=not is_running)
     assert cluster.find("proc:a") == expected
 
 
