@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from hacore.admin.api.change_wording import describe_values
 from hacore.admin.explain.incidents import INCIDENT_S
+from hacore.admin.explain.time_text import format_time
 from hacore.admin.explain.wording import (
     FAILURE_EVENTS,
     describe_entry,
     describe_gaps,
     describe_step,
     find_chain,
-    format_time,
     is_internal,
 )
 from hacore.core.errors import ArgumentError

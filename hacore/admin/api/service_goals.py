@@ -14,11 +14,13 @@ from hacore.admin.explain.vocabulary import REQUEST_WORDS
 from hacore.core.documents.checks import UNKNOWN
 from hacore.core.documents.document_keys import RULES, lrm_key
 from hacore.core.documents.instructions import ArmCluster, list_instructions
+from hacore.core.documents.lrm_status import reason_entry
 from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.documents.node_reports import collect_reports, reports_on_new_service
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import OperationFailedError
 from hacore.core.findings.codes import Finding
+from hacore.core.findings.phrases import join_texts
 from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.locks import heartbeat_key
@@ -236,11 +238,20 @@ def admit_definition(sid: str, written: Resource, view: ClusterView) -> Obstacle
     if entry and entry.proposal_id and entry.proposed_config == written.config:
         reports = collect_reports(view.snapshot, status, entry.proposal_id, current.node)
         # The failure names all nodes that have a copy, so it waits for the last report.
-        for answer, problem in (("running", "already runs on"), ("unknown", "could not be checked on")):
-            nodes = ", ".join(node for node, report in reports.items() if report == answer)
-            if nodes and "" not in reports.values():
-                raise OperationFailedError(f"the new configuration of {sid} {problem} {nodes}")
+        if "" not in reports.values():
+            reasons = collect_reports(view.snapshot, status, reason_entry(entry.proposal_id), current.node)
+            _refuse_other_copies(sid, reports, reasons)
     yield view.services[sid].conflict or f"the cluster has not accepted the new configuration of {sid} yet"
+
+
+def _refuse_other_copies(sid: str, reports: Mapping[str, str], reasons: Mapping[str, str]) -> None:
+    """Raise OperationFailedError if a node has found the new configuration running, or could not search for it."""
+    subject = f"the new configuration of {sid}"
+    if running := [node for node, report in reports.items() if report == "running"]:
+        raise OperationFailedError(f"{subject} already runs on {', '.join(running)}; stop it there, and try again")
+    if unchecked := [node for node, report in reports.items() if report == "unknown"]:
+        problem = join_texts(": ", f"{subject} could not be checked on {', '.join(unchecked)}", reasons[unchecked[0]])
+        raise OperationFailedError(f"{problem}; fix that, and try again")
 
 
 def finish_first_start(sid: str, view: ClusterView) -> Obstacles:
@@ -282,6 +293,9 @@ def abort_move(sid: str, source: str, view: ClusterView) -> Obstacles:
     """Wait until the cancelled move has ended. Fails unless the service is still on ``source``."""
     record = _get_record(view, sid)
     if record.node != source:
-        raise OperationFailedError(f"{sid} has reached {record.node} before the move could be aborted")
+        raise OperationFailedError(
+            f"{sid} has reached {record.node} before the move could be aborted; "
+            f"to return it, run `hacore move {sid} {source}`"
+        )
     if record.target:
         yield describe_wait(view, sid)

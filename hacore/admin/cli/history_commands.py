@@ -11,7 +11,7 @@ from hacore.admin.cli.api_calls import read_cluster
 from hacore.admin.cli.completion import ServiceOrNode
 from hacore.admin.cli.output import print_answer, print_warnings, wrap
 from hacore.admin.cli.parameters import command, option
-from hacore.admin.explain.wording import format_time
+from hacore.admin.explain.time_text import format_time
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError, StoreError
 from hacore.linux.clock import time_of_day_s

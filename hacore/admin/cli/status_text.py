@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from hacore.admin.api.status_reader import ClusterStatus, build_status
@@ -14,6 +13,7 @@ from hacore.admin.explain.node_findings import describe_extension
 from hacore.admin.explain.problems import ClusterProblem, ProblemLevel
 from hacore.admin.explain.status_rows import NOWHERE, ServiceRow, build_service_row, list_requests
 from hacore.admin.explain.status_types import MonitoringGap, NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
+from hacore.admin.explain.time_text import format_time
 from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState
 from hacore.core.documents.attachments import ATTACHED_TYPES, list_attached
@@ -225,18 +225,14 @@ def _describe_timer(timer: TimerStatus) -> str:
     last, outlook = "no run has ended yet", f"no next run: {timer.state}"
     if run := timer.last_run:
         result = run.result if run.result in {SUCCESS, SKIPPED, UNKNOWN} else f"failed ({run.result})"
-        last = f"last run {_format_time(run.began_at_s)} on {run.node}: {result}"
+        last = f"last run {format_time(run.began_at_s)} on {run.node}: {result}"
     if timer.running_since_s:
-        outlook = f"running since {_format_time(timer.running_since_s)}"
+        outlook = f"running since {format_time(timer.running_since_s)}"
     elif timer.next_run_at_s:
-        outlook = f"next run {_format_time(timer.next_run_at_s)}"
+        outlook = f"next run {format_time(timer.next_run_at_s)}"
     elif timer.state == "unknown":
         outlook = "next run unknown"
     return f"{timer.id}: {last}; {outlook}"
-
-
-def _format_time(at_s: float) -> str:
-    return f"{datetime.fromtimestamp(at_s, UTC).astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 # ------------------------------------------------------------------------------------------------------------ --check

@@ -32,7 +32,7 @@ def find_failures(view: EvidenceView) -> dict[str, Finding]:
                 node, reason = failed_check
                 text = f"{sid} is not started, because it is unknown whether it runs already"
                 remedy = "if the service is configured wrongly, run `hacore edit`"  # it has no output yet
-                failure = describe_failure(sid, text, reason, "the check is repeated", remedy)
+                failure = describe_failure(sid, node, text, reason, "the check is repeated", remedy=remedy)
                 problems[sid] = replace(failure, cause=f"the check of {sid} fails on {node}: {failure.cause}")
         elif stop := describe_failing_stop(view, sid, record):
             problems[sid] = stop
@@ -41,7 +41,8 @@ def find_failures(view: EvidenceView) -> dict[str, Finding]:
         elif record.state in {"request_stop", "stopped"}:  # the record keeps its failed nodes
             continue
         elif record.failed_nodes or (record.failed_cycles and record.state == "started"):
-            problems[sid] = describe_failure(sid, describe_attempts(view, sid, record.failed_nodes))
+            last_node = record.failed_nodes[-1] if record.failed_nodes else record.node
+            problems[sid] = describe_failure(sid, last_node, describe_attempts(view, sid, record.failed_nodes))
     return problems
 
 
@@ -86,10 +87,10 @@ def describe_stuck(view: EvidenceView, sid: str, text: str, cause: Reason | None
     node = view.manager.services[sid].node
     problem = f"{text}, and may still run"
     if node in view.manager.list_evacuated():  # an operator's fencing would end the healthy services
-        return describe_failure(sid, problem, cause, describe_evacuation(node))
+        return describe_failure(sid, node, problem, cause, describe_evacuation(node))
     remedy = view.advise_fencing(node, "to recover it elsewhere")
     outlook = join_texts("; ", "the stop is retried", foresee_fencing(view, sid))
-    return describe_failure(sid, problem, cause, outlook, remedy)
+    return describe_failure(sid, node, problem, cause, outlook, remedy=remedy)
 
 
 def foresee_fencing(view: EvidenceView, sid: str) -> str:
@@ -115,7 +116,8 @@ def foresee_fencing(view: EvidenceView, sid: str) -> str:
 def describe_unhealthy(sid: str, service: ServiceStatus) -> Finding:
     """Return the finding of a service whose health check has failed."""
     reason = Reason(Cause.UNHEALTHY, sid, service.health_reason or "")
-    failure = describe_failure(sid, f"{sid} fails its health check on {service.node}", reason, "it is restarted")
+    node = service.node
+    failure = describe_failure(sid, node, f"{sid} fails its health check on {node}", reason, "it is restarted")
     return replace(failure, code=WarningCode.SERVICE_UNHEALTHY)
 
 
@@ -124,26 +126,36 @@ def describe_evacuation(node: str) -> str:
     return f"{node} is fenced when its healthy services have left"
 
 
-def _advise_on_failure(sid: str, reason: Reason | None) -> str:
+def find_node_of_exits(view: EvidenceView, sid: str, own: str) -> str:
+    """Return a node on which the service has exited unexpectedly: its ``own``, unless only others report that."""
+    return next((node for node in (own, *view.manager.nodes) if view.lrms[node].get_report(sid).exits), own)
+
+
+def advise_reading_logs(sid: str, node: str) -> str:
+    """Return the advice to read a log. It names the node, because a failing service may have moved on by then."""
+    return f"see `hacore logs {sid} --node {node}`"
+
+
+def _advise_on_failure(sid: str, node: str, reason: Reason | None) -> str:
     """Return what to do about a service that does not work. Without any other advice, that is to read its log."""
     if reason and reason.advice:
         return reason.advice
-    advice = f"see `hacore logs {sid}`"
+    advice = advise_reading_logs(sid, node)
     if reason and reason.code is Cause.UNHEALTHY:  # the log has nothing about a check of the wrong address
         return f"if the health check is wrong, correct it with `hacore edit`; otherwise {advice}"
     return advice
 
 
 def describe_failure(
-    sid: str, text: str, reason: Reason | None = None, outlook: str = "", remedy: str | Remedy = ""
+    sid: str, node: str, text: str, reason: Reason | None = None, outlook: str = "", *, remedy: str | Remedy = ""
 ) -> Finding:
-    """Return the finding of a service that does not work. ``remedy`` follows the advice of the reason."""
+    """Return the finding of a service that has failed on the node. ``remedy`` follows the advice of the reason."""
     cause = ""
     if reason:
         cause = reason.describe(sid)
     if reason and reason.advice:
         remedy = join_remedies(reason.advice, remedy)
-    finding = WarningCode.SERVICE_PROBLEM(sid, text, remedy or _advise_on_failure(sid, reason), cause, outlook)
+    finding = WarningCode.SERVICE_PROBLEM(sid, text, remedy or _advise_on_failure(sid, node, reason), cause, outlook)
     return replace(finding, failure=reason)
 
 
@@ -155,12 +167,12 @@ def _describe_problem(view: EvidenceView, sid: str, problem: ServiceProblem, rec
         return describe_stuck(view, sid, f"{sid} has failed on {node}, cannot be stopped", reason)
     if problem.failed_at_s is None:
         return describe_failure(
-            sid, f"{sid} cannot be monitored on {node}", reason, "it is left alone, and checked again"
+            sid, node, f"{sid} cannot be monitored on {node}", reason, "it is left alone, and checked again"
         )
     fencing = foresee_fencing(view, sid) if record.is_move_held else ""  # the stop for that move has failed
     if not problem.has_start_failed:
         outlook = join_texts("; ", describe_restart(view, sid), fencing)
-        return describe_failure(sid, f"{sid} has failed on {node}", reason, outlook)
+        return describe_failure(sid, node, f"{sid} has failed on {node}", reason, outlook)
     nodes = [] if record.failed_cycles else [*record.failed_nodes, node]
     pause_s = view.get_pause_s(sid, Cause.RETRY_PAUSE)
     left_s = problem.failed_at_s + pause_s - view.time_of_day_s
@@ -170,5 +182,6 @@ def _describe_problem(view: EvidenceView, sid: str, problem: ServiceProblem, rec
         outlook = ""  # a pause may come first, which the warning of the crash loop states
     else:
         outlook = "another attempt follows"
-    failure = describe_failure(sid, describe_attempts(view, sid, nodes), reason, join_texts("; ", outlook, fencing))
+    outlook = join_texts("; ", outlook, fencing)
+    failure = describe_failure(sid, node, describe_attempts(view, sid, nodes), reason, outlook)
     return failure if {*nodes} == {node} else replace(failure, cause=f"on {node}, {failure.cause}")

@@ -11,6 +11,7 @@ from math import inf
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.admin.explain.time_text import format_clock, format_moment
 from hacore.admin.explain.wording import (
     describe_entry,
     describe_move,
@@ -21,8 +22,6 @@ from hacore.admin.explain.wording import (
     find_chain,
     find_mark,
     find_takeover,
-    format_clock,
-    format_moment,
     has_beginning,
     is_echo,
     is_failover,

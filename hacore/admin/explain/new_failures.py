@@ -47,7 +47,7 @@ def list_new_failures(before: ClusterView, view: ClusterView, sid: str) -> Findi
         loop = view.manager.crash_loops.get(sid)
         is_first = not (former_exits or sid in before.manager.crash_loops)  # a loop keeps only its first cause
         yield describe_failure(
-            sid, f"{sid} has failed on {node}{when}", loop.first_cause if loop and is_first else None
+            sid, node, f"{sid} has failed on {node}{when}", loop.first_cause if loop and is_first else None
         )
 
 
@@ -59,7 +59,7 @@ def _list_new_problems(before: ClusterView, view: ClusterView, sid: str, *, coun
         problem = lrm.problems.get(sid)
         is_new = problem != before.lrms.get(node, _NO_REPORT).problems.get(sid)
         if problem and is_new and (counts_crashes or is_retried or problem.tries):
-            yield describe_failure(sid, f"{sid} has failed on {node}", problem.reason)
+            yield describe_failure(sid, node, f"{sid} has failed on {node}", problem.reason)
 
 
 def explain_failed_move(view: ClusterView, sid: str, target: str) -> str:

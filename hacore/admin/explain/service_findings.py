@@ -6,12 +6,14 @@ from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.failure_findings import (
+    advise_reading_logs,
     describe_failing_stop,
     describe_failure,
     describe_pause,
     describe_restart,
     describe_unhealthy,
     find_last_failure,
+    find_node_of_exits,
 )
 from hacore.admin.explain.hold_findings import check_unknown_holds
 from hacore.admin.explain.move_findings import check_departure
@@ -57,7 +59,8 @@ def _check_topics(view: ClusterView, sid: str, service: ServiceStatus) -> Findin
         outlook = f"it counts as stable after a run of {find_stable_run_s(loop, view.timing):g} s"
         if loop.is_down:
             outlook = describe_pause(view, sid)
-        failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.first_cause, outlook)
+        problem = f"{sid} has failed {loop.crashes} times in a row"
+        failure = describe_failure(sid, find_node_of_exits(view, sid, service.node), problem, loop.first_cause, outlook)
         yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)
     yield from check_unknown_holds(view, sid, service)
@@ -109,11 +112,11 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Fi
         )
     elif service.observed and (failure := view.evidence[sid].failure):
         outlook = "" if may_run_after_failure(view, sid) else describe_restart(view, sid)  # its stop comes first
-        yield describe_failure(sid, f"{sid} is down on {node}", failure, outlook)
+        yield describe_failure(sid, node, f"{sid} is down on {node}", failure, outlook)
     elif service.observed and view.evidence[sid].pending_parts:
         yield _describe_repair(view, sid, node)
     elif crash := _find_early_crash(view, sid):
-        yield describe_failure(sid, f"{sid} is not ready on {node}, and has crashed during its start", crash)
+        yield describe_failure(sid, node, f"{sid} is not ready on {node}, and has crashed during its start", crash)
     elif cause := reason or view.explain_unobserved_start(sid):
         yield _describe_doubt(view, sid, service, cause)
 
@@ -126,7 +129,7 @@ def _describe_repair(view: ClusterView, sid: str, node: str) -> Finding:
     outlook = f"it counts as running when the start of {parts} has ended"
     if view.get_pause_s(sid, Cause.CRASH_PAUSE):
         outlook = describe_restart(view, sid)
-    return describe_failure(sid, f"{sid} is being started again on {node}", failure, outlook)
+    return describe_failure(sid, node, f"{sid} is being started again on {node}", failure, outlook)
 
 
 def _find_early_crash(view: ClusterView, sid: str) -> Reason | None:
@@ -152,7 +155,7 @@ def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: 
         remedy = "check that in Proxmox VE"
     elif view.has_current_report(node) and any(part.state == UNOBSERVED for part in parts.values()):
         outlook = f"{node} is checking that"
-        remedy = f"see `hacore logs {sid}`"
+        remedy = advise_reading_logs(sid, node)
     if service.state == "recovery" or view.has_current_report(node):
         return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, outlook)
     return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, about=node, caused_by=Source.MACHINE.identify(node))
@@ -184,7 +187,7 @@ def _check_health(sid: str, service: ServiceStatus) -> Findings:
             yield WarningCode.MEMBER_STUCK(
                 sid,
                 f"on {service.node}, {subject} cannot be {verb}",
-                f"see `hacore logs {member.id}`",
+                advise_reading_logs(member.id, node),
                 cause=member.problem,
                 outlook="hacore keeps trying",
                 item=member.id,

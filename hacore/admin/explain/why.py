@@ -8,12 +8,14 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.failure_findings import advise_reading_logs, find_node_of_exits
 from hacore.admin.explain.findings import find_obstacles, list_findings
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
 from hacore.admin.explain.service_outages import drop_explained_transitions
 from hacore.admin.explain.summary import summarize
+from hacore.admin.explain.time_text import format_moment
 from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
-from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, write_sentence
+from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, write_sentence
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.names import join_names
 from hacore.core.errors import NotFoundError
@@ -139,7 +141,8 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
         advice.append(f"to monitor it, run `hacore set {sid} --health-command COMMAND`")
     if state in {ServiceState.RUNNING, ServiceState.UNMONITORED}:
         if service.exits and not view.is_crashing(sid):
-            advice.append(f"unexpected exits so far: {service.exits}; see `hacore logs {sid}`")
+            logs = advise_reading_logs(sid, find_node_of_exits(view, sid, service.node))
+            advice.append(f"unexpected exits so far: {service.exits}; {logs}")
         gaps = describe_gaps(history, 0.0, FAILOVERS, MOVES, SERVICES)
         past = explain_service_past(history, sid, service.node, now_s) or Incident("", now_s, missing=gaps)
     else:

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection
-from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
+from hacore.admin.explain.time_text import format_clock, format_time
 from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS, format_command
 from hacore.core.documents.names import join_names
 from hacore.core.findings.phrases import join_texts
@@ -139,23 +139,6 @@ def write_sentence(text: str, nodes: Collection[str]) -> str:
     if first.isalpha() and first not in {"hacore", "etcd", *nodes}:
         text = text[0].upper() + text[1:]
     return text.rstrip(".") + "."
-
-
-def format_clock(at_s: float) -> str:
-    """Format a time in UTC, within a sentence that has its own date."""
-    return f"{datetime.fromtimestamp(at_s, UTC):%H:%M:%S}"
-
-
-def format_moment(at_s: float, now_s: float) -> str:
-    """Return "at 03:12:40 UTC"; with the date, unless that is today."""
-    day = datetime.fromtimestamp(at_s, UTC).date()
-    moment = f"at {format_clock(at_s)} UTC"
-    return moment if day == datetime.fromtimestamp(now_s, UTC).date() else f"{moment} on {day}"
-
-
-def format_time(at_s: float) -> str:
-    """Format a time of day in UTC, so that it reads the same on every node."""
-    return f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def describe_gaps(history: ClusterHistory, since_s: float, *keys: str) -> list[str]:

@@ -9,6 +9,7 @@ import pytest
 
 from hacore import Cluster
 from hacore.core.documents.document_keys import ADMITTED
+from hacore.core.documents.lrm_status import reason_entry
 from hacore.core.documents.node_reports import PRESENCE_REPORT
 from hacore.core.documents.redaction import hide_document
 from hacore.core.errors import RefusedError
@@ -55,6 +56,16 @@ def test_change_needs_the_report_of_each_node(
     assert cluster.value(ADMITTED)[SID]["config"] == {}
     cluster.run_ok(f"set {SID} --set unit=other.service --no-check")
     assert cluster.resources == {SID: {**NEW[SID], "searched_version": 1}}
+
+
+def test_refusal_states_why_a_node_cannot_search(api: Cluster, cluster: FakeCluster) -> None:
+    def report_failure() -> None:
+        run_round(cluster, {"node2": "absent"})
+        if proposal_id := cluster.value(ADMITTED)[SID].get("proposal_id"):
+            cluster.put(PRESENCE_REPORT.key("node3"), {proposal_id: "unknown", reason_entry(proposal_id): "no systemd"})
+
+    with cluster.replace_sleep(report_failure), pytest.raises(RefusedError, match="on node3: no systemd; fix that"):
+        api.change(SID, settings=OTHER)
 
 
 def test_other_options_follow_the_admission(api: Cluster, cluster: FakeCluster) -> None:
@@ -153,7 +164,7 @@ def test_definition_that_is_stored_but_held_back_is_awaited_too(
 ) -> None:
     cluster.put(RESOURCES, NEW)
     reports["node3"] = "running"
-    with pytest.raises(RefusedError, match="already runs on node3"):
+    with pytest.raises(RefusedError, match="already runs on node3; stop it there"):
         api.change(SID, settings=OTHER)
     api.change(SID, comment="needs no admission")
     api.change(SID, settings=OTHER, skip_search=True)

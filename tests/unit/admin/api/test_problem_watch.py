@@ -15,19 +15,24 @@ from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.cli import main
 from hacore.admin.explain.problem_changes import LONG_DELAY_S
+from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.notices import NOTICES
 from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.store_requests import Unavailable
 from hacore.node.config.machine import URLS_FILE, Config, load_config
+from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
 from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
+from hacore.services.file_system_advice import FileSystemFault
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.etcd.member import free_port
-from tests.support.finding_examples import Example
+from tests.support.finding_examples import WEB, Example
 from tests.support.reported import report_findings
 from tests.support.web_hook import collect_posts
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, pretend_local_cluster
+from tests.unit.admin.explain.problem_examples import FILE_SYSTEM_COMMANDS, fail_on_file_system
 
 STEP_S = 5
 
@@ -58,6 +63,9 @@ class Site:
     def set_warning(self, *, is_present: bool) -> None:
         findings = [warn_of_softdog("node2")] if is_present else []
         self.cluster.write(**report_findings("node2", *findings))
+
+    def list_texts(self) -> list[str]:
+        return [json.loads(post)["message"] for post in self.posts]
 
     def list_messages(self) -> list[tuple[str, str]]:
         """Return the type and the sender of each message."""
@@ -177,6 +185,38 @@ def test_message_has_the_cause_but_no_output(site: Site, text: str) -> None:
     site.run(60)
     assert text.partition(":")[0].encode() in site.posts[0]
     assert "CANARY" not in repr((site.posts, site.cluster.value(NOTICES)))
+
+
+@pytest.mark.parametrize("fault", FILE_SYSTEM_COMMANDS)
+def test_message_names_the_file_system_and_the_next_command(site: Site, fault: FileSystemFault) -> None:
+    site.cluster.write(**fail_on_file_system(fault).build_documents())
+    site.run(60)
+    (text,) = site.list_texts()
+    assert f"Cause: the file system on /srv/web {fault.value}\n" in text
+    assert FILE_SYSTEM_COMMANDS[fault] in text
+    assert "CANARY" not in text
+
+
+def test_second_full_disk_of_a_service_is_notified(site: Site) -> None:
+    disks = [warn_of_full_disk(WEB, "node1", "/srv/logs", 91), warn_of_full_disk(WEB, "node1", "/srv/data", 100)]
+    for count in (1, 2):
+        site.cluster.write(**report_findings("node1", *disks[:count]))
+        site.run(int(LONG_DELAY_S) + 30)
+    first, second = site.list_texts()
+    assert "/srv/logs has used 91 %" in first
+    assert "/srv/data has used 100 %" in second
+    assert "/srv/logs" not in second
+
+
+def test_boot_starter_of_a_second_node_is_notified(site: Site) -> None:
+    for node in ("node2", "node3"):
+        starter = Reason(Cause.OTHER, WEB, "fstab mounts it", advice=f"edit fstab on {node}")
+        site.cluster.put(f"bootstarters/{node}", {WEB: dump(starter)})
+        site.run(int(LONG_DELAY_S) + 30)
+    first, second = site.list_texts()
+    assert "edit fstab on node2" in first
+    assert "edit fstab on node3" in second
+    assert "node2" not in second
 
 
 def test_message_names_a_failing_fence_agent_without_its_output(site: Site) -> None:

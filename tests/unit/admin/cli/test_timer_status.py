@@ -18,8 +18,8 @@ def with_result(result: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("changes", "shown", "warning"),
     [
-        ({}, "no run has ended yet; next run 2033-05-1", ""),
-        (with_result("success"), "on node2: success; next run 2033-05-1", ""),
+        ({}, "no run has ended yet; next run 2033-05-18 03:33:20 UTC", ""),
+        (with_result("success"), "last run 2001-09-09 01:46:40 UTC on node2: success; next run 2033-05-18", ""),
         (with_result("skipped"), "on node2: skipped", ""),
         (with_result("unknown"), "on node2: unknown", "use `systemctl start backup.service` on node1"),
         ({**with_result("timeout"), "running_since_s": 1_500_000_000}, "running since 2017", "has failed (timeout)"),
@@ -35,6 +35,6 @@ def test_status_shows_the_last_and_the_next_run(
     cluster.put(RESOURCES, {TIMER: resource("node1", config={})})
     cluster.put(f"timer/{TIMER}", WAITING | changes)
     cluster.settle(rounds=6)
-    assert shown in cluster.run_ok("status", TIMER)
+    assert shown in cluster.run_flat("status", TIMER)
     problems = cluster.list_warnings("timer_failing").values()
     assert [warning in text for text in problems] == ([True] if warning else [])

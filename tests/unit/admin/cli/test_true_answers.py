@@ -4,7 +4,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES, STATUS
+from hacore.core.documents.manager_status import CrashLoop
+from tests.support.reasons import make_reason
 from tests.unit.admin.cli.fake_cluster import FakeCluster, make_record, resource
 
 WEB, DB = "proc:web", "proc:db"
@@ -64,6 +67,21 @@ def test_requests_during_a_pause_warn_of_it(running: FakeCluster) -> None:
     for command in (*commands, f"cluster rule spread {WEB} {DB} --apart", "node resume node1"):
         assert "`hacore cluster resume`" in list_warnings(running, command)["disarmed"], command
     assert list_warnings(running, "cluster set scheduler=static") == {}
+
+
+def test_return_of_a_service_that_had_crashed_is_shown_before_it_happens(running: FakeCluster) -> None:
+    running.run_ok(f"node drain node1 {WAIT}")
+    running.update(STATUS, crash_loops={WEB: dump(CrashLoop(2, make_reason("exit code 3"), is_looping=True))})
+    assert f"{WEB} will return later" in running.run_flat(f"node resume node1 {WAIT}")
+    running.settle()
+    assert running.records[WEB]["node"] != "node1"
+    for command in ("status", f"why {WEB}"):
+        text = running.run_flat(command)
+        assert "has not returned to node1 yet" in text
+        assert f"it returns when {WEB} has run for" in text
+    running.update(STATUS, crash_loops={})
+    running.settle()
+    assert running.records[WEB]["node"] == "node1"
 
 
 def test_resumed_node_gets_nothing_back_during_a_pause(running: FakeCluster) -> None:

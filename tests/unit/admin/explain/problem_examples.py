@@ -6,9 +6,11 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.reasons import Cause, Reason
+from hacore.services.file_system_advice import DataFileSystem, FileSystemFault, Mounter, advise_on_fault
 from tests.support.finding_examples import (
     NO_DISK,
     RUNNING,
+    UNANSWERED,
     WEB,
     Example,
     make_rule,
@@ -50,8 +52,23 @@ FAILED_JOB = {
         "last_run": {"began_at_s": 1, "node": "node1", "result": "exit-code"},
     }
 }
-DB = "proc:db"
+FILE_SYSTEM_COMMANDS = {
+    FileSystemFault.NO_SPACE: f"`hacore stop {WEB}`",
+    FileSystemFault.DAMAGED: "`e2fsck -fn /dev/vg/web`",
+    FileSystemFault.READ_ONLY: "`dmesg` on node1",
+}
+"""By fault: a command that the advice must have."""
 
+
+def fail_on_file_system(fault: FileSystemFault) -> Example:
+    """The start has failed on the service's own disk. The reason has the form that the node gives it."""
+    advice = advise_on_fault(fault, DataFileSystem("/srv/web", "ext4", "/dev/vg/web", Mounter.SERVICE), WEB, "node1")
+    text = f"the file system on /srv/web {fault.value}: exited right after its start"
+    reason = Reason(Cause.FILE_SYSTEM, WEB, text, output="CANARY", advice=advice)
+    return Example(record=UNANSWERED, report=report_problem(reason, tries=1))
+
+
+DB = "proc:db"
 
 WAITING = {"node": "node2", "request_id": "7", "running": False}
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api.cluster_goals import drain_node
 from hacore.admin.api.goals import STILL_REQUESTED, Obstacle, check_goal
-from hacore.admin.api.service_goals import arrive, complete_move, reach_states
+from hacore.admin.api.service_goals import abort_move, arrive, complete_move, reach_states
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.cli.status_text import format_status
 from hacore.admin.explain.cluster_view import ClusterView
@@ -27,6 +27,8 @@ from hacore.core.findings.traits import Subject
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.history.cluster_history import ClusterHistory
+from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
+from hacore.services.file_system_advice import FileSystemFault
 from tests.support.finding_examples import (
     EXAMPLES,
     FAILURE,
@@ -41,12 +43,25 @@ from tests.support.finding_examples import (
     report_problem,
     with_members,
 )
+from tests.support.reasons import make_reason
+from tests.support.reported import report_findings
 from tests.unit.admin.cli.fake_cluster import NODES, make_report
-from tests.unit.admin.explain.problem_examples import DB, FAILED_JOB, LOST_DISK, WAITING, with_dependent
+from tests.unit.admin.explain.problem_examples import (
+    DB,
+    FAILED_JOB,
+    FILE_SYSTEM_COMMANDS,
+    LOST_DISK,
+    WAITING,
+    fail_on_file_system,
+    with_dependent,
+)
 
 CRASH = {"crashes": 1, "detail": dump(Reason(Cause.FAILED, WEB, "the earlier error"))}
-FULL_DISK = EXAMPLES[WarningCode.DISK_NEARLY_FULL]
-FAILS_ON_FULL_DISK = replace(FULL_DISK, record=UNANSWERED, report=FAILURE)
+FAILS_BESIDE_DISK = Example(
+    report_findings("node1", warn_of_full_disk(WEB, "node1", "/srv/web", 91), request_id="2"),
+    record=UNANSWERED,
+    report=report_problem(make_reason("bad option")),
+)
 
 
 def build_view(example: Example) -> ClusterView:
@@ -133,12 +148,31 @@ def test_stored_dismissals_still_hold() -> None:
 # ----------------------------------------------------------------------------------------------------------- causes
 
 
-def test_full_disk_leads_the_problem_of_the_failing_service_and_of_its_dependent() -> None:
-    (problem,) = list_problems(with_dependent(FAILS_ON_FULL_DISK, WAITING))
-    assert (problem.code, problem.level, problem.services) == ("disk_nearly_full", "critical", [DB, WEB])
-    assert "/srv/web" in problem.cause
-    assert "delete files" in problem.remedy
-    assert "hacore logs" in problem.remedy
+def list_answers(example: Example) -> list[str]:
+    """Return the texts of `status` and `why`, each as one line."""
+    view = build_view(example)
+    texts = [format_status(view, ClusterHistory(), verbose=False), explain(view, ClusterHistory(), WEB).text]
+    return [" ".join(text.split()) for text in texts]
+
+
+@pytest.mark.parametrize("fault", FILE_SYSTEM_COMMANDS)
+def test_failed_start_names_its_file_system_and_the_next_command(fault: FileSystemFault) -> None:
+    for text in list_answers(fail_on_file_system(fault)):
+        assert f"the file system on /srv/web {fault.value}" in text
+        assert FILE_SYSTEM_COMMANDS[fault] in text
+
+
+def test_full_file_system_is_the_cause_for_a_dependent_too() -> None:
+    (problem,) = list_problems(with_dependent(fail_on_file_system(FileSystemFault.NO_SPACE), WAITING))
+    assert (problem.id, problem.level, problem.services) == (f"service/{WEB}", "critical", [DB, WEB])
+    assert problem.cause.startswith("the file system on /srv/web is full")
+
+
+def test_nearly_full_disk_is_not_the_cause_of_another_failure() -> None:
+    failure, disk = list_problems(FAILS_BESIDE_DISK)
+    assert (failure.id, failure.cause, failure.consequences) == (f"service/{WEB}", "bad option", [])
+    assert failure.remedy == f"see `hacore logs {WEB} --node node1`"
+    assert (disk.id, disk.level, disk.services) == (f"disk_nearly_full/{WEB}//srv/web", "warning", [])
 
 
 def test_full_disk_does_not_explain_the_loss_of_a_node() -> None:
@@ -147,13 +181,21 @@ def test_full_disk_does_not_explain_the_loss_of_a_node() -> None:
     assert [problem.id for problem in problems] == ["machine/node1", f"disk_nearly_full/{WEB}//srv"]
 
 
-def test_cause_that_is_found_late_is_reported_and_ends_nothing() -> None:
-    failing = replace(FAILS_ON_FULL_DISK, documents={})
-    _, late, gone, repaired = list_titles(failing, FAILS_ON_FULL_DISK, failing, Example())
-    assert [title.partition(":")[0] for title in late] == ["CRITICAL"]
-    assert "full" in late[0]
-    assert gone == []
-    assert [title.partition(" ")[0] for title in repaired] == ["RESOLVED", "RESOLVED"]
+def test_nearly_full_disk_begins_and_ends_apart_from_a_failure() -> None:
+    failing = replace(FAILS_BESIDE_DISK, documents={})
+    assert list_titles(failing, FAILS_BESIDE_DISK, failing, Example()) == [
+        [f"CRITICAL: {WEB} has failed on node1"],
+        [f"WARNING: a disk of {WEB} is nearly full"],
+        [f"RESOLVED (was WARNING): a disk of {WEB} is nearly full"],
+        [f"RESOLVED (was CRITICAL): {WEB} has failed on node1; {WEB} is now running on node1"],
+    ]
+
+
+def test_advice_names_the_node_that_has_the_log() -> None:
+    loop = {"crash_loops": {WEB: {**CRASH, "crashes": 2, "is_looping": True}}}
+    has_moved_on = Example(make_report("node2", {WEB: {"exits": 2}}), status=loop)
+    for text in list_answers(has_moved_on):
+        assert f"`hacore logs {WEB} --node node2`" in text
 
 
 def test_warning_does_not_end_because_an_outage_includes_it() -> None:
@@ -203,6 +245,13 @@ def test_first_line_gives_no_assurance_while_a_service_is_down(example: Example)
     summary = build_status(build_view(example)).summary
     assert not summary.can_lose_node
     assert "can lose" not in summary.text
+
+
+def test_no_example_of_an_outage_has_an_assurance() -> None:
+    statuses = {code: build_status(build_view(example)) for code, example in EXAMPLES.items()}
+    outages = {code: status for code, status in statuses.items() if any(entry.services for entry in status.problems)}
+    assert WarningCode.NEED_UNMET in outages
+    assert [code for code, status in outages.items() if "can lose" in status.summary.text] == []
 
 
 @pytest.mark.parametrize(("age_s", "is_shown"), [(30, True), (600, False)])
@@ -282,6 +331,11 @@ def test_drain_whose_stop_has_failed_is_not_promised() -> None:
     view = Example(record=HELD_MOVE, status={"maintenance": ["node1"]}).build_view()
     progress = check_goal(partial(drain_node, "node1"), view)
     assert (progress.done, STILL_REQUESTED in progress.text) == (False, False)
+
+
+def test_move_that_is_aborted_too_late_names_the_way_back() -> None:
+    progress = check_goal(partial(abort_move, WEB, "node2"), Example().build_view())
+    assert (progress.done, f"`hacore move {WEB} node2`" in progress.text) == (False, True)
 
 
 RESTART = {"version": 1, "restart_version": 1}
