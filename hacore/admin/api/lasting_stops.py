@@ -42,7 +42,7 @@ def _refuse_stuck_stops(draft: Draft) -> None:
     stops = StuckStops(draft.before)
     if stops.is_empty:
         return
-    refuse_stuck(stops.find_in_stops(restarted), "nothing is restarted")
+    refuse_stuck(stops.find_in_restarts(restarted), "nothing is restarted")
     refuse_stuck(stops.find_in_plan(draft.plan), "the change would move services, and is refused")
 
 

@@ -49,7 +49,15 @@ class StuckStops:
         return causes
 
     def find_in_stops(self, stopped: Iterable[str]) -> dict[str, str]:
-        return {sid: f"would stay down: {cause.text}" for sid, cause in self.list_causes(stopped).items()}
+        return _describe_causes(self.list_causes(stopped))
+
+    def find_in_restarts(self, restarted: Iterable[str]) -> dict[str, str]:
+        """Return the reasons for restarts in place. These wait for no file server, but the stops of dependents do."""
+        placement = self._view.state.placement
+        running = [sid for sid in restarted if placement.is_running(sid)]
+        pinned = {sid: self._pinned_disks[sid] for sid in running if sid in self._pinned_disks}
+        dependents = [dependent for sid in running for dependent in placement.rules.required_by.get(sid, ())]
+        return _describe_causes(pinned | self.list_causes(dependents))
 
     def find_in_moves(self, moved: Iterable[str], *, may_be_live: bool) -> dict[str, str]:
         if self.is_empty:  # then no driver need be imported
@@ -71,6 +79,10 @@ class StuckStops:
             if event.kind == "service_state" and event.fields["to"] in {"migrate", "relocate"}:
                 stuck |= self.find_in_moves([event.fields["sid"]], may_be_live=event.fields["to"] == "migrate")
         return stuck
+
+
+def _describe_causes(causes: Mapping[str, Finding]) -> dict[str, str]:
+    return {sid: f"would stay down: {cause.text}" for sid, cause in causes.items()}
 
 
 def refuse_stuck(stuck: Mapping[str, str], outcome: str = "nothing is moved") -> None:

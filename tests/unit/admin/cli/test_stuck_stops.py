@@ -4,15 +4,23 @@ import json
 
 import pytest
 
+from hacore.node.reporter.inspections.hanging_mounts import warn_of_hanging_mounts
+from hacore.node.reporter.inspections.pinned_disks import warn_of_pin
+from tests.support.reported import report_findings
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 
 APP, DB = "proc:app", "proc:db"
-PIN = {"point": "/srv/db", "process": "812 (exporter)"}
 WAY_OUT = "rslave"
 
 
 def pin_disk(cluster: FakeCluster, sid: str) -> None:
-    cluster.put(f"pins/{cluster.records[sid]['node']}", {sid: [PIN]})
+    record = cluster.records[sid]
+    pin = warn_of_pin(sid, record["node"], "/srv/db", "812 (exporter)")
+    cluster.write(**report_findings(record["node"], pin, request_id=record["request_id"]))
+
+
+def let_mount_hang(cluster: FakeCluster, node: str) -> None:
+    cluster.write(**report_findings(node, *warn_of_hanging_mounts(node, ["/mnt/backup"], [])))
 
 
 @pytest.fixture
@@ -52,9 +60,17 @@ def test_required_service_stays_while_the_disk_of_its_dependent_is_pinned(runnin
         assert f"{APP} would stay down" in running.run_refused(command)
 
 
-def test_restart_is_refused_while_a_mount_hangs(running: FakeCluster) -> None:
-    running.put("mounts/node2", ["/mnt/backup"])
-    assert "exempt_mounts=/mnt/backup" in running.run_refused(f"restart {DB}")
+def test_hanging_mount_prevents_a_move_but_no_restart(running: FakeCluster) -> None:
+    let_mount_hang(running, "node2")
+    assert "exempt_mounts=/mnt/backup" in running.run_refused(f"move {DB} node3")
+    running.run_ok(f"restart {DB}")
+
+
+def test_restart_is_refused_while_a_mount_hangs_on_the_node_of_a_dependent(running: FakeCluster) -> None:
+    running.run_ok(f"set {APP} --requires {DB}")
+    running.settle()
+    let_mount_hang(running, "node1")
+    assert f"{APP} would stay down" in running.run_refused(f"restart {DB}")
 
 
 def test_return_is_refused_until_the_service_has_no_failback(running: FakeCluster) -> None:

@@ -7,7 +7,9 @@ import pytest
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES, STATUS
 from hacore.core.documents.manager_status import CrashLoop
+from hacore.node.reporter.inspections.hanging_mounts import warn_of_hanging_mounts
 from tests.support.reasons import make_reason
+from tests.support.reported import report_findings
 from tests.unit.admin.cli.fake_cluster import FakeCluster, make_record, resource
 
 WEB, DB = "proc:web", "proc:db"
@@ -133,6 +135,6 @@ def test_drill_counts_the_health_check_of_a_companion_or_dependent(cluster: Fake
     cluster.run_ok(f"set {WEB} --{relation} {DB}")
     cluster.settle(rounds=8)
     # With an obstacle, the report has no moves, and needs no node that runs checks.
-    cluster.put("mounts/node1", ["/mnt/backup"])
+    cluster.write(**report_findings("node1", *warn_of_hanging_mounts("node1", ["/mnt/backup"], [])))
     [report] = cluster.read_json(f"drill {DB} --yes")
     assert report["has_health_check"]
