@@ -40,7 +40,9 @@ SHOWN_COMMANDS = ("hacore cluster create", "hacore node join", "hacore status")
 def test_deployment_guide(cluster: DeployedCluster) -> None:
     steps = chain.from_iterable(read_steps(guide) for guide in (THREE_NODES, UPDATES, MONITORING, "install.md"))
     building, copying = len(read_block(THREE_NODES, "The package").splitlines()), len(cluster.machines)
-    assert building + copying + cluster.follow(steps, "The result") <= MAX_COMMANDS
+    typed = cluster.follow(steps, "The other nodes")
+    wait_for_reporters(cluster)
+    assert building + copying + typed + cluster.follow(steps, "The result") <= MAX_COMMANDS
     check_empty_cluster(cluster)
     cluster.follow(steps, "A service")
     cluster.add_empty_machine("delta")
@@ -64,6 +66,12 @@ def test_deployment_guide(cluster: DeployedCluster) -> None:
     assert cluster.run_ok("alpha", "ls /usr/lib | grep hacore || true") == ""
     assert cluster.reset_machines() == expired
     assert not list(steps)
+
+
+def wait_for_reporters(cluster: DeployedCluster) -> None:
+    """Wait for the first findings of each node, because its reporter starts after it is online."""
+    operator = cluster.operate("alpha")
+    wait_for("the findings", lambda: operator.warnings(WarningCode.WATCHDOG_UNTESTED).keys() == {*THREE}, MAX_WAIT_S)
 
 
 def check_outputs(cluster: DeployedCluster) -> None:
