@@ -1,16 +1,10 @@
-"""States the limits of a command's success: what it has left out, what comes later, and what will not last."""
+"""The warnings of a command that succeeds, but whose effect comes only later, or will not last."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from hacore.admin.api import outcomes
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.findings import list_findings
 from hacore.core.documents.instructions import ArmCluster, list_instructions
-from hacore.core.documents.names import join_names
 from hacore.core.findings.codes import Findings, WarningCode
-from hacore.core.findings.phrases import join_texts
 
 
 def is_paused(view: ClusterView) -> bool:
@@ -21,6 +15,8 @@ def is_paused(view: ClusterView) -> bool:
 def warn_of_pause(view: ClusterView) -> Findings:
     """Yield the finding of a pause, during which a request is stored, but not carried out."""
     if is_paused(view):
+        from hacore.admin.explain.findings import list_findings  # a command that does not wait starts faster without it
+
         yield from (finding for finding in list_findings(view) if finding.code is WarningCode.DISARMED)
 
 
@@ -50,40 +46,3 @@ def warn_of_repeated_move(view: ClusterView, sid: str, node: str) -> Findings:
         yield WarningCode.WILL_NOT_STAY(sid, problem, remedy, f"{node} is being drained")
     else:
         yield from warn_of_later_move(view, sid, node)
-
-
-def describe_drain(node: str, view: ClusterView) -> str:
-    """Return the sentences for a drained node, with the services that hacore has left alone there."""
-    unmanaged = [sid for sid, entry in view.resources.items() if entry.state == "ignored" and entry.node == node]
-    left = sorted({*unmanaged, *view.manager.left_running.get(node, ())})
-    if not left:
-        return f"{node} is drained, and runs no services until `hacore node resume {node}`."
-    return (
-        f"{node} is drained, and gets no services until `hacore node resume {node}`. "
-        f"But {join_names(left)} may still run there, because hacore moves only managed services."
-    )
-
-
-def describe_return(node: str, view: ClusterView) -> str:
-    """Return the sentences for a node whose drain has ended."""
-    return join_texts(" ", outcomes.describe_node(node, view), _describe_standstill(view))
-
-
-def describe_resumption(headline: str, view: ClusterView) -> str:
-    """Return the sentences for a cluster that is not paused."""
-    return join_texts(" ", headline, _describe_standstill(view))
-
-
-def _describe_standstill(view: ClusterView) -> str:
-    if view.manager.shutdown:
-        return "But the cluster is shut down, so no service runs until `hacore cluster shutdown --cancel`."
-    if is_paused(view):
-        return "But the cluster is paused, so no service returns until `hacore cluster resume`."
-    return ""
-
-
-def describe_fencing(node: str, sids: Sequence[str], view: ClusterView) -> str:
-    """Return the sentence for a fenced node. ``sids`` ran there before, and run again."""
-    if returned := [sid for sid in sids if view.services[sid].node == node]:
-        return f"{node} was fenced, is back, and runs {join_names(returned)} again."
-    return f"{node} is fenced, and its services have left it."

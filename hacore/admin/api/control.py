@@ -250,7 +250,7 @@ class Controller(StoreConnection):
         refuse_late_mounts(placement, node)
         if not leave_data:
             refuse_leaving_data(placement, list_drained(placement, node))
-        outcome = partial(caveats.describe_drain, node)
+        outcome = partial(outcomes.describe_drain, node)
         is_needed = changes_drain(before.snapshot, node, is_drained=True)
         operation = self._queue_moves(
             before, drain, partial(cluster_goals.drain_node, node), outcome, is_needed=is_needed
@@ -273,7 +273,7 @@ class Controller(StoreConnection):
         if not stops.is_empty:
             for sid, reason in stops.find_in_plan(plan_command(before.snapshot, ResumeNode(node))).items():
                 raise RefusedError(f"{node} is not resumed, because services would return, and {sid} {reason}")
-        goal, outcome = partial(cluster_goals.return_node, node), partial(caveats.describe_return, node)
+        goal, outcome = partial(cluster_goals.return_node, node), partial(outcomes.describe_return, node)
         is_needed = changes_drain(before.snapshot, node, is_drained=False)
         operation = self._queue_moves(before, ResumeNode(node), goal, outcome, is_needed=is_needed)
         return replace(operation, warnings=tuple(caveats.warn_of_pause(before)))
@@ -300,9 +300,9 @@ class Controller(StoreConnection):
         """Manage the services again after ``pause``. Unless the cluster is paused, nothing changes."""
         seen = read(self.store)
         if status_of(seen).disarm is None and not _is_queued(seen, DisarmCluster):
-            outcome = partial(caveats.describe_resumption, "The cluster is not paused.")
+            outcome = partial(outcomes.describe_resumption, "The cluster is not paused.")
             return Operation(self, partial(goals.reach_all, ()), _outcome=outcome)
-        outcome = partial(caveats.describe_resumption, "The cluster manages its services again.")
+        outcome = partial(outcomes.describe_resumption, "The cluster manages its services again.")
         return self._queue(ArmCluster(), cluster_goals.arm_cluster, outcome=outcome)
 
     def shutdown(self, *, timeout_s: float = 0.0) -> Operation:
@@ -335,7 +335,7 @@ class Controller(StoreConnection):
         # A service that no other node can take has not moved, so the wait for moved services would miss it.
         recovery = partial(service_goals.reach_states, before, dict.fromkeys(running, "started"))
         goal = partial(goals.reach_all, [partial(cluster_goals.fence_node, node), recovery])
-        outcome = partial(caveats.describe_fencing, node, running)
+        outcome = partial(outcomes.describe_fencing, node, running)
         # For a node that is marked already, the command only keeps its devices from switching it on again.
         is_needed = before.manager.nodes.get(node) != "fence" or node in settings_of(before.snapshot).fencing
         return self._queue_moves(before, FenceNode(node), goal, outcome, is_needed=is_needed)

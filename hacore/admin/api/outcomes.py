@@ -1,13 +1,15 @@
-"""The sentences with which a command reports that its goal is reached."""
+"""The sentences with which a command reports that its goal is reached, and what it has left out."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
+from hacore.admin.api.caveats import is_paused
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.status_types import MonitoringGap
 from hacore.admin.explain.vocabulary import REQUEST_WORDS
 from hacore.core.documents.names import join_names
+from hacore.core.findings.phrases import join_texts
 
 MAX_NAMED = 5
 """The outcome of a change counts the services in a state, if there are more than this."""
@@ -52,10 +54,42 @@ def describe_move(sid: str, view: ClusterView) -> str:
     return f"{sid} is running on {service.node}." if service.running else f"{sid} stays on {service.node}."
 
 
-def describe_node(node: str, view: ClusterView) -> str:
-    """Return the sentences for a node that is online."""
+def describe_return(node: str, view: ClusterView) -> str:
+    """Return the sentences for a node whose drain has ended."""
     sids = [sid for sid, service in view.services.items() if service.node == node and service.running]
     text = f"{node} is online, and runs {', '.join(sids)}." if sids else f"{node} is online."
     if late := [sid for sid, service in view.services.items() if service.returns_to == node]:
         text += f" {', '.join(late)} will return later; `hacore status` shows why, and when."
-    return text
+    return join_texts(" ", text, _describe_standstill(view))
+
+
+def describe_drain(node: str, view: ClusterView) -> str:
+    """Return the sentences for a drained node, with the services that hacore has left alone there."""
+    unmanaged = [sid for sid, entry in view.resources.items() if entry.state == "ignored" and entry.node == node]
+    left = sorted({*unmanaged, *view.manager.left_running.get(node, ())})
+    if not left:
+        return f"{node} is drained, and runs no services until `hacore node resume {node}`."
+    return (
+        f"{node} is drained, and gets no services until `hacore node resume {node}`. "
+        f"But {join_names(left)} may still run there, because hacore moves only managed services."
+    )
+
+
+def describe_resumption(headline: str, view: ClusterView) -> str:
+    """Return the sentences for a cluster that is not paused."""
+    return join_texts(" ", headline, _describe_standstill(view))
+
+
+def _describe_standstill(view: ClusterView) -> str:
+    if view.manager.shutdown:
+        return "But the cluster is shut down, so no service runs until `hacore cluster shutdown --cancel`."
+    if is_paused(view):
+        return "But the cluster is paused, so no service returns until `hacore cluster resume`."
+    return ""
+
+
+def describe_fencing(node: str, sids: Sequence[str], view: ClusterView) -> str:
+    """Return the sentence for a fenced node. ``sids`` ran there before, and run again."""
+    if returned := [sid for sid in sids if view.services[sid].node == node]:
+        return f"{node} was fenced, is back, and runs {join_names(returned)} again."
+    return f"{node} is fenced, and its services have left it."

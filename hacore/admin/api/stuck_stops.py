@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from hacore.admin.api.store_access import describe_service
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.findings import list_findings
+from hacore.admin.explain.reported_findings import check_reports
 from hacore.core.errors import RefusedError
 from hacore.core.findings.codes import Finding, WarningCode
 
@@ -24,7 +24,7 @@ class StuckStops:
         """By node."""
         self._pinned_disks: dict[str, Finding] = {}
         """By service."""
-        for finding in list_findings(view):
+        for finding in check_reports(view):
             if finding.code is WarningCode.MOUNT_HANGING:
                 self._hanging_mounts.setdefault(finding.subject, finding)
             elif finding.code is WarningCode.DISK_PINNED:

@@ -31,14 +31,14 @@ def make_view(cluster: ClusterState) -> ClusterView:
 @pytest.mark.parametrize("node", ["n1", "n2"])
 def test_failed_move_has_the_reason_of_source_or_target(node: str) -> None:
     cluster = make_cluster(ServiceRecord("started", "n1", "1"))
-    cluster.lrms[node].problems[WEB] = Problem(make_reason("no route"), 1.0)
+    cluster.put_report(WEB, node=node, problem=Problem(make_reason("no route"), 1.0))
     text = f"the move of proc:web to n2 failed on {node}: no route. proc:web is assigned to n1."
     assert check_goal(partial(arrive, WEB, "n2"), make_view(cluster)) == Progress(text, done=False)
 
 
 def test_move_names_the_health_check_that_it_waits_for() -> None:
     cluster = make_cluster(ServiceRecord("started", "n2", "1"))
-    cluster.lrms["n2"].health["1"] = {WHOLE: Health("starting", "refused")}
+    cluster.put_report(WEB, "1", node="n2", health={WHOLE: Health("starting", "refused")})
     snapshot = with_documents(cluster.snapshot(), {agent_lock_key("n2"): Lock("n2").to_document()})
     assert check_goal(partial(arrive, WEB, "n2"), ClusterView(snapshot, 0.0)).text.endswith(
         "has not passed its health check yet: refused"
@@ -52,14 +52,14 @@ def test_command_is_not_blamed_for_a_service_that_has_left_after_a_failure(failu
     goal = partial(run_after_moves, make_view(cluster))
     cluster.add_service(WEB, ServiceRecord("started", "n2", "2"))
     cluster.status.failures = {"n1": {WEB: failures}}
-    cluster.lrms["n2"].problems[WEB] = Problem(make_reason("exit code 1"), 1.0)
+    cluster.put_report(WEB, node="n2", problem=Problem(make_reason("exit code 1"), 1.0))
     assert check_goal(goal, make_view(cluster)).done is done
 
 
 def test_failed_stop_has_a_reason() -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("error", "n1", "1"), Resource("n1", "stopped"))
-    cluster.lrms["n1"].problems[WEB] = Problem(make_reason("no route"), 1.0)
+    cluster.put_report(WEB, problem=Problem(make_reason("no route"), 1.0))
     view = make_view(cluster)
     progress = check_goal(partial(reach_states, view, {WEB: "stopped"}), view)
     assert (progress.done, "no route" in progress.text) == (False, True)
@@ -96,10 +96,10 @@ def test_shutdown_fails_only_if_a_service_cannot_be_stopped(record: ServiceRecor
 def test_advice_for_a_failed_move_outlasts_the_report_of_the_node() -> None:
     cluster = make_cluster(ServiceRecord("migrate", "n1", "1", target="n2"))
     reason = Reason(Cause.OTHER, WEB, "no route", advice="open the port")
-    cluster.lrms["n1"].problems[WEB] = Problem(reason, 1.0)
+    cluster.put_report(WEB, problem=Problem(reason, 1.0))
     cluster.answer("error", "1")
     cluster.status = cluster.decide_status()
-    cluster.lrms["n1"].problems.clear()
+    cluster.put_report(WEB, problem=None)
     record = cluster.status.services[WEB]
     assert (record.move_problem, record.move_advice) == ("no route", "open the port")
     assert "no route; open the port" in check_goal(partial(arrive, WEB, "n2"), make_view(cluster)).text

@@ -121,7 +121,7 @@ CAUSES = {
     "no standby has the disk": (EXAMPLES[WarningCode.NO_STANDBY], f"no_standby/{WEB}", WARNING),
     "a rule allows one node": (Example(ONLY_ON_NODE1), "redundancy_lost", WARNING),
     "a job has failed": (Example(FAILED_JOB), f"timer_failing/{WEB}/{WEB}", WARNING),
-    "a disk is nearly full": (EXAMPLES[WarningCode.DISK_NEARLY_FULL], f"disk_nearly_full/{WEB}", WARNING),
+    "a disk is nearly full": (EXAMPLES[WarningCode.DISK_NEARLY_FULL], f"disk_nearly_full/{WEB}//srv/web", WARNING),
     "hacore restarts": (in_state("freeze"), "machine/node1", WARNING),
     "the configuration is invalid": (
         EXAMPLES[WarningCode.SERVICE_UNREADABLE],
