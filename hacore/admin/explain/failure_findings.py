@@ -41,7 +41,7 @@ def find_failures(view: EvidenceView) -> dict[str, Finding]:
         elif record.state in {"request_stop", "stopped"}:  # the record keeps its failed nodes
             continue
         elif record.failed_nodes or (record.failed_cycles and record.state == "started"):
-            last_node = record.failed_nodes[-1] if record.failed_nodes else record.node
+            last_node = find_failed_node(view, sid, record.node)
             problems[sid] = describe_failure(sid, last_node, describe_attempts(view, sid, record.failed_nodes))
     return problems
 
@@ -126,8 +126,13 @@ def describe_evacuation(node: str) -> str:
     return f"{node} is fenced when its healthy services have left"
 
 
-def find_node_of_exits(view: EvidenceView, sid: str, own: str) -> str:
-    """Return a node on which the service has exited unexpectedly: its ``own``, unless only others report that."""
+def find_failed_node(view: EvidenceView, sid: str, own: str) -> str:
+    """Return the node of the service's last known failure. Of nodes that only count exits, its ``own`` comes first."""
+    if record := view.manager.services.get(sid):
+        if problem := find_problem({node: view.lrms[node] for node in view.manager.nodes}, record, sid):
+            return problem.node
+        if record.failed_nodes:
+            return record.failed_nodes[-1]
     return next((node for node in (own, *view.manager.nodes) if view.lrms[node].get_report(sid).exits), own)
 
 

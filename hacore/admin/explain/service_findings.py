@@ -12,8 +12,8 @@ from hacore.admin.explain.failure_findings import (
     describe_pause,
     describe_restart,
     describe_unhealthy,
+    find_failed_node,
     find_last_failure,
-    find_node_of_exits,
 )
 from hacore.admin.explain.hold_findings import check_unknown_holds
 from hacore.admin.explain.move_findings import check_departure
@@ -60,7 +60,7 @@ def _check_topics(view: ClusterView, sid: str, service: ServiceStatus) -> Findin
         if loop.is_down:
             outlook = describe_pause(view, sid)
         problem = f"{sid} has failed {loop.crashes} times in a row"
-        failure = describe_failure(sid, find_node_of_exits(view, sid, service.node), problem, loop.first_cause, outlook)
+        failure = describe_failure(sid, find_failed_node(view, sid, service.node), problem, loop.first_cause, outlook)
         yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)
     yield from check_unknown_holds(view, sid, service)

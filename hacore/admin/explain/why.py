@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.failure_findings import advise_reading_logs, find_node_of_exits
+from hacore.admin.explain.failure_findings import advise_reading_logs, find_failed_node
 from hacore.admin.explain.findings import find_obstacles, list_findings
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
 from hacore.admin.explain.service_outages import drop_explained_transitions
@@ -141,7 +141,7 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
         advice.append(f"to monitor it, run `hacore set {sid} --health-command COMMAND`")
     if state in {ServiceState.RUNNING, ServiceState.UNMONITORED}:
         if service.exits and not view.is_crashing(sid):
-            logs = advise_reading_logs(sid, find_node_of_exits(view, sid, service.node))
+            logs = advise_reading_logs(sid, find_failed_node(view, sid, service.node))
             advice.append(f"unexpected exits so far: {service.exits}; {logs}")
         gaps = describe_gaps(history, 0.0, FAILOVERS, MOVES, SERVICES)
         past = explain_service_past(history, sid, service.node, now_s) or Incident("", now_s, missing=gaps)

@@ -71,6 +71,7 @@ def test_requests_during_a_pause_warn_of_it(running: FakeCluster) -> None:
     assert list_warnings(running, "cluster set scheduler=static") == {}
 
 
+@pytest.mark.usefixtures("active_master")
 def test_return_of_a_service_that_had_crashed_is_shown_before_it_happens(running: FakeCluster) -> None:
     running.run_ok(f"node drain node1 {WAIT}")
     running.update(STATUS, crash_loops={WEB: dump(CrashLoop(2, make_reason("exit code 3"), is_looping=True))})
