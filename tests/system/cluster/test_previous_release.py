@@ -22,7 +22,7 @@ from hacore.core.protocol.service_results import Problem
 from hacore.linux.external_programs import try_program
 from tests.support.cluster_operator import CommandError
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
-from tests.support.lrm_reports import make_lrm_status
+from tests.support.lrm_reports import make_full_status, make_lrm_status
 from tests.support.needs import require
 from tests.support.old_formats import read_all
 from tests.support.reasons import make_reason
@@ -57,6 +57,17 @@ from hacore.core.protocol.requests import Document, Snapshot
 
 documents = {key: Document(value, 1) for key, value in json.loads(sys.argv[1]).items()}
 print(json.dumps([part.key for part in find_invalid_parts(Snapshot(documents, 1))]))
+"""
+READ_LRM_STATUS = """
+import msgspec
+from hacore.core.documents.schema import lrm_of
+from hacore.core.documents.validation import DocumentFilter
+from hacore.core.protocol.requests import Document, Snapshot
+
+documents = DocumentFilter()
+valid = documents.apply(Snapshot({"lrm/a": Document(json.loads(sys.argv[1]), 1)}, 1))
+assert not documents.invalid_parts, documents.invalid_parts
+print(msgspec.json.encode(lrm_of(valid, "a")).decode())
 """
 
 
@@ -97,6 +108,37 @@ def test_it_reads_failures_only_in_the_form_for_a_mixed_cluster(old_build: Path)
     assert ask(old_build, LIST_INVALID, json.dumps(documents)) == documents.keys()
     converted = {key: previous_release.convert_for_writing(key, value) for key, value in documents.items()}
     assert ask(old_build, LIST_INVALID, json.dumps(converted)) == set()
+
+
+def test_it_reads_all_that_an_lrm_reports_for_its_decisions(old_build: Path) -> None:
+    status = make_full_status()
+    written = previous_release.convert_for_writing("lrm/a", dump(status))
+    done = run_python(old_build, "-c", f"import json, sys\n{READ_LRM_STATUS}", json.dumps(written))
+    assert done.returncode == 0, done.stderr
+    shop = json.loads(json.dumps(dump(status.get_report("group:shop"))))
+    answer = shop["answers"]["7"]
+    answer["health"]["proc:web"]["action"].setdefault("exceeded_timeout_s", None)
+    text = str(status.problems["group:shop"].reason)
+    assert json.loads(done.stdout) == {
+        "mode": "restart",
+        "generation": 17,
+        "is_stop_overdue": True,
+        "results": {"7": "down", "15": "success"},
+        "holders": {"7": "n2"},
+        "not_running": ["7"],
+        "health": {"7": answer["health"]},
+        "crash_loops": {"7": answer["crash_loop"]},
+        "waits": {"7": answer["wait"]},
+        "versions": {"group:shop": 6, "proc:db": 16},
+        "check_versions": {"group:shop": 8},
+        "exits": {"group:shop": 10},
+        "problems": {"group:shop": shop["problem"] | {"reason": text}},
+        "busy": {"group:shop": shop["busy"]},
+        "cleared": {"group:shop": ["12"]},
+        "start_ids": {"group:shop": "7 at 13.000"},
+        "side_effects": {"group:shop": ["mount:/srv"]},
+        "holds": {"group:shop": shop["holds"]},
+    }
 
 
 def test_it_takes_no_lock_in_the_present_format(
