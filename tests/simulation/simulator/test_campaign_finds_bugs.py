@@ -8,6 +8,7 @@ import pytest
 
 from hacore.admin.explain import service_findings
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.run_evidence import EvidenceView
 from hacore.core.daemons.defects import DefectReporter
 from hacore.core.daemons.local_service import LocalService, LocalServices
 from hacore.core.daemons.worker import Worker
@@ -28,7 +29,7 @@ from tests.simulation.tracing import untraced
 from tests.support.planted_code import compile_changed
 
 SEEDS = range(900_000, 900_040)
-OUTDATED_NODES = vars(ClusterView)["_outdated_nodes"].func
+OUTDATED_NODES = vars(EvidenceView)["_outdated_nodes"].func
 
 
 BUGS = {
@@ -41,7 +42,7 @@ BUGS = {
     ),
     "a report from before a boot counts": (
         OUTDATED_NODES,
-        "elif not (self._has_lock(node) and",
+        "elif not (self.has_lock(node) and",
         "elif not (True or",
         "Truth",
         "quick_boot",
@@ -49,7 +50,7 @@ BUGS = {
     "evidence never expires": (LocalServices.list_unconfirmed, "< now_s", "< -inf", "Truth", "blocked_worker"),
     "a stalled daemon is not noticed": (progress.is_stalled, "> timing.overdue_s", "< 0", "Availability", "exception"),
     "a crash loop has no warning": (
-        service_findings.check_service,
+        service_findings._check_topics,
         "view.is_crashing(sid)",
         "False",
         "Truth",

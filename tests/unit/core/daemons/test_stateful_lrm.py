@@ -344,4 +344,4 @@ def test_job_of_an_interrupted_round_is_not_spawned_after_a_recovery() -> None:
 def test_outcome_of_a_forgotten_worker_does_not_block_the_lrm() -> None:
     host = LrmMachine()
     host.run(8, faults=[Fault("Spawn", "raise_error", is_after=True)])
-    assert list_results(lrm_of(host.snapshot, "n1")) == {"1": "success"}
+    assert list_results(lrm_of(host.store.read(("",)), "n1")) == {"1": "success"}

@@ -16,6 +16,7 @@ from hacore.core.documents.operator_documents import commands_of
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
 from hacore.core.documents.settings_document import Settings
+from hacore.core.errors import RefusedError
 from hacore.core.manager import dry_run as module
 from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents
@@ -181,6 +182,12 @@ def test_service_in_error_does_not_leave_for_a_maintenance() -> None:
     found = plan(cluster.snapshot(), with_command("enable-node-maintenance n1"))
     advice = f"fix the cause, and run `hacore stop {WEB}`"
     assert found.stranded == {WEB: f"cannot leave n1, because it could not be stopped; {advice}"}
+
+
+def test_removal_of_a_node_advises_to_remove_its_unmanaged_service() -> None:
+    cluster = ClusterState(resources={WEB: Resource("n1", "ignored")})
+    with pytest.raises(RefusedError, match=f"run `hacore remove {WEB}`"):
+        module.check_node_can_leave(cluster.snapshot(), "n1")
 
 
 def test_node_that_does_not_return_from_a_reboot() -> None:
