@@ -60,7 +60,7 @@ _REFUSALS_BY_STATE = {
     "error": "{sid} could not be stopped, and may still run on {node}; fix the cause, and run `hacore stop {sid}`",
 }
 """Why no row takes a command for a service in this state, and the way out."""
-_OTHER_REFUSAL = "{sid} cannot move now; `hacore why {sid}` shows what it waits for"
+_OTHER_REFUSAL = "that is not possible for {sid} now; `hacore why {sid}` shows what it waits for"
 
 
 def find_due_stops(round_state: RoundState) -> frozenset[str]:
