@@ -65,7 +65,7 @@ def test_why_follows_the_cluster_and_keeps_its_timeline_open(page: Page, cluster
     expect(answer).to_contain_text("proc:svc2 is running on node2")
     cluster.settle(online=["node1", "node3"], rounds=10)
     expect(answer).not_to_contain_text("running on node2")
-    expect(answer.locator("h3")).to_have_text(cluster.run_json("why proc:svc2")["text"].replace("`", ""))
+    expect(answer.locator("h3")).to_have_text(cluster.operator.why("proc:svc2").text.replace("`", ""))
 
 
 def test_why_retries_and_shows_its_age_while_the_server_is_down(page: Page, cluster: ServedCluster) -> None:
@@ -150,8 +150,8 @@ def test_events_of_a_name_are_those_of_the_command(page: Page, cluster: ServedCl
         page.get_by_label("Filter").fill(name)
         expect(page.locator("main code").first).to_have_text(f"hacore history {name}")
         expect(rows).to_have_count(count)
-        entries = cluster.run_json(f"history {name}")["entries"]
-        expected = [f"{entry['text']}recorded on {entry['host']}" for entry in reversed(entries)]
+        entries = cluster.operator.history(name)
+        expected = [f"{entry.text}recorded on {entry.host}" for entry in reversed(entries)]
         assert list_texts(rows.locator(".grow")) == expected
         expect(page.locator("main")).not_to_contain_text("the latest")
     page.get_by_label("Filter").fill("GONE")
