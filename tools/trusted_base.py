@@ -27,7 +27,6 @@ NOT_NEEDED_FOR_SAFETY = {
     "they record, report and monitor, and no safety property depends on their output": (
         "node.history.*",
         "node.trace.*",
-        "node.reporter",
         "node.reporter.*",
         "node.reports.*",
         "node.runtime.reporter_process",

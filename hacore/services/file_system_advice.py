@@ -105,12 +105,12 @@ def _advise_on_own_disk(fault: FileSystemFault, file_system: DataFileSystem, sid
 def _describe_work(fault: FileSystemFault, file_system: DataFileSystem) -> str:
     if file_system.kind == "zfs":
         pool = file_system.device.partition("/")[0]
-        task = "free space" if fault.is_lack_of_room else f"see `zpool status {pool}`"
+        task = "free space" if fault.is_lack_of_room else f"see `zpool status {shlex.quote(pool)}`"
         return f"import the pool {pool}, {task}, and export the pool"
-    device = shlex.quote(file_system.device) if file_system.device else "the disk"
+    disk = shlex.quote(file_system.device) if file_system.device else "the disk"
     if fault.is_lack_of_room:
-        return f"mount {device}, free space or enlarge it, and unmount it"
+        return f"mount {disk}, free space or enlarge it, and unmount it"
     checker = "the checker of its file system, in the mode that writes nothing"
     if has_checker(file_system.kind):
-        checker = f"`{_CHECKERS[file_system.kind]} {device}`"
+        checker = f"`{_CHECKERS[file_system.kind]} {disk}`"
     return f"while no node has it mounted, run {checker}, and copy the disk before any repair"
