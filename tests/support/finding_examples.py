@@ -31,6 +31,7 @@ from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
 from hacore.node.reporter.inspections.hanging_mounts import warn_of_hanging_mounts
 from hacore.node.reporter.inspections.pinned_disks import warn_of_pin
+from hacore.node.reporter.inspections.read_only_disks import warn_of_read_only_disk
 from hacore.node.reporter.inspections.state_space import warn_of_state_disk
 from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from tests.support.reasons import make_reason
@@ -272,6 +273,7 @@ EXAMPLES = {
         {f"timer/{WEB}": {"job": "web.service", "holder": "node1", "stamp_s": 1, "next_run_at_s": None}}
     ),
     WarningCode.DISK_NEARLY_FULL: Example(report_findings("node1", warn_of_full_disk(WEB, "node1", "/srv/web", 93))),
+    WarningCode.DISK_READ_ONLY: Example(report_findings("node1", warn_of_read_only_disk(WEB, "node1", "/srv/web"))),
     WarningCode.DISK_PINNED: Example(report_findings("node1", warn_of_pin(WEB, "node1", "/srv/web", "812 (exporter)"))),
     WarningCode.NEED_UNMET: Example(FAILING_CHECK),
     WarningCode.NETWORK_LOST: Example(lose_network(("node1", "node2"), ("node3", "node1"))),

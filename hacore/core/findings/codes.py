@@ -357,6 +357,8 @@ class WarningCode(StrEnum):
     """A [timer](service-types.md#timers) has no next run, or its last one has failed or has no result."""
     DISK_NEARLY_FULL = "disk_nearly_full", "service"
     """A file system that the service manages or holds has used 90 % of its space, or of its inodes."""
+    DISK_READ_ONLY = "disk_read_only", "service"
+    """A file system that the running service manages or holds should be writable, but has become read-only."""
     DISK_PINNED = "disk_pinned", "service"
     """Another mount namespace, such as that of a monitoring container, would keep its disk mounted after a stop."""
     NEED_UNMET = "need_unmet", "service"

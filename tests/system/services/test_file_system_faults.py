@@ -3,75 +3,27 @@
 from __future__ import annotations
 
 import os
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from hacore.core.documents.own_causes import drop_event_output
-from hacore.core.protocol.reasons import Cause, Reason
-from hacore.linux import procfs
-from hacore.node.runtime import workers
+from hacore.core.protocol.reasons import Cause
 from hacore.services import file_system_faults
 from hacore.services.data_search import DataSearch
 from hacore.services.local_host import open_service
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.support.processes import attach_loop
 from tests.support.waiting import wait_until
-from tests.system.runtime.worker_node import WorkerNode, install_agent
+from tests.system.runtime.worker_node import install_agent
+from tests.system.services.disk_node import make_node
 
 pytestmark = needs("mkfs.ext4", "mkfs.xfs", "mkfs.btrfs", "losetup", "/dev/loop-control")
 
 SID = "proc:it"
-PATIENT_S = 60.0
 FILL = "fallocate -l 200M big 2> /dev/null || true; cat /dev/zero > rest 2> /dev/null || true; sync -f ."
 FAIL = "echo it cannot write; exit 1"
 STOP = f"run `hacore stop {SID}`, and after its success `hacore set {SID} --state unmanaged`"
-
-
-class DiskNode(WorkerNode):
-    """A node with a loop device, and a directory for it."""
-
-    def __init__(self, directory: Path, device: str) -> None:
-        (directory / "home").mkdir()
-        super().__init__(directory / "home")
-        self.device = device
-        self.point = directory / "data"
-        self.point.mkdir()
-
-    def prepare(self, script: str) -> None:
-        """Run the script on the disk."""
-        run_shell(f"mount {self.device} {self.point}; cd {self.point}; {script}; cd /; umount {self.point}")
-
-    def attach(self, command: str) -> None:
-        """Configure a service with this disk."""
-        self.config = {"command": command, "+disk": [f"{self.device}:{self.point}"]}
-
-    def fail(self, state: str = "started", **job: object) -> Reason:
-        """Run jobs until one fails. On a slow machine, a start may succeed before its command has exited."""
-        problem = wait_until(lambda: self.run(state, **job).problem)
-        return problem.reason
-
-    @property
-    def is_mounted(self) -> bool:
-        return any(mount.source == self.device for mount in procfs.read_own_mounts())
-
-
-@contextmanager
-def make_node(directory: Path, mkfs: str = "mkfs.ext4 -q", size: str = "32M") -> Iterator[DiskNode]:
-    workers.OUTPUT_WAIT_S = PATIENT_S
-    file_system_faults.ANSWER_WAIT_S = PATIENT_S
-    image = directory / "image"
-    run_shell(f"truncate -s {size} {image}; {mkfs} {image} > /dev/null")
-    with attach_loop(image) as device:
-        try:
-            yield DiskNode(directory, str(device))
-        finally:
-            subprocess.run(["umount", "--quiet", "--all-targets", device], check=False)
-            image.unlink()
 
 
 @pytest.mark.parametrize(
