@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from textwrap import dedent, indent
 
 import click
 import pytest
@@ -68,3 +69,14 @@ def test_architecture_shows_the_size_of_each_part() -> None:
         for part in (*packages, ROOT / "hacore_lab", ROOT / "model_check")
     }
     assert {part: int(size.replace(",", "")) for part, size in rows} == pytest.approx(lines, rel=0.1, abs=100)
+
+
+def test_example_of_a_new_warning_is_real_code() -> None:
+    """Each block of code stands, with any indentation, in a file that the section names."""
+    section = (ROOT / "hacore/README.md").read_text().partition("\n## A new warning\n")[2].partition("\n## ")[0]
+    sources = [(ROOT / path).read_text() for path in PATH.findall(section) if path.endswith(".py")]
+    blocks = re.findall(r"```python\n(.*?\n) *```", section, re.DOTALL)
+    assert blocks
+    for block in blocks:
+        forms = ["\n" + indent(dedent(block), " " * width) for width in range(0, 20, 4)]
+        assert any(form in source for form in forms for source in sources), block
