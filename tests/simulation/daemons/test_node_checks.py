@@ -240,7 +240,8 @@ def test_move_to_a_failing_node_is_refused_and_drain_avoids_it() -> None:
     cluster.run(10)
     cluster.give_command(f"relocate {APP} n3")
     cluster.assert_left_alone(3)
-    assert cluster.read_status().refusals[0].reason == "the check gateway fails on n3: injected fault"
+    advice = "fix what the check tests; `hacore export` shows it"
+    assert cluster.read_status().refusals[0].reason == f"the check gateway fails on n3: injected fault; {advice}"
     cluster.give_command("enable-node-maintenance n1")
     cluster.wait_for_app("n2")
 
