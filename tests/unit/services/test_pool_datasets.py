@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.documents.findings_report import PoolReport
 from hacore.core.documents.needed_mounts import NeededMounts
-from hacore.core.documents.node_reports import PoolReport
 from hacore.core.documents.pool_protection import explain_unprotected
 from hacore.core.operations.driver import Part, ServiceError
 from hacore.node.reports.pools import read_pool_report
