@@ -18,11 +18,10 @@ from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.stored_format import make_format_documents
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
-from hacore.core.protocol.service_results import Problem
 from hacore.linux.external_programs import try_program
 from tests.support.cluster_operator import CommandError
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
-from tests.support.lrm_reports import make_full_status, make_lrm_status
+from tests.support.lrm_reports import make_full_status
 from tests.support.needs import require
 from tests.support.old_formats import read_all
 from tests.support.reasons import make_reason
@@ -99,12 +98,9 @@ def test_each_new_feature_waits_for_the_last_update(old_build: Path) -> None:
     assert new == previous_release.MISSING_FEATURES
 
 
-def test_it_reads_failures_only_in_the_form_for_a_mixed_cluster(old_build: Path) -> None:
+def test_it_reads_lacks_only_in_the_form_for_a_mixed_cluster(old_build: Path) -> None:
     reason = make_reason("no disk")
-    documents = {
-        "lrm/a": dump(make_lrm_status("proc:a", problem=Problem(reason, 1.0))),
-        "prerequisites/a": {"proc:a": dump(Lack(reason))},
-    }
+    documents = {"prerequisites/a": {"proc:a": dump(Lack(reason))}}
     assert ask(old_build, LIST_INVALID, json.dumps(documents)) == documents.keys()
     converted = {key: previous_release.convert_for_writing(key, value) for key, value in documents.items()}
     assert ask(old_build, LIST_INVALID, json.dumps(converted)) == set()
@@ -117,7 +113,6 @@ def test_it_reads_all_that_an_lrm_reports_for_its_decisions(old_build: Path) -> 
     assert done.returncode == 0, done.stderr
     shop = json.loads(json.dumps(dump(status.get_report("group:shop"))))
     answer = shop["answers"]["7"]
-    answer["health"]["proc:web"]["action"].setdefault("exceeded_timeout_s", None)
     text = str(status.problems["group:shop"].reason)
     assert json.loads(done.stdout) == {
         "mode": "restart",
