@@ -4,7 +4,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from hacore.core.documents.document_keys import RESOURCES
+from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import RESOURCES, STATUS
+from hacore.core.documents.manager_status import CrashLoop
+from hacore.node.reporter.inspections.hanging_mounts import warn_of_hanging_mounts
+from tests.support.reasons import make_reason
+from tests.support.reported import report_findings
 from tests.unit.admin.cli.fake_cluster import FakeCluster, make_record, resource
 
 WEB, DB = "proc:web", "proc:db"
@@ -66,6 +71,22 @@ def test_requests_during_a_pause_warn_of_it(running: FakeCluster) -> None:
     assert list_warnings(running, "cluster set scheduler=static") == {}
 
 
+@pytest.mark.usefixtures("active_master")
+def test_return_of_a_service_that_had_crashed_is_shown_before_it_happens(running: FakeCluster) -> None:
+    running.run_ok(f"node drain node1 {WAIT}")
+    running.update(STATUS, crash_loops={WEB: dump(CrashLoop(2, make_reason("exit code 3"), is_looping=True))})
+    assert f"{WEB} will return later" in running.run_flat(f"node resume node1 {WAIT}")
+    running.settle()
+    assert running.records[WEB]["node"] != "node1"
+    for command in ("status", f"why {WEB}"):
+        text = running.run_flat(command)
+        assert "has not returned to node1 yet" in text
+        assert f"it returns when {WEB} has run for" in text
+    running.update(STATUS, crash_loops={})
+    running.settle()
+    assert running.records[WEB]["node"] == "node1"
+
+
 def test_resumed_node_gets_nothing_back_during_a_pause(running: FakeCluster) -> None:
     running.run_ok(f"cluster pause {WAIT}")
     assert "no service returns until" in running.run_flat(f"node resume node1 {WAIT}")
@@ -115,6 +136,6 @@ def test_drill_counts_the_health_check_of_a_companion_or_dependent(cluster: Fake
     cluster.run_ok(f"set {WEB} --{relation} {DB}")
     cluster.settle(rounds=8)
     # With an obstacle, the report has no moves, and needs no node that runs checks.
-    cluster.put("mounts/node1", ["/mnt/backup"])
+    cluster.write(**report_findings("node1", *warn_of_hanging_mounts("node1", ["/mnt/backup"], [])))
     [report] = cluster.read_json(f"drill {DB} --yes")
     assert report["has_health_check"]

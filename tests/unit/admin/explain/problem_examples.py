@@ -6,16 +6,19 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.reasons import Cause, Reason
+from hacore.services.file_system_advice import DataFileSystem, FileSystemFault, Mounter, advise_on_fault
 from tests.support.finding_examples import (
     NO_DISK,
-    NOW_S,
     RUNNING,
+    UNANSWERED,
     WEB,
     Example,
     make_rule,
+    report_problem,
     with_members,
 )
-from tests.unit.admin.cli.fake_cluster import NODES, resource
+from tests.support.reasons import make_reason
+from tests.unit.admin.cli.fake_cluster import NODES, make_report, resource
 
 ADDRESSES = {f"10.0.0.{number}": node for number, node in enumerate(NODES, 1)}
 UP, GONE, SLOW = EtcdContact.HAS_LEADER, EtcdContact.NO_CONNECTION, EtcdContact.STALLED
@@ -32,20 +35,15 @@ def probe(*contacts: EtcdContact) -> dict[str, object]:
 
 DEAD = probe(GONE, UP, UP)
 DISK_FAILURE = Reason(Cause.FAILED, "proc:a", "the disk UUID=0b1c has failed")
-BUSY = {"reason": "/srv is still mounted", "at_s": NOW_S, "is_cleanup": True}
+BUSY = make_reason("/srv is still mounted")
+BROKEN_MEMBERS = {
+    "proc:a": {"state": "failed", "reason": DISK_FAILURE.text, "detail": dump(DISK_FAILURE)},
+    "proc:b": {"state": "stuck", "reason": BUSY.text},
+}
 LOST_DISK = replace(
-    with_members(
-        lrm={
-            "results": {"1": "unknown"},
-            "problems": {WEB: BUSY},
-            "health": {
-                "1": {
-                    "proc:a": {"state": "failed", "reason": DISK_FAILURE.text, "detail": dump(DISK_FAILURE)},
-                    "proc:b": {"state": "stuck", "reason": BUSY["reason"]},
-                }
-            },
-        }
-    ),
+    with_members(BROKEN_MEMBERS),
+    report=report_problem(BUSY, is_cleanup=True),
+    answer={"result": "unknown", "health": BROKEN_MEMBERS},
     documents={"prerequisites/node2": {WEB: NO_DISK}},
 )
 FAILED_JOB = {
@@ -54,8 +52,23 @@ FAILED_JOB = {
         "last_run": {"began_at_s": 1, "node": "node1", "result": "exit-code"},
     }
 }
-DB = "proc:db"
+FILE_SYSTEM_COMMANDS = {
+    FileSystemFault.NO_SPACE: f"`hacore stop {WEB}`",
+    FileSystemFault.DAMAGED: "`e2fsck -fn /dev/vg/web`",
+    FileSystemFault.READ_ONLY: "`dmesg` on node1",
+}
+"""By fault: a command that the advice must have."""
 
+
+def fail_on_file_system(fault: FileSystemFault) -> Example:
+    """The start has failed on the service's own disk. The reason has the form that the node gives it."""
+    advice = advise_on_fault(fault, DataFileSystem("/srv/web", "ext4", "/dev/vg/web", Mounter.SERVICE), WEB, "node1")
+    text = f"the file system on /srv/web {fault.value}: exited right after its start"
+    reason = Reason(Cause.FILE_SYSTEM, WEB, text, output="CANARY", advice=advice)
+    return Example(record=UNANSWERED, report=report_problem(reason, tries=1))
+
+
+DB = "proc:db"
 
 WAITING = {"node": "node2", "request_id": "7", "running": False}
 
@@ -69,7 +82,6 @@ def with_dependent(example: Example, record: dict[str, object]) -> Example:
             **example.documents,
             RESOURCES: {WEB: resource("node1"), DB: resource("node2")},
             **make_rule("start-order", resources=[DB], after=[WEB], strict=True, restart=True),
-            "lrm/node2": {"mode": "active"},
-            "lock/agent/node2": {"owner": "node2", "token": 1},
+            **make_report("node2", {}),
         },
     )
