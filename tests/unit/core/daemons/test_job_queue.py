@@ -12,7 +12,7 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.local_service import LocalServices, is_retried
 from hacore.core.daemons.second_copies import PresenceChecks
-from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.lrm_status import JobWait, LrmStatus, RequestAnswer
 from hacore.core.documents.manager_status import CrashLoop, ServiceRecord, Status
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
@@ -782,6 +782,16 @@ def test_kill_withdraws_what_a_job_has_found(node: QueueHarness) -> None:
     node.queue.record_kill()
     assert not node.services.has_news
     assert node.make_status() == node.published
+
+
+def test_kill_leaves_a_crash_loop_and_a_wait(node: QueueHarness) -> None:
+    loop = CrashLoop(crashes=2)
+    wait = JobWait(make_reason("it has crashed"), 4.0)
+    node.execute()
+    node.services["proc:a"].report.record_crash_loop(loop, node.duties)
+    node.services["proc:a"].report.record_wait(wait, node.duties)
+    node.queue.record_kill()
+    assert node.make_status().answers == {"7": RequestAnswer(crash_loop=loop, wait=wait)}
 
 
 def test_interrupted_round_leaves_no_batch_for_the_next_spawn() -> None:
