@@ -73,7 +73,9 @@ def add_file_system_fault(
     # The fault is a clause of its own, because a notification has only the clause before the first colon.
     text = f"the file system on {file_system.point} {fault.value}: {reason.text}"
     advice = advise_on_fault(fault, file_system, service.sid, node)
-    return replace(reason, code=Cause.FILE_SYSTEM, text=text, advice=advice)
+    is_local = file_system.mounter is Mounter.NODE and file_system.kind not in NETWORK_FILESYSTEMS
+    code = Cause.NODE_FILE_SYSTEM if is_local else Cause.FILE_SYSTEM
+    return replace(reason, code=code, text=text, advice=advice)
 
 
 class _Examination:

@@ -5,7 +5,7 @@ A failed start counts against its node until the service has run there, or until
 - **The fault was the service's own,** as with a bad release or a full disk. That is decided when the service works
   again, and only for the failures of that outage. The evidence is that the same fault has occurred on the node on which
   it works now, or both on the node that had run it and on another one. Faults are the same if their codes and subjects
-  are.
+  are, unless they lie in a node's own file system.
 - **The configuration was changed,** or an operator has dismissed the failure: see ``Resource.standby_version``. A
   changed health check ends only the failures of a health check.
 - **The node has reported a lack** that explains the failure, because that report ends with the repair.
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from hacore.core.documents.manager_status import FailureContext, Outage, ServiceRecord
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.standbys import Prospect, select_failed_starts
-from hacore.core.protocol.reasons import Reason
+from hacore.core.protocol.reasons import Cause, Reason
 
 MAX_START_REASONS = 100
 """How many failed starts are kept with their reason. Those of a thousand services would not fit into the status."""
@@ -82,14 +82,16 @@ def _list_blameless_nodes(state: RoundState, sid: str, outage: Outage) -> list[s
     for node in outage.new_nodes:
         faults = {fault for fault, nodes in outage.faults.items() if node in nodes}
         if reason := state.status.failed_starts.get(sid, {}).get(node):
-            faults = {_name_fault(reason)}
+            faults = {_name_fault(reason, node)}
         if faults <= own_faults:
             blameless.append(node)
     return blameless
 
 
-def _name_fault(reason: Reason) -> str:
-    """Return the key of ``Outage.faults`` for a reason."""
+def _name_fault(reason: Reason, node: str) -> str:
+    """Return the key of ``Outage.faults`` for a failure on this node."""
+    if reason.code is Cause.NODE_FILE_SYSTEM:
+        return f"{reason.code} {node}"
     return f"{reason.code} {reason.subject}"
 
 
@@ -157,7 +159,7 @@ def _add_failure(state: RoundState, sid: str, node: str, reason: Reason) -> None
     failed = state.status.failed_starts
     failures = failed.get(sid, {})
     outage = _get_outage(state, sid)
-    fault = _name_fault(reason)
+    fault = _name_fault(reason, node)
     faults = outage.faults | {fault: sorted({*outage.faults.get(fault, ()), node})}
     new_nodes = outage.new_nodes if node in failures else sorted({*outage.new_nodes, node})
     if state.records[sid].running:
@@ -167,7 +169,7 @@ def _add_failure(state: RoundState, sid: str, node: str, reason: Reason) -> None
     if node not in failures:
         has_room = sum(map(len, failed.values())) < MAX_START_REASONS
         state.status.failed_starts = failed | {sid: failures | {node: reason if has_room else None}}
-    elif last and _name_fault(last) != fault and node in new_nodes:
+    elif last and _name_fault(last, node) != fault and node in new_nodes:
         state.status.failed_starts = failed | {sid: failures | {node: reason}}
 
 

@@ -36,6 +36,8 @@ class Cause(StrEnum):
     """The subject has failed its health check."""
     FILE_SYSTEM = "file_system"
     """The subject has failed while a file system with its data was full, read-only or damaged."""
+    NODE_FILE_SYSTEM = "node_file_system"
+    """The same for a file system that only its node has."""
     REQUESTED = "requested"
     """An operator has requested the stop or the move."""
     CLUSTER_SHUTDOWN = "cluster_shutdown"

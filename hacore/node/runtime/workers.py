@@ -350,7 +350,7 @@ class Workers(LocalHost):
         published = self._problems[sid] = make_problem(problem)
         reason = published.reason
         worker = threading.current_thread()
-        lacks_output = reason.code in {Cause.FAILED, Cause.FILE_SYSTEM} and not reason.output
+        lacks_output = reason.code in {Cause.FAILED, Cause.FILE_SYSTEM, Cause.NODE_FILE_SYSTEM} and not reason.output
         if isinstance(worker, WorkerThread) and lacks_output:
             worker.last_output = _LastOutput(self, worker.job, published)
         about = {"sid": sid, "problem": reason.describe(sid)}

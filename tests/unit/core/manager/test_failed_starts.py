@@ -63,6 +63,17 @@ def test_fault_that_shows_only_after_the_repair_of_the_common_one_keeps_counting
     assert cluster.status.failed_starts == {WEB: {"n2": EXITED}}
 
 
+@pytest.mark.parametrize("working", ["n1", "n3"])
+@pytest.mark.parametrize(("code", "is_excused"), [("file_system", True), ("node_file_system", False)])
+def test_full_disk_of_one_node_excuses_no_other(code: str, is_excused: bool, working: str) -> None:
+    cluster = FailingState()
+    cluster.report("n1", make_lrm_status(WEB, REQUEST_ID, mode="active", result="down"), is_running=True)
+    for node in ("n1", "n2"):
+        cluster.fail(node, Reason(Cause(code), WEB, "the file system on /var is full: its process has ended"))
+    cluster.start(working)
+    assert cluster.list_failed() == ([] if is_excused else sorted({"n1", "n2"} - {working}))
+
+
 def test_outage_lasts_until_the_crash_loop_has_ended() -> None:
     cluster = FailingState()
     cluster.fail("n1", EXITED)
