@@ -189,10 +189,17 @@ class _Examination:
         for point, device in self._devices.items():
             if fault is None or point in mounted or f"{point}:" not in words:
                 continue
-            kind = read_file_system(device).get("TYPE", "") if device else ""
+            kind = self._read_kind(device)
             # Without a type, `mount` prints the same for a disk that was never formatted, or cannot be read.
             if kind or fault is FileSystemFault.DAMAGED:
                 yield fault, DataFileSystem(point, kind, device, self._own_mounter, bool(device))
+
+    def _read_kind(self, device: str) -> str:
+        """Return the type of the file system on a disk that is not mounted; "" if that is unknown."""
+        timeout_s = self._until_s - now_s()
+        if not device or timeout_s <= 0:  # a late helper would keep a volume open during its deactivation
+            return ""
+        return read_file_system(device, timeout_s).get("TYPE", "")
 
     def _measure(self, paths: Sequence[str]) -> tuple[dict[str, FreeSpace], list[str]]:
         """Return the free space of the file systems with these paths, by mount point, and the paths with I/O errors."""

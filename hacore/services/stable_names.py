@@ -182,18 +182,19 @@ def is_among(name: str, names: Collection[str]) -> bool:
     return find_path(name.strip()) in map(find_path, names)
 
 
-def read_file_system(device: str) -> dict[str, str]:
+def read_file_system(device: str, timeout_s: float = BLKID_TIMEOUT_S) -> dict[str, str]:
     """Return blkid's tags, such as TYPE; none if that fails, or if the device has other content, such as LVM's."""
     if tag := _parse_tag(device):
-        device = _run_blkid("--list-one", "--output", "device", "--match-token", f"{tag[0].upper()}={tag[1]}").strip()
-    output = _run_blkid("--probe", "--output", "export", "--", device)
+        token = f"{tag[0].upper()}={tag[1]}"
+        device = _run_blkid(timeout_s, "--list-one", "--output", "device", "--match-token", token).strip()
+    output = _run_blkid(timeout_s, "--probe", "--output", "export", "--", device)
     tags = dict(line.partition("=")[::2] for line in output.splitlines())
     return tags if tags.get("USAGE") == "filesystem" else {}
 
 
-def _run_blkid(*arguments: str) -> str:
+def _run_blkid(timeout_s: float, *arguments: str) -> str:
     try:
-        return run("blkid", ("/sbin/blkid", *arguments), BLKID_TIMEOUT_S).output
+        return run("blkid", ("/sbin/blkid", *arguments), timeout_s).output
     except ServiceError:
         return ""
 

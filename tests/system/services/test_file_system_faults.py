@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from hacore.core.documents.own_causes import drop_event_output
-from hacore.core.protocol.reasons import Cause
-from hacore.services import file_system_faults
+from hacore.core.protocol.reasons import Cause, Reason
+from hacore.services import file_system_faults, stable_names
 from hacore.services.data_search import DataSearch
 from hacore.services.local_host import open_service
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.support.waiting import wait_until
+from tests.support.waiting import wait_for_threads, wait_until
 from tests.system.runtime.worker_node import install_agent
 from tests.system.services.disk_node import make_node
 
@@ -124,7 +125,7 @@ def test_intended_read_only_mount_is_blamed_only_for_a_write(tmp_path: Path, com
     with make_node(tmp_path) as node:
         run_shell(f"mount -o ro {node.device} {node.point}")
         node.config = {"command": command, "directory": str(node.point), "environment": {"LC_ALL": "C"}}
-        assert (node.fail().code is Cause.FILE_SYSTEM) == is_blamed
+        assert (node.fail().code is Cause.NODE_FILE_SYSTEM) == is_blamed
 
 
 @in_own_namespaces
@@ -139,6 +140,7 @@ def test_agent_with_its_data_on_a_full_local_disk(tmp_path: Path) -> None:
         assert reason.text.startswith(f"the file system on {node.point} is full: ")
         assert "it cannot write" in reason.describe()
         assert reason.advice == f"on node1, free space in {node.point}, or enlarge it"
+        assert reason.code is Cause.NODE_FILE_SYSTEM
 
 
 @in_own_namespaces
@@ -166,6 +168,21 @@ def test_examination_that_hangs_leaves_the_reason_and_the_cleanup_alone(tmp_path
         node.attach(FAIL)
         reason = node.fail()
         assert (reason.code is Cause.FILE_SYSTEM, reason.output, node.is_mounted) == (False, "it cannot write", False)
+
+
+@in_own_namespaces
+def test_examination_that_is_late_opens_no_disk(tmp_path: Path) -> None:
+    with make_node(tmp_path) as node:
+        node.attach("exec sleep 1000")
+        service = open_service(SID, node.config, node.home, "node1")
+        reason = Reason(Cause.FAILED, SID, f"mount: {node.point}: can't read superblock")
+        file_system_faults.ANSWER_WAIT_S = 0.0
+        with patch.object(stable_names, "run", wraps=stable_names.run) as run:
+            file_system_faults.add_file_system_fault(
+                service, service.parts[0], reason, node.home, "node1", is_hurried=False
+            )
+            wait_for_threads("file systems")
+        run.assert_not_called()
 
 
 @in_own_namespaces
