@@ -144,4 +144,5 @@ def _hide_secrets(text: str, finding: Finding) -> str:
     if known_secrets.mask(text) == text:
         return text
     # A password such as "postgres" may be a part of the subject or the item, where a mask would give it away.
-    return known_secrets.make_public(Reason(Cause.OTHER, finding.subject, text, advice=finding.item)).text
+    # Advice keeps such names, and has room for all steps of a remedy.
+    return known_secrets.make_public(Reason(Cause.OTHER, finding.subject, "", advice=text)).advice

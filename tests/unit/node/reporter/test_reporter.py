@@ -24,6 +24,7 @@ from hacore.node.config.machine import Config, open_store
 from hacore.node.reporter import inspection_runner
 from hacore.node.reporter.inspection import BaseInspection, FactInspection, InspectedNode, Inspection
 from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
+from hacore.node.reporter.inspections.read_only_disks import warn_of_read_only_disk
 from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from hacore.node.reporter.reporter_host import Reporter
 from hacore.node.reports.collectors import Collector
@@ -268,3 +269,12 @@ def test_secrets_and_control_characters_stay_on_the_node(node: Node, monkeypatch
     node.run()
     assert "CANARY" not in json.dumps(node.read()[KEY].value)
     assert node.list_findings()[0].cause == f"{point} ***  "
+
+
+def test_password_within_a_path_leaves_the_steps_complete(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(known_secrets, "_spellings", {})
+    node.store.transact({}, {RESOURCES: {WEB: {"node": "node1", "config": {"command": "web --password postgres"}}}})
+    read_only = warn_of_read_only_disk(WEB, "node1", "/var/lib/postgresql")
+    node.disks.answer = lambda: [read_only]
+    node.run()
+    assert node.list_findings()[0].remedy == read_only.remedy
