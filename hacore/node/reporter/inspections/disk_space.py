@@ -36,7 +36,7 @@ class SpaceInspection(Inspection):
         oldest_s = now_s() - MAX_ANSWER_AGE_S
         self._answers = {mount: answer for mount, answer in self._answers.items() if answer[0] >= oldest_s}
         for sid, record in duties.local_records:
-            if record.state == "started":
+            if record.state in {"started", "freeze"}:  # `df` must not keep a disk busy during its stop
                 for mount in list_writable_mounts(duties, sid):
                     yield from self._check(sid, mount)
 

@@ -24,8 +24,8 @@ def node(tmp_path: Path) -> InspectedNode:
     return InspectedNode("node1", tmp_path, tmp_path, Config())
 
 
-def make_duties(*holds: str) -> NodeDuties:
-    status = Status(services={DB: ServiceRecord("started", "node1", "1", running=True)})
+def make_duties(*holds: str, state: str = "started") -> NodeDuties:
+    status = Status(services={DB: ServiceRecord(state, "node1", "1", running=True)})
     resource = Resource("node1", config={"command": "db"}, holds=holds)
     return NodeDuties("node1", status, {DB: resource}, LrmStatus(), Settings())
 
@@ -68,6 +68,15 @@ def test_full_disk_outlasts_a_missing_answer_only_for_a_while(
     assert list(inspection.find(duties)) == [finding]
     monkeypatch.setattr(disk_space, "MAX_ANSWER_AGE_S", 0.0)
     assert list(inspection.find(duties)) == []
+
+
+@pytest.mark.parametrize(("state", "points"), [("freeze", ["/dev/shm"]), ("request_stop", []), ("relocate", [])])
+def test_disk_is_measured_during_an_update_but_not_during_a_stop(
+    node: InspectedNode, monkeypatch: pytest.MonkeyPatch, state: str, points: list[str]
+) -> None:
+    monkeypatch.setattr(disk_space, "FULL_PERCENT", 0)
+    findings = disk_space.SpaceInspection(node).find(make_duties("mount:/dev/shm", state=state))
+    assert [finding.item for finding in findings] == points
 
 
 def test_loss_of_a_peer_that_is_off_is_kept_until_the_network_is_repaired() -> None:
