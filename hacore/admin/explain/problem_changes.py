@@ -21,6 +21,7 @@ from hacore.admin.explain.problems import (
     abbreviate_names,
 )
 from hacore.admin.explain.vocabulary import ServiceState, find_service_state
+from hacore.core.documents.findings_report import read_current_results, read_unconfirmed_findings
 from hacore.core.documents.notices import Notice, NoticeLevel, Notification
 from hacore.core.findings.phrases import format_age, join_texts
 from hacore.core.findings.traits import Source
@@ -81,12 +82,23 @@ def find_changes(
     """Return the changes that have not been reported, by the id of the problem."""
     present = {problem.id: problem for problem in problems}
     included = {id_ for problem in problems for id_ in problem.includes}  # these last, under their cause
+    unconfirmed = set(_list_unconfirmed(view))
     comparison = _Comparison(view, present, history)
     changes = {id_: comparison.compare(problem, notices.get(id_)) for id_, problem in present.items()}
     for id_, notice in notices.items():
-        if id_ not in present and id_ not in included and notice.level != "resolved":
+        may_last = id_ in present or id_ in included or id_ in unconfirmed
+        if not may_last and notice.level != "resolved":
             changes[id_] = comparison.find_end(id_, notice)
     return {id_: change for id_, change in changes.items() if change}
+
+
+def _list_unconfirmed(view: ClusterView) -> Iterator[str]:
+    """Yield the ids of the findings that are no longer listed only because their node or its reporter is silent."""
+    for name, node in view.nodes.items():
+        is_reporting = view.is_online(name) and bool(read_current_results(view.snapshot, name))
+        if node.member and not is_reporting:
+            for finding in read_unconfirmed_findings(view.snapshot, name, view.manager.services):
+                yield finding.id
 
 
 class _Comparison:

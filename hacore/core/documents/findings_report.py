@@ -66,6 +66,18 @@ def read_findings(snapshot: Snapshot, node: str, records: Mapping[str, ServiceRe
                 yield finding
 
 
+def read_unconfirmed_findings(snapshot: Snapshot, node: str, records: Mapping[str, ServiceRecord]) -> Findings:
+    """Yield what the node has last found about itself and the services that it still has. Raises DocumentError."""
+    for result in FINDINGS_REPORT.read(snapshot, node).values():
+        for stored in result.findings:
+            finding = _decode(stored, Finding)
+            if finding is None:
+                continue
+            record = records.get(finding.subject)
+            if finding.is_about(Subject.NODE, node) or (record and record.node == node):
+                yield finding
+
+
 def _decode(stored: JSON, kind: type[T]) -> T | None:
     try:
         return msgspec.convert(stored, kind)

@@ -7,10 +7,12 @@ from msgspec.structs import replace
 
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.problem_changes import ChangeTimer, compose_message, find_changes, record_changes
+from hacore.core.documents.findings_report import REPORTER_PURPOSE
 from hacore.core.documents.notices import Notice, Notification
-from hacore.core.findings.codes import WarningCode
+from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
+from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
 from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from tests.support.finding_examples import EXAMPLES, NODE1_LOST, NOW_S, WEB, Example, in_state
 from tests.support.reported import report_findings
@@ -111,3 +113,20 @@ def test_problems_that_begin_together_share_a_message_under_the_worst() -> None:
     messages = list_messages([(Example(softdog), 20), (both, 60)])
     assert [(message.level, message.title.endswith("(and 1 more)")) for message in messages] == [("critical", True)]
     assert "softdog" in messages[0].body
+
+
+@pytest.mark.parametrize(
+    ("node", "finding", "node_state", "tasks"),
+    [
+        ("node2", warn_of_softdog("node2"), "unknown", {}),
+        ("node2", warn_of_softdog("node2"), "online", {REPORTER_PURPOSE: "TimeoutError"}),
+        ("node1", warn_of_full_disk(WEB, "node1", "/srv", 95), "online", {REPORTER_PURPOSE: "TimeoutError"}),
+    ],
+)
+def test_silence_of_a_node_does_not_resolve_what_it_has_found(
+    node: str, finding: Finding, node_state: str, tasks: dict[str, str]
+) -> None:
+    reported = Example(report_findings(node, finding))
+    silent = Example({**reported.documents, f"tasks/lrm/{node}": tasks}, nodes={node: node_state})
+    messages = list_messages([(reported, 60), (silent, 300), (reported, 300), (HEALTHY, 600)])
+    assert [message.level for message in messages if finding.problem in message.body] == ["warning", "resolved"]
