@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
@@ -34,6 +34,7 @@ from hacore.admin.explain.problem_changes import (
     find_changes,
     record_changes,
 )
+from hacore.admin.explain.problems import ClusterProblem
 from hacore.core.documents.document_codec import dump, read_if_valid
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.notices import NOTICES, Notice, Notices, Notification
@@ -46,8 +47,8 @@ from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
 from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.node.config.machine import URLS_FILE, state_path
-from hacore.node.history.cluster_history import ClusterHistory
-from hacore.node.history.history_store import read_history
+from hacore.node.history.cluster_history import MAX_SERVICES, REPORTED_OUTAGE_EVENT, ClusterHistory, Entry, shorten
+from hacore.node.history.history_store import append, read_history
 from hacore.node.stores import Store
 
 POLL_INTERVAL_S = 2.0
@@ -203,8 +204,23 @@ class ProblemWatch:
         if due := self._timer.select_due(find_changes(view, problems, history, new.by_problem), self._clock()):
             outbox = [*new.outbox, compose_message(due.values(), self._node, view.time_of_day_s)][-MAX_OUTBOX:]
             new = replace(new, by_problem=record_changes(new.by_problem, due, view.time_of_day_s), outbox=outbox)
+            worse = [problem for problem in problems if problem.id in due and due[problem.id].is_worse]
+            self._record_outages(reader.store, view, worse)
         if new != self._notices:
             self._write(reader.store, new)
+
+    def _record_outages(self, store: Store, view: ClusterView, problems: Iterable[ClusterProblem]) -> None:
+        """Add these problems to the history of the services that they interrupt. A stalled daemon records nothing."""
+        base = Entry(round(view.time_of_day_s, 3), self._node, REPORTED_OUTAGE_EVENT, view.snapshot.revision)
+        entries = []
+        for problem in problems:
+            about = {"problem": shorten(problem.headline)}
+            for first in range(0, len(problem.services), MAX_SERVICES):
+                services = problem.services[first : first + MAX_SERVICES]
+                entries.append(replace(base, services=services, about=about))
+        if entries:
+            with suppress(StoreError):  # the message matters more than its record
+                append(store, base.document, entries)
 
     def _deliver(self, store: Store) -> None:
         while self._notices.outbox:

@@ -79,6 +79,7 @@ SENTENCES = {
     "stopped_for_shutdown": "{subject} was stopped for the shutdown of {node}",
     "service_paused": "{subject} is down on {node} during its {lock}",
     "service_unobserved": "the state of {subject} on {node} is unknown: {problem}",
+    "outage_reported": "hacore on {host} reported an outage of {subject}: {problem}",
     "service_crash_looping": "{subject} keeps failing on {node}",
     "start_failed": "{subject} could not be started on {node}",
     "start_aborted": "an operator's stop or move ended the start of {subject} on {node}",

@@ -44,7 +44,7 @@ DOCUMENT_BY_EVENT = {
         SERVICES: "service_state service_started service_exited service_crash_looping service_removed start_failed "
         "service_held_back already_running stop_failed operation_failed member_failed second_copy command_refused "
         "service_unlocked operation_aborted start_aborted replica_state node_spared stop_forced "
-        "stopped_for_shutdown service_paused service_unobserved",
+        "stopped_for_shutdown service_paused service_unobserved outage_reported",
     }.items()
     for event in events.split()
 }
@@ -57,6 +57,8 @@ PAUSE_EVENT = "service_paused"
 """The service is down while the operation ``lock``, such as a package upgrade, keeps hacore from starting it."""
 UNOBSERVED_EVENT = "service_unobserved"
 """It is unknown whether the services run, because of the hang in ``problem``."""
+REPORTED_OUTAGE_EVENT = "outage_reported"
+"""``host`` has queued a notification that the services are down, or may be, because of ``problem``."""
 TAKEOVER_EVENT = "takeover"
 """``host`` has continued the store without ``node``. Its time is that of the power-off, or of the confirmation."""
 FENCING_STATES = frozenset({"fence", "recovery"})

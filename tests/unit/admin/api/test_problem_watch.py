@@ -9,6 +9,7 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from hacore.admin.api import problem_watch
+from hacore.admin.api.history import report_history
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.problem_watch import ProblemWatch
 from hacore.admin.api.status_reader import StatusReader
@@ -23,12 +24,13 @@ from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.store_requests import Unavailable
 from hacore.node.config.machine import URLS_FILE, Config, load_config
+from hacore.node.history.history_store import read_history
 from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
 from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from hacore.services.file_system_advice import FileSystemFault
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.etcd.member import free_port
-from tests.support.finding_examples import WEB, Example
+from tests.support.finding_examples import EXAMPLES, WEB, Example
 from tests.support.reported import report_findings
 from tests.support.web_hook import collect_posts
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, pretend_local_cluster
@@ -194,7 +196,23 @@ def test_message_names_the_file_system_and_the_next_command(site: Site, fault: F
     (text,) = site.list_texts()
     assert f"Cause: the file system on /srv/web {fault.value}\n" in text
     assert FILE_SYSTEM_COMMANDS[fault] in text
-    assert "CANARY" not in text
+    assert "CANARY" not in repr((text, read_history(site.cluster.store)))
+
+
+@pytest.mark.parametrize("code", [WarningCode.NODE_OFFLINE, WarningCode.REPORT_OUTDATED, WarningCode.NO_ROOM])
+def test_outage_that_was_notified_is_in_the_history_of_its_service(site: Site, code: WarningCode) -> None:
+    site.cluster.write(**EXAMPLES[code].build_documents())
+    site.run(120)
+    (post,) = site.posts
+    (entry,) = report_history(read_history(site.cluster.store), WEB, 0.0, None).entries
+    headline = entry.text.removeprefix(f"hacore on node1 reported an outage of {WEB}: ")
+    assert json.loads(post)["title"].startswith(f"CRITICAL: {headline}")
+
+
+def test_warning_is_no_outage_in_the_history(site: Site) -> None:
+    site.cluster.write(**report_findings("node1", warn_of_full_disk(WEB, "node1", "/srv/data", 95)))
+    site.run(60)
+    assert (len(site.posts), read_history(site.cluster.store).entries) == (1, [])
 
 
 def test_second_full_disk_of_a_service_is_notified(site: Site) -> None:
