@@ -40,14 +40,18 @@ def note_change(view: ClusterView, sid: str, old: Resource, new: Resource) -> Re
     if record is None or is_stopped or is_marked_outdated:
         return replace(new, earlier_configs=[], equal_versions=[])
     started_version = view.lrms[record.node].get_report(sid).version
-    earlier = [*old.earlier_configs, EarlierConfig(old.version, old.standby_version, old_digest)]
+    earlier = [*old.earlier_configs, EarlierConfig(old.version, old.standby_version, old_digest, record.request_id)]
     started = [entry for entry in earlier if entry.version == started_version]
     later = [entry for entry in earlier if entry.version > started_version]
     new = replace(new, earlier_configs=started + later[-MAX_LATER_CONFIGS:], equal_versions=[])
     equal = [entry for entry in new.earlier_configs if entry.secret_digest == new_digest]
     if not equal:
         return new
-    new = replace(new, equal_versions=[*(entry.version for entry in equal), new.version])
+    equal_versions = [entry.version for entry in equal]
+    # An LRM that dies between a start and its report leaves the version of the run before.
+    if started and started[0].request_id != record.request_id and not old.has_config_of(started_version):
+        equal_versions = [version for version in equal_versions if version != started_version]
+    new = replace(new, equal_versions=[*equal_versions, new.version])
     if is_redefined and not has_new_timeout:
         new = replace(new, standby_version=equal[-1].standby_version)
     if is_redefined and record.running and new.has_config_of(started_version):

@@ -102,6 +102,8 @@ class EarlierConfig(Struct, frozen=True):
     standby_version: int
     secret_digest: str
     """Of the settings that take effect at a start. It would confirm a guessed password, so outputs mask it."""
+    request_id: str
+    """That of the service's record when this version was replaced. A later request may have started another one."""
 
 
 class Resource(ServiceConfig, omit_defaults=True):

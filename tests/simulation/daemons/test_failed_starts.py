@@ -167,3 +167,13 @@ def test_restart_is_needed_exactly_if_the_start_has_used_the_change_that_was_tak
     cluster.wait_until_working("n2")
     assert cluster.show(DB).restart == ("needed" if started[-1] else None)
     cluster.assert_uninterrupted(5)
+
+
+def test_start_whose_lrm_has_died_before_its_report_needs_a_restart_after_the_reversal() -> None:
+    cluster = FailingCluster()
+    cluster.set_config(command="other")
+    cluster.on_request(Start, lambda *_: cluster.sim.schedule(0.0001, cluster.kill, "n1", "lrm"))
+    cluster.crash(DB)
+    cluster.run(20)
+    cluster.set_config()
+    assert cluster.show(DB).restart == "needed"

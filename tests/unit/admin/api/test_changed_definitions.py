@@ -18,7 +18,7 @@ from tests.unit.admin.cli.fake_cluster import NODES, RESOURCES, FakeCluster
 SID = "unit:web"
 OTHER, THIRD = {"unit": "other.service"}, {"unit": "third.service"}
 OLD = {SID: {"node": "node1"}}
-EARLIER = {"version": 0, "standby_version": 0, "secret_digest": sha256(b"{}").hexdigest()}
+EARLIER = {"version": 0, "standby_version": 0, "secret_digest": sha256(b"{}").hexdigest(), "request_id": "2"}
 NEW = {SID: {"node": "node1", "config": OTHER, "version": 1, "earlier_configs": [EARLIER], "standby_version": 1}}
 
 
