@@ -126,8 +126,6 @@ class CrashLoop(Struct, frozen=True, omit_defaults=True):
 class Outage(Struct, frozen=True, omit_defaults=True):
     """The failed starts of a service since it has last worked: see hacore.core.manager.failed_starts."""
 
-    last_node: str = ""
-    """The node on which it has ended unasked, or for a restart, after a run with its present configuration."""
     faults: dict[str, list[str]] = {}
     """By the code and subject of a reason: the nodes on which a start has failed in that way."""
     new_nodes: list[str] = []

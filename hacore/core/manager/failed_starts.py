@@ -4,8 +4,8 @@ A failed start counts against its node until the service has run there, or until
 
 - **The fault was the service's own,** as with a bad release or a full disk. That is decided when the service works
   again, and only for the failures of that outage. The evidence is that the same fault has occurred on the node on which
-  it works now, or both on the node that had run it and on another one. Faults are the same if their codes and subjects
-  are, unless they lie in a node's own file system.
+  it works now, or that it lay in the service's own file system. Two nodes that fail alike may both be broken. Faults
+  are the same if their codes and subjects are, unless they lie in a node's own file system.
 - **The configuration was changed,** or an operator has dismissed the failure: see ``Resource.standby_version``. A
   changed health check ends only the failures of a health check.
 - **The node has reported a lack** that explains the failure, because that report ends with the repair.
@@ -24,13 +24,11 @@ from hacore.core.protocol.reasons import Cause, Reason
 
 MAX_START_REASONS = 100
 """How many failed starts are kept with their reason. Those of a thousand services would not fit into the status."""
-_ENDED_ANSWERS = frozenset({"down", "failed"})
 
 
 def update(state: RoundState) -> None:
     """Record the new failed starts, and remove those that no longer count. Precedes the steps of the services."""
     _forget_removed(state)
-    _note_ended_runs(state)
     _note_failures(state)
     _forget_corrected(state)
     _forget_explained(state)
@@ -74,9 +72,8 @@ def _list_blameless_nodes(state: RoundState, sid: str, outage: Outage) -> list[s
     """Return the nodes whose last start has failed in this outage, because of a fault of the service itself."""
     own_faults = set()
     for fault, nodes in outage.faults.items():
-        # A node that was broken before would have failed anyway, so it does not excuse the last one.
-        others = set(nodes).intersection(outage.new_nodes) - {outage.last_node}
-        if state.records[sid].node in nodes or (outage.last_node in nodes and others):
+        code, _, _ = fault.partition(" ")
+        if state.records[sid].node in nodes or code == Cause.FILE_SYSTEM:
             own_faults.add(fault)
     blameless = []
     for node in outage.new_nodes:
@@ -130,14 +127,6 @@ def _forget_removed(state: RoundState) -> None:
             if sid not in known or node not in state.node_names:
                 state.forget_failed_start(sid, node)
     status.failure_contexts = {sid: context for sid, context in status.failure_contexts.items() if sid in known}
-
-
-def _note_ended_runs(state: RoundState) -> None:
-    """Begin an outage for each service that its LRM reports to have ended."""
-    for sid, record in state.records.items():
-        has_ended = record.running and state.get_answer(record) in _ENDED_ANSWERS
-        if has_ended and _get_context(state, sid).outage is None and _has_present_config(state, sid):
-            _set_outage(state, sid, Outage(last_node=record.node))
 
 
 def _note_failures(state: RoundState) -> None:

@@ -78,7 +78,7 @@ def test_failures_end_when_the_service_works_on_a_node_that_has_failed_too() -> 
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
-def test_failures_end_if_the_node_that_had_run_it_has_failed_too(is_restarted: bool) -> None:
+def test_two_broken_nodes_do_not_excuse_each_other(is_restarted: bool) -> None:
     cluster = FailingCluster()
     cluster.break_starts("n1", "n2")
     if is_restarted:
@@ -87,7 +87,7 @@ def test_failures_end_if_the_node_that_had_run_it_has_failed_too(is_restarted: b
         cluster.crash(DB)
     cluster.wait_for_failures("n1", "n2")
     cluster.wait_until_working("n3")
-    cluster.assert_nothing_is_left()
+    assert cluster.list_unready() == ["n1", "n2"]
 
 
 def test_failure_of_only_the_node_that_had_run_it_keeps_counting() -> None:

@@ -98,7 +98,8 @@ def test_passed_health_check_ends_the_outage_unless_it_has_passed_before(was_hea
     assert cluster.list_failed() == failed
 
 
-def test_rollback_of_a_release_that_fails_its_health_check() -> None:
+@pytest.mark.parametrize(("working", "failed"), [("n2", []), ("n3", ["n1", "n2"])])
+def test_rollback_excuses_the_nodes_only_if_it_works_on_one_that_has_failed(working: str, failed: list[str]) -> None:
     cluster = FailingState()
     cluster.resources[WEB] = Resource("n1", health={"tcp": "80"})
     cluster.report("n1", make_lrm_status(WEB, REQUEST_ID, mode="active", result="down"), is_running=True)
@@ -106,8 +107,8 @@ def test_rollback_of_a_release_that_fails_its_health_check() -> None:
     cluster.fail("n1", UNHEALTHY)
     cluster.fail("n2", UNHEALTHY)
     assert cluster.list_failed() == ["n1", "n2"]
-    cluster.start("n3")
-    assert (cluster.list_failed(), cluster.status.failure_contexts) == ([], {})
+    cluster.start(working)
+    assert cluster.list_failed() == failed
 
 
 def test_start_that_was_under_way_at_the_correction_does_not_count() -> None:
