@@ -213,7 +213,8 @@ class TruthChecker(RealState):
         """Yield the services that have run, and are down and shown so, but whose history has nothing since then."""
         self._last_up_s = {sid: up_s for sid, up_s in self._last_up_s.items() if sid in view.resources}
         for sid, service in view.services.items():
-            if service.requested != "started":
+            # Exemption "Run before a restore"
+            if service.requested != "started" or service.state == "new":
                 self._last_up_s.pop(sid, None)
             elif service.running and self.is_up(sid):
                 self._last_up_s[sid] = self.sim.now

@@ -51,6 +51,10 @@ EXEMPTIONS = {
         "An outage needs no entry in the history while a fault affects the service's monitor or stop. A real node "
         "records the driver's error, which the simulator discards."
     ),
+    "Run before a restore": (
+        "A new service needs no entry for the end of an earlier run, because a restored store has no history. If its "
+        "wait is notified, the notifier records that, and the simulator has no notifier."
+    ),
     "Any obstacle": (
         "An answer of `hacore why` counts as true if it names any obstacle, or if the service is removed or unmanaged."
     ),
