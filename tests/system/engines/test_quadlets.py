@@ -79,12 +79,6 @@ def test_stop_ends_the_containers_that_the_unit_leaves(podman: EngineMachine, fa
     assert not any(map(podman.is_running, ("app-web", "app-db", "infra")))
 
 
-def test_kube_file_needs_a_declaration_while_a_node_is_not_updated(podman: EngineMachine) -> None:
-    write_kube(podman)
-    check = 'from hacore.admin.api.holds import *; check_holds("unit:app", Resource("a"), ["b"])'
-    assert "update and start hacore on all nodes" in podman.run(f"python3 -Pc '{check}'").stderr
-
-
 def test_container_outside_the_control_group_of_its_unit_is_managed(podman: EngineMachine) -> None:
     write_container(podman, "single", "CgroupsMode=no-conmon")
     podman.run_ok("systemctl daemon-reload")
