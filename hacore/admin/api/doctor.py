@@ -11,7 +11,7 @@ from hacore.admin.api import change_checks, machine_checks, store_checks
 from hacore.admin.api.check_advice import advise_health_checks
 from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.node_queries import ask_peers, query_devices
-from hacore.admin.api.status_reader import StatusReader
+from hacore.admin.api.status_reader import StatusReader, build_status
 from hacore.admin.api.store_access import connect_store, is_keyless_witness
 from hacore.admin.api.store_outage import diagnose_outage
 from hacore.admin.explain.cluster_view import ClusterView
@@ -122,7 +122,8 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
 
 def select_warnings(view: ClusterView) -> list[Finding]:
     """Return the warnings of ``hacore status``, and what the nodes lack for the start of services."""
-    return [it for it in list_findings(view) if it.code.is_warning or it.code is WarningCode.START_MAY_FAIL]
+    lacks = [finding for finding in list_findings(view) if finding.code is WarningCode.START_MAY_FAIL]
+    return build_status(view).warnings + lacks
 
 
 def _refresh_own_reports(directory: Path, node: str, view: ClusterView) -> ClusterView:

@@ -178,7 +178,7 @@ class WarningCode(StrEnum):
     """A change of the timing has not reached all nodes yet."""
     MIGRATION_UNFINISHED = "migration_unfinished", "cluster"
     """The conversion of the store to a [new format](upgrade.md#stored-formats) has begun, and does not end."""
-    REDUNDANCY_LOST = "redundancy_lost", "cluster"
+    REDUNDANCY_LOST = "redundancy_lost", "cluster", "warning", Traits(is_expected_in_setup=True)
     """The cluster cannot lose every one of its nodes, for a reason that has no other code, such as a rule."""
     NETWORK_LOST = "network_lost", "network"
     """Nodes no longer reach each other in this network, but only in another. If it is retired, dismiss the warning."""

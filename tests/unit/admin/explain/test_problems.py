@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from hacore.admin.api.doctor import select_warnings
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.api.store_outage import diagnose_outage
@@ -136,6 +137,12 @@ CAUSES = {
 def test_one_cause_is_one_problem(cause: str) -> None:
     example, source, level = CAUSES[cause]
     assert [(problem.id, problem.level) for problem in list_problems(example)] == [(source, level)]
+
+
+@pytest.mark.parametrize("cause", CAUSES)
+def test_doctor_has_each_warning_of_the_status(cause: str) -> None:
+    view = CAUSES[cause][0].build_view()
+    assert {*build_status(view).warnings} <= {*select_warnings(view)}
 
 
 @pytest.mark.parametrize("example", EXAMPLES.values(), ids=EXAMPLES)
