@@ -104,7 +104,10 @@ def backup(directory: Directory, file: Path = argument(type=FILE)) -> None:
         from hacore.admin.api.setup.backup import save_backup
     saved = save_backup(directory, file)
     for path in saved.missing_files:
-        print_step(f"warning: the backup lacks {path}; save that file yourself, or keep it below {directory}")
+        if Path(path).is_relative_to(directory.absolute()):
+            print_warning(f"the backup lacks {path}, and so does this machine; make the backup on a node that has it")
+        else:
+            print_warning(f"the backup lacks {path}; save that file yourself, or keep it below {directory}")
     text = f"wrote {file} (nodes: {len(saved.nodes)}, services: {len(saved.services)}); keep a copy outside the cluster"
     print_answer(BackupChange(changed=True, **asdict(saved)), [format_paragraph(text)])
 

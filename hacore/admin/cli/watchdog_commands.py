@@ -38,7 +38,8 @@ from hacore.admin.cli.output import (
 from hacore.admin.cli.parameters import argument, command, option
 from hacore.admin.machine.processes import handle_signals
 from hacore.admin.machine.watchdog_tools import run_reset_test
-from hacore.node.watchdogs.watchdog_info import WatchdogInfo
+from hacore.node.watchdogs.watchdog_device import distrust_reason
+from hacore.node.watchdogs.watchdog_info import WatchdogInfo, describe
 
 if TYPE_CHECKING:
     pass
@@ -120,6 +121,8 @@ def watchdog(
             run_reset_test(device, seconds, print_step)
         seen = asdict(run_feed_test(device, seconds))
     print_answer(seen, format_columns((key, _format_value(value)) for key, value in seen.items()))
+    if reason := distrust_reason(describe(device)):  # a watchdog that never resets can still be fed
+        raise ExitError(f"{device}: {reason}", ErrorKind.CHECK_FAILED, 1)
 
 
 def _abort(number: int) -> None:

@@ -97,7 +97,10 @@ def run_reset_test(device: Path, timeout_s: float, report: Callable[[str], objec
                 end = NOT_RESET
             finally:
                 _append(log, end=end)
-    raise HacoreError(f"{watchdog.description}: it has not reset this machine; hacore will not use it")
+    raise HacoreError(
+        f"{watchdog.description}: it has not reset this machine; hacore will not use it, "
+        "so fix it and repeat this test, or find another one with `hacore node watchdog`"
+    )
 
 
 def _await_reset(watchdog: LinuxWatchdog, log: BinaryIO, report: Callable[[str], object]) -> None:

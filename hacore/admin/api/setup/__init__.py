@@ -221,7 +221,8 @@ def start_daemons(directory: Path, report: Report) -> None:
 def summarise(directory: Path, etcd_members: list[str]) -> Setup:
     """Return the result for this machine, with the warnings of the doctor."""
     config = load_config(directory)
-    is_incomplete = isinstance(config.store, EtcdBackend) and len(etcd_members) < len(config.store.endpoints)
+    # An existing store has no members here, and none of them is still to join.
+    is_incomplete = isinstance(config.store, EtcdBackend) and 0 < len(etcd_members) < len(config.store.endpoints)
     warnings = list(run_checks(directory))
     if is_incomplete:
         warnings = [found for found in warnings if not found.code.traits.is_expected_in_setup]

@@ -169,7 +169,10 @@ def read_backup(path: Path) -> Backup:
     words = heading.split()
     content = rest.replace(b"\n", b"").strip()  # it was written as one line, so any line end is an editor's
     if words[:1] != [MAGIC]:
-        raise InvalidInputError(f"{path} is no file of `hacore cluster backup`; nothing was changed")
+        raise InvalidInputError(
+            f"{path} is no file of `hacore cluster backup`; nothing was changed; "
+            "name a backup, or for a cluster file, run `hacore cluster create` and `hacore apply`"
+        )
     number = _NUMBER.fullmatch(b"".join(words[1:2]))
     if not number:
         raise InvalidInputError(f"{path} has an unknown format; install the version of hacore that has made it")

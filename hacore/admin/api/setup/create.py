@@ -163,7 +163,9 @@ def _find_own_node(etcd_addresses: Mapping[str, str]) -> str:
     if len(set(etcd_addresses.values())) < len(etcd_addresses) or len(own) > 1:
         raise InvalidInputError("two nodes have an address of the same machine; correct the addresses")
     if not own:
-        raise InvalidInputError(f"no node has an address of this machine; use one of {', '.join(addresses)}")
+        raise InvalidInputError(
+            f"no node has an address of this machine; use one of {', '.join(addresses)} in --node NAME=ADDRESS"
+        )
     return own[0]
 
 

@@ -48,7 +48,7 @@ from hacore.core.membership.shape_changes import join_etcd_member, remove_voter
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.machine import CONFIG_NAME, load_config, parse_config
+from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config, parse_config
 from hacore.node.runtime.member_host import is_listening, load_backend, lock_etcd_member, open_admin, run_steps
 from hacore.node.runtime.shape_keeper import follow_shape, settle_shape
 
@@ -81,6 +81,11 @@ def join_cluster(
     if invitation is None:
         if not load_config(directory).node:
             raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore node join root@NODE`")
+        if replaces and not has_authority(directory) and run_steps(directory, is_etcd_configured()):
+            raise RefusedError(
+                "this machine lacks the certificate authority, which the repair of its etcd member needs; "
+                "run `hacore node join root@NODE --replace`, with a NODE that has it"
+            )
         _add_node(directory, replaces, report)
         return finish_patiently(lambda: start_node(directory, [], report))
 

@@ -120,6 +120,11 @@ def _wait_for_master(directory: Path, report: Report) -> None:
         raise OperationFailedError(
             "the store was taken over, but the other nodes are not fenced yet; see `hacore status`"
         )
+    if await_documents(directory, lambda seen: status_of(seen).disarm, 0.0):  # the master has refused the confirmations
+        report(
+            "warning: the services of the other nodes were not recovered, because the cluster is paused; "
+            "run `hacore cluster resume`, and `hacore node fence NODE --already-off` for each lost node"
+        )
 
 
 def _has_master_followed(snapshot: Snapshot) -> bool:
