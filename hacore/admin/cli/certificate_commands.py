@@ -18,6 +18,7 @@ from hacore.admin.cli.output import (
     format_columns,
     print_answer,
     print_step,
+    print_warning,
 )
 from hacore.admin.cli.parameters import command, option
 from hacore.admin.cli.results import Change
@@ -97,6 +98,11 @@ def certificates(
     made = (
         rotate_certificates(directory, rotation, print_step) if rotation else create_credentials(directory, dict(nodes))
     )
+    if made.certificate_expiry == made.authority_expiry:
+        print_warning(
+            f"these certificates expire with their authority on {made.authority_expiry:%Y-%m-%d}, and no renewal "
+            "lasts longer; before that, run `hacore cluster certificates --rotate new-authority`"
+        )
     lines = [
         f"authority: {made.home}, valid until {made.authority_expiry:%Y-%m-%d}",
         "  Keep this directory secret, and back it up.",
@@ -111,6 +117,9 @@ def certificates(
         lines.append("then restart etcd, one node at a time, so that it reads the new ca.pem:")
         script = f"systemctl restart etcd && hacore -C {shlex.quote(str(made.home.parent))} doctor"
         lines += (f"  ssh root@{node} {shlex.quote(script)}" for node in made.names)
+    if rotation == "new-authority":
+        lines.append("the old authority stays trusted until you then run")
+        lines.append("  `hacore cluster certificates --rotate drop-old-authority`")
     answer = Certificates(
         changed=True,
         archives={node: str(made.home / f"{node}.tar") for node in made.names},

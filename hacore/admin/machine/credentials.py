@@ -97,13 +97,18 @@ class CertificateAuthority(Struct, frozen=True):
         return _key_to_pem(self.key) + _to_pem([self.certificate, self.old, self.signed_by_old])
 
     def replace(self, now: datetime) -> CertificateAuthority:
-        """Return a new authority that nodes accept even if they trust only this one."""
+        """Return a new authority that nodes accept even if they trust only this one, unless this one has expired."""
         new = self.create(now)
+        if self.has_expired(now):
+            return replace(new, old=self.certificate)
         until = min(new.certificate.not_valid_after_utc, self.certificate.not_valid_after_utc)
         bridge = _certify(
             new.key, new.certificate.subject, (self.key, self.certificate.subject), now, until, *_AUTHORITY_EXTENSIONS
         )
         return replace(new, old=self.certificate, signed_by_old=bridge)
+
+    def has_expired(self, now: datetime) -> bool:
+        return self.certificate.not_valid_after_utc <= now
 
     def trusted(self) -> bytes:
         """Return the certificates that nodes must trust, in PEM."""
@@ -233,7 +238,8 @@ def rotate_credentials(
         witnesses = [name for name in archives if is_complete_archive(archives[name], for_witness=True)]
     if not machines or not has_authority(directory):
         raise NotFoundError(
-            f"no certificates were made in {home}; run `hacore cluster certificates --node NAME=ADDRESS`"
+            f"no certificates were made in {home}; run this on a machine that has the certificate authority, "
+            "or only for a new cluster, run `hacore cluster certificates --node NAME=ADDRESS`"
         )
     names = {name: [*dict.fromkeys([name, *read_addresses(directory, name), *machines[name]])] for name in machines}
     return _write_archives(home, names, rotation, witnesses, with_authority=is_authority_shared(directory))
@@ -358,6 +364,11 @@ def _prepare_authority(path: Path, rotation: Rotation | None, now: datetime) -> 
                 "first run `hacore cluster certificates --rotate drop-old-authority`"
             )
         authority = authority.replace(now)
+    if authority.has_expired(now):
+        raise RefusedError(
+            f"the certificate authority has expired on {authority.certificate.not_valid_after_utc:%Y-%m-%d}; "
+            "if this machine's clock is right, run `hacore cluster certificates --rotate new-authority`"
+        )
     if rotation or not path.exists():
         replace_private(path, authority.to_pem())
     return authority

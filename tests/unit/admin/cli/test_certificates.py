@@ -2,6 +2,7 @@
 
 import tarfile
 import time
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -79,3 +80,34 @@ def test_damaged_authority_is_not_replaced(node: Node) -> None:
     assert "restore it from a backup" in node.init("--node beta=10.0.0.2").stderr
     assert authority.read_text() == "damaged"
     assert CONFIG_NAME not in {path.name for path in node.operator_directory.iterdir()}
+
+
+def test_renewal_without_the_authority_names_the_machine_that_has_it(node: Node) -> None:
+    """A second authority, which --node would create, would shut the nodes out of their etcd."""
+    assert "on a machine that has the certificate authority" in node.init("--rotate certificates").stderr
+
+
+def test_new_authority_names_the_step_that_drops_the_old_one(node: Node) -> None:
+    node.init_and_install("--node alpha=10.0.0.1")
+    assert "--rotate drop-old-authority`" in node.init_and_install("--rotate new-authority")
+    assert "--rotate drop-old-authority`" not in node.init_and_install("--rotate drop-old-authority")
+
+
+def let_authority_expire(node: Node, left_days: int) -> None:
+    """Make certificates, and replace their authority by one that expires in this many days."""
+    from hacore.admin.machine.credentials import AUTHORITY_LIFETIME, CertificateAuthority  # noqa: PLC0415 - the extra
+
+    node.init_and_install("--node alpha=10.0.0.1")
+    authority = CertificateAuthority.create(datetime.now(UTC) + timedelta(days=left_days) - AUTHORITY_LIFETIME)
+    (node.operator_directory / "authority" / "authority.pem").write_bytes(authority.to_pem())
+
+
+@pytest.mark.parametrize(("left_days", "exit_code"), [(30, 0), (-30, 1)])
+def test_renewal_names_the_way_out_if_the_authority_ends_first(node: Node, left_days: int, exit_code: int) -> None:
+    let_authority_expire(node, left_days)
+    renewal = node.init("--rotate certificates")
+    assert (renewal.exit_code, "--rotate new-authority`" in renewal.stderr) == (exit_code, True)
+    node.init_and_install("--rotate new-authority")
+    expiry_s = read_expiry_s(*(node.directory / name for name in ("ca.pem", "client.pem", "client.key")))
+    assert 700 < (expiry_s - time.time()) / 86400 < 731
+    assert node.init("--rotate certificates").stderr == ""
