@@ -79,15 +79,7 @@ def join_cluster(
         # A repair must not make a node of a witness.
         raise RefusedError(f"this machine is a witness; to repair it, run `{INVITE_WITNESS} --replace` on a node")
     if invitation is None:
-        if not load_config(directory).node:
-            raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore node join root@NODE`")
-        if replaces and not has_authority(directory) and run_steps(directory, is_etcd_configured()):
-            raise RefusedError(
-                "this machine lacks the certificate authority, which the repair of its etcd member needs; "
-                "run `hacore node join root@NODE --replace`, with a NODE that has it"
-            )
-        _add_node(directory, replaces, report)
-        return finish_patiently(lambda: start_node(directory, [], report))
+        return _join_without_invitation(directory, replaces, report)
 
     _check_invitation(directory, invitation)
     has_joined = not replaces and is_working_node(directory)
@@ -125,6 +117,19 @@ def join_cluster(
         with lock_etcd_member():
             run_steps(directory, drop_outdated_member(), report)
     return finish_patiently(lambda: _finish(directory, invitation.name, report, has_joined=has_joined))
+
+
+def _join_without_invitation(directory: Path, replaces: bool, report: Report) -> Setup:
+    """Start the node in the store that hacore.toml names, and leave etcd alone."""
+    if not load_config(directory).node:
+        raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore node join root@NODE`")
+    if replaces and not has_authority(directory) and run_steps(directory, is_etcd_configured()):
+        raise RefusedError(
+            "this machine lacks the certificate authority, which the repair of its etcd member needs; "
+            "run `hacore node join root@NODE --replace`, with a NODE that has it"
+        )
+    _add_node(directory, replaces, report)
+    return finish_patiently(lambda: start_node(directory, [], report))
 
 
 def is_running_voter(members: list[EtcdMember], address: str) -> bool:
