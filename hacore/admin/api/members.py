@@ -135,6 +135,11 @@ class NodeEditor(StoreConnection):
         if voters and has_authority(self.directory):
             was_learner = self._remove_learner(node)
             self._remove_vote(node, was_node=is_node)
+        elif voters.get(node):
+            raise OperationFailedError(
+                f"{node} is no node, but its etcd member was not removed, and still counts for the quorum; "
+                "repeat this command on a node that has the certificate authority"
+            )
         if not (is_node or was_learner or node in voters):
             self.check_member(node)
         return Membership(self.members())

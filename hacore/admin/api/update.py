@@ -136,7 +136,10 @@ def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = 
             is_refused = ran.returncode == 1 or bool(ran.stderr)  # only a program that has not started has that text
             error = RefusedError if is_refused and not done else UpdateIncompleteError
             cause = ran.stderr or "the problem above"
-            raise error(f"stopped at {node} because of {cause} ({begun}; the remaining nodes were not touched)")
+            raise error(
+                f"stopped at {node} because of {cause} ({begun}; the remaining nodes were not touched); "
+                "fix that, then repeat this command"
+            )
         done.append(node)
     return done
 
@@ -178,12 +181,28 @@ class _NodeUpdate:
             # Without a command, the caller may be a package's script, for which dpkg waits.
             self._wait_until_restored(before, daemons, awaits_dpkg=bool(command))
             if exit_code:
-                raise UpdateIncompleteError(f"back to its previous state, but the command exited with {exit_code}")
+                raise UpdateIncompleteError(
+                    f"back to its previous state, but the command exited with {exit_code}; "
+                    "fix the cause in its output, then repeat the update"
+                )
             if broken_types:  # a rolling update must not break them on the other nodes, too
-                raise UpdateIncompleteError(f"the daemons have restarted, but {broken_types[0]}")
+                raise UpdateIncompleteError(f"the daemons have restarted, but {broken_types[0]}; see `hacore doctor`")
         if checks:
-            self._require_passing([name for name, report in checks.items() if report.state == "passing"])
-            self._await_moves()  # the update of the next node would be refused during a move
+            self._await_dependents([name for name, report in checks.items() if report.state == "passing"])
+
+    def _await_dependents(self, names: Sequence[str]) -> None:
+        """Wait until these entries of every_node work, and services have returned. Raises UpdateIncompleteError."""
+        try:
+            self._require_passing(names)
+            unfinished = self._await_moves()  # the update of the next node would be refused during a move
+        except StoreError as error:  # its advice would claim that nothing was changed
+            raise UpdateIncompleteError(
+                f"the daemons have restarted, but {error.problem}; see `hacore status`"
+            ) from None
+        if unfinished:
+            raise UpdateIncompleteError(
+                f"the daemons have restarted, but {unfinished} is still moving; see `hacore why {unfinished}`"
+            )
 
     def _select_checks(self, snapshot: Snapshot) -> dict[str, CheckReport]:
         """Return this node's reports about the entries of every_node."""
@@ -203,6 +222,10 @@ class _NodeUpdate:
         seen = read(self.store)
         if reason := refusal_reason(with_documents(seen, {UPDATE: None}), self.node):  # a stop may have failed
             raise RefusedError(reason)
+        rules = read_checks(seen).rules
+        for sid, record in sorted(status_of(seen).services.items()):
+            if record.node == self.node and record.running and rules.checks_of(sid):
+                self.report(f"warning: {sid} stays on {self.node}, and may fail if the command stops what it needs")
         return seen
 
     def _await_moves(self) -> str:
@@ -340,7 +363,7 @@ class _NodeUpdate:
         try:
             snapshot = read(self.store)
         except StoreError as problem:
-            raise UpdateIncompleteError(f"{problem}; hacore takes the services back") from None
+            raise UpdateIncompleteError(f"{problem}; hacore takes the services back, so repeat the update") from None
         if not has_released_lock(snapshot, self.node):
             raise UpdateIncompleteError("hacore did not stop cleanly, and starts again; repeat the update")
 
