@@ -16,7 +16,7 @@ from hacore.core.documents.disk_names import (
     list_directories,
     list_unstable_names,
 )
-from hacore.core.documents.findings_report import DISK_NAMES, read_stable_names
+from hacore.core.documents.findings_report import DISK_NAMES, are_disk_names_missing, read_stable_names
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 from hacore.node.config.machine import load_config
@@ -84,6 +84,7 @@ def adopt_corrections(
                 f"{sid} uses {names[0]} on {record.node}, and {name} is no known name of that disk; use the former, "
                 "or add --restart now to change the disk, and then accept it as `hacore status` shows"
             )
-        elif record and record.running and not restart:
-            DISK_NAMES.require_current(view.snapshot, [record.node], sid)
+        elif record and not restart and are_disk_names_missing(view.snapshot, record):
+            alternative = "to use the new name without that check, add --restart now"
+            raise RefusedError(f"{DISK_NAMES.explain_refusal(record.node, sid)}; {alternative}")
     return apply_corrections(old, verified)

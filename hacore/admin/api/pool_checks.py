@@ -36,8 +36,10 @@ def refuse_unprotected_pools(directory: Path, draft: Draft, sid: str) -> None:
             if reason := explain_unprotected(pool, node, reports):
                 risk = f"ZFS would let two nodes import the pool {pool}"
                 raise RefusedError(f"{sid} is refused, because {risk}: {reason.text}; {reason.advice}")
-    others = (node for node in node_names_of(draft.snapshot) if node != config.node)
-    POOLS.require_current(draft.snapshot, others, sid)
+    for node in node_names_of(draft.snapshot):
+        if node != config.node and POOLS.is_missing(draft.snapshot, node):
+            removal = f"if {node} will not return, run `hacore node remove {node}`"
+            raise RefusedError(f"{POOLS.explain_refusal(node, sid)}; {removal}")
 
 
 def _list_pool_holds(sid: str, resource: Resource) -> set[str]:

@@ -15,13 +15,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.missing_evidence import NodeEvidence
 from hacore.admin.explain.problems import (
     ClusterProblem,
     ProblemLevel,
     abbreviate_names,
 )
 from hacore.admin.explain.vocabulary import ServiceState, find_service_state
-from hacore.core.documents.findings_report import read_current_results, read_unconfirmed_findings
 from hacore.core.documents.notices import Notice, NoticeLevel, Notification
 from hacore.core.findings.phrases import format_age, join_texts
 from hacore.core.findings.traits import Source
@@ -82,23 +82,13 @@ def find_changes(
     """Return the changes that have not been reported, by the id of the problem."""
     present = {problem.id: problem for problem in problems}
     included = {id_ for problem in problems for id_ in problem.includes}  # these last, under their cause
-    unconfirmed = set(_list_unconfirmed(view))
     comparison = _Comparison(view, present, history)
     changes = {id_: comparison.compare(problem, notices.get(id_)) for id_, problem in present.items()}
     for id_, notice in notices.items():
-        may_last = id_ in present or id_ in included or id_ in unconfirmed
+        may_last = id_ in present or id_ in included
         if not may_last and notice.level != "resolved":
             changes[id_] = comparison.find_end(id_, notice)
     return {id_: change for id_, change in changes.items() if change}
-
-
-def _list_unconfirmed(view: ClusterView) -> Iterator[str]:
-    """Yield the ids of the findings that are no longer listed only because their node or its reporter is silent."""
-    for name, node in view.nodes.items():
-        is_reporting = view.is_online(name) and bool(read_current_results(view.snapshot, name))
-        if node.member and not is_reporting:
-            for finding in read_unconfirmed_findings(view.snapshot, name, view.manager.services):
-                yield finding.id
 
 
 class _Comparison:
@@ -108,6 +98,7 @@ class _Comparison:
         self._view = view
         self._present = present
         self._history = history
+        self._evidence = NodeEvidence(view)
         self._states = {sid: find_service_state(view, sid) for sid in view.services}
         self._nodes = {Source.MACHINE.identify(node): node for node in view.nodes}
 
@@ -118,6 +109,7 @@ class _Comparison:
         services = sorted({*earlier, *problem.services, *recovered})
         is_complete = bool(recovered) and not problem.services and self._may_have_improved(problem.id, services)
         new = Notice(_get_level(problem), problem.headline, services, absence=absence if is_complete else 0)
+        new = replace(new, is_from_inspection=problem.id in self._evidence.inspected_ids)
         if old is None or _is_worse(problem, old):
             return self._describe_worsening(problem, new, old)
         is_new_failover = is_complete and old.absence != absence
@@ -133,7 +125,7 @@ class _Comparison:
 
     def find_end(self, id_: str, old: Notice) -> ProblemChange | None:
         """Return the end of a problem that is no longer listed; None if that does not show its end."""
-        if not self._may_have_improved(id_, old.services):
+        if self._evidence.is_missing(id_, old) or not self._may_have_improved(id_, old.services):
             return None
         new = Notice("resolved", old.headline, improved_at_s=self._view.time_of_day_s)
         title = join_texts("; ", old.headline, *self._describe_services(old.services, prefix="now "))

@@ -11,7 +11,7 @@ only as long as its evidence, so it ends
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Generic, Literal, TypeAlias, TypeVar
 
 import msgspec
@@ -21,7 +21,6 @@ from hacore.core.documents.document_keys import machine_key
 from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.documents.node_reports import FINDINGS_REPORT, TASK_REPORTS, InspectionResult, Lifetime
-from hacore.core.errors import RefusedError
 from hacore.core.findings.codes import Finding, Findings
 from hacore.core.findings.traits import Subject
 from hacore.core.protocol.requests import JSON
@@ -44,9 +43,14 @@ def has_inspection_failed(snapshot: Snapshot, node: str, name: str) -> bool:
     return bool(result.error) or is_reporter_silent(snapshot, node)
 
 
+def has_current_report(snapshot: Snapshot, node: str) -> bool:
+    """Whether the reporter of an online node works, and has reported since the boot. Raises DocumentError."""
+    return is_from_this_boot(snapshot, FINDINGS_REPORT.key(node), node) and not is_reporter_silent(snapshot, node)
+
+
 def read_current_results(snapshot: Snapshot, node: str) -> dict[str, InspectionResult]:
     """Return the results of an online node by inspection; none if they may be outdated. Raises DocumentError."""
-    if is_reporter_silent(snapshot, node) or not is_from_this_boot(snapshot, FINDINGS_REPORT.key(node), node):
+    if not has_current_report(snapshot, node):
         return {}
     return FINDINGS_REPORT.read(snapshot, node)
 
@@ -108,14 +112,12 @@ class NodeFact(Struct, Generic[T], frozen=True):
         is_current = self.read(snapshot, node) is not None and not has_inspection_failed(snapshot, node, self.name)
         return has_run(snapshot, node) and not is_current
 
-    def require_current(self, snapshot: Snapshot, nodes: Iterable[str], sid: str) -> None:
-        """Raise RefusedError about a change of the service if the value of one of the nodes is missing."""
-        for node in nodes:
-            if self.is_missing(snapshot, node):
-                raise RefusedError(
-                    f"{sid} is refused, because {node} has not reported {self.description}; "
-                    f"see `hacore status`, and try again when {node} runs this version of hacore without a problem"
-                )
+    def explain_refusal(self, node: str, sid: str) -> str:
+        """Return why a change of the service is refused without the node's value, and how to get that."""
+        return (
+            f"{sid} is refused, because {node} has not reported {self.description}; try again in some seconds, and if "
+            f"that fails, start or update hacore on {node}, or fix the problem that `hacore status` shows there"
+        )
 
 
 def has_run(snapshot: Snapshot, node: str) -> bool:
@@ -160,3 +162,10 @@ def read_stable_names(snapshot: Snapshot, record: ServiceRecord | None, name: st
         return []
     by_request = DISK_NAMES.read(snapshot, record.node) or {}
     return by_request.get(record.request_id, {}).get(name, [])
+
+
+def are_disk_names_missing(snapshot: Snapshot, record: ServiceRecord) -> bool:
+    """Whether a service with an unstable name runs, but its node has not reported the disks of this run."""
+    if not (record.running and has_run(snapshot, record.node)):
+        return False
+    return record.request_id not in (DISK_NAMES.read(snapshot, record.node) or {})

@@ -36,7 +36,7 @@ from hacore.node.reporter.starter_collectors import AutostartCollector, BootStar
 from hacore.node.reports.collectors import Collector, ReportPublisher
 from hacore.node.runtime.daemon_memory import use_one_arena
 from hacore.node.runtime.joining import NodeStore
-from hacore.node.runtime.reporter_process import send_pulse, take_pulse_pipe
+from hacore.node.runtime.reporter_process import Pulse
 from hacore.node.runtime.supervisor import INSTANCE_VARIABLE
 from hacore.node.stores import StoreError
 from hacore.services import known_secrets
@@ -57,7 +57,7 @@ def run_reporter(directory: Path, name: str, init_pid: int) -> NoReturn:
     faulthandler.dump_traceback_later(MAX_ROUND_S, exit=True)
     die_with_parent(init_pid)
     use_one_arena()
-    pulse_pipe = take_pulse_pipe()
+    pulse = Pulse.inherit()
     node = InspectedNode(name, directory, state_path(directory, name), load_config(directory))
     SERVICE_TYPES.load_all()  # a broken type is reported for each service that has it
     prepare_decoders()
@@ -70,7 +70,7 @@ def run_reporter(directory: Path, name: str, init_pid: int) -> NoReturn:
         reporter.changed.clear()
         with errors.catch():
             if reporter.run_round():
-                send_pulse(pulse_pipe)
+                pulse.send()
         reporter.changed.wait(POLL_INTERVAL_S)
 
 
@@ -130,8 +130,8 @@ class Reporter:
         if self._filter.is_blocked or self._node.name not in node_names_of(snapshot):
             return False
         is_of_this_boot = is_from_this_boot(snapshot, self._key, self._node.name)
+        published = FINDINGS_REPORT.read(snapshot, self._node.name)
         if not self._has_read:
-            published = FINDINGS_REPORT.read(snapshot, self._node.name)
             for runner in self._runners:
                 result = published.get(runner.inspection.name, InspectionResult())
                 runner.take_over(result, is_from_this_boot=is_of_this_boot)
@@ -139,7 +139,9 @@ class Reporter:
         self._begin_work(snapshot)
         # Without this, a process that always crashes early would keep the findings of an earlier one alive.
         is_complete = not any(runner.is_pending for runner in self._runners)
-        document = dump(self._list_results())
+        if not (is_complete or is_of_this_boot):
+            return False  # a partial report would show that the other problems have ended with the boot
+        document = dump(self._list_results(published))
         if is_of_this_boot and document == unchecked[self._key].value:
             return is_complete
         return isinstance(store.transact({}, {self._key: document}), Committed) and is_complete
@@ -167,9 +169,12 @@ class Reporter:
             start_orders=start_orders_of(snapshot),
         )
 
-    def _list_results(self) -> dict[str, InspectionResult]:
+    def _list_results(self, published: Mapping[str, InspectionResult]) -> dict[str, InspectionResult]:
         results = {runner.inspection.name: runner.result for runner in self._runners}
         for purpose, publisher in self._publishers.items():
-            if error := publisher.task.failure:
+            error = publisher.failure
+            if error is None:
+                error = published.get(publisher.name, InspectionResult()).error
+            if error:
                 results[publisher.name] = InspectionResult(failed_purpose=purpose, error=error)
         return {name: result for name, result in results.items() if result != InspectionResult()}

@@ -82,6 +82,15 @@ class ReportPublisher(Generic[T]):
         """The report that the store has confirmed."""
         self._not_before_s = 0.0
         self._nodes_revision = 0
+        self._is_pending = True
+        """Whether the first collection may be needed, and has not succeeded yet."""
+
+    @property
+    def failure(self) -> str | None:
+        """The name of the type of the last exception; "" while it works, and None until the first collection ends."""
+        if self._is_pending and not self.task.failure:
+            return None
+        return self.task.failure
 
     def observe(self, duties: NodeDuties, nodes_revision: int = 0) -> None:
         """Begin an update if one is due, given the revision of the list of nodes. Does not wait."""
@@ -93,6 +102,7 @@ class ReportPublisher(Generic[T]):
             self._published = None  # a new service with the same name may have the same entry
         self.task.report_if_overdue(OVERDUE_S)
         if not (self._collector.is_needed(duties, self._published) or self.task.failure):  # only a run ends a failure
+            self._is_pending = False
             return
         may_be_early = now_s() >= self._not_before_s
         if may_be_early and self._collected and self._collector.is_outdated(self._collected, duties):
@@ -107,6 +117,7 @@ class ReportPublisher(Generic[T]):
         key = self._collector.report.key(duties.node)
         began_s = now_s()
         report = self._collector.collect(duties)
+        self._is_pending = False
         if (took_s := now_s() - began_s) >= SLOW_COLLECTION_S:
             self._not_before_s = now_s() + min(DELAY_FACTOR * took_s, MAX_DELAY_S)
         if report is None:

@@ -50,7 +50,7 @@ from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.mount_keeper import MountKeeper
 from hacore.node.runtime.network_watch import ReachCollector
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
-from hacore.node.runtime.reporter_process import ReporterWatch, take_pulse_pipe
+from hacore.node.runtime.reporter_process import Pulse, ReporterWatch
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.node.runtime.timer_keeper import TimerKeeper
@@ -101,7 +101,7 @@ class LrmHost(DaemonHost[Lrm]):
         checks = self.checks = CheckRunner(node, self.sleeper.check_news)
         self.cleanup = BackgroundTask(self._delete_old_logs, "cleanup")
         self.disk = StateDiskWatch(home)
-        self.reporter = ReporterWatch(take_pulse_pipe())
+        self.reporter = ReporterWatch(Pulse.inherit())
         self.safety_tasks[REPORTER_PURPOSE] = self.reporter
         self.publishers: list[ReportPublisher[Any]] = []
         self._add_collectors(timing)
@@ -146,7 +146,7 @@ class LrmHost(DaemonHost[Lrm]):
         publisher = ReportPublisher(collector, self.connect_as_node)
         self.publishers.append(publisher)
         if safety_purpose:
-            self.safety_tasks[safety_purpose] = publisher.task
+            self.safety_tasks[safety_purpose] = publisher
 
     def _require_current(self, parts: Iterable[Part]) -> None:
         starting = list(parts)

@@ -213,8 +213,8 @@ class NodeSupervisor:
         environment = dict(os.environ)
         if daemon == "lrm":
             environment[REQUEST_VARIABLE] = self.stop_request
-        if daemon in self.reporter.pipe_ends:
-            descriptors.append(self.reporter.pipe_ends[daemon])
+        if daemon in {"lrm", "reporter"}:
+            descriptors.append(self.reporter.pulse.descriptor)
             environment[PULSE_VARIABLE] = str(descriptors[-1])
         process = subprocess.Popen(
             own_command(self.directory, "daemon", daemon, self.node, "--parent", str(os.getpid()), *options),

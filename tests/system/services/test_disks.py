@@ -462,6 +462,21 @@ def test_stop_ends_only_the_users_and_unmounts_all(node: Node, image: Path, use:
     assert f"{user.pid} (sleep)" in node.run("cat /run/hacore/services/*.log")
 
 
+def test_stop_outlasts_a_brief_use_as_by_a_measurement_of_the_free_space(node: Node, image: Path) -> None:
+    device = node.connect(image)
+    service = node.open().start()
+    # This keeps the disk busy during the first unmount, and is gone before the search for users.
+    script = f"""
+    real=$(command -v umount); cp "$real" /run/work/umount
+    printf '#!/bin/sh\\n[ -e /run/work/was-busy ] || {{ touch /run/work/was-busy; exec 3<{POINT}; }}\\n' >/run/work/busy
+    echo 'exec /run/work/umount "$@"' >>/run/work/busy; chmod +x /run/work/busy; mount --bind /run/work/busy "$real"
+    """
+    node.run(script)
+    service.stop(0)
+    node.run("test -e /run/work/was-busy")
+    assert node.list_points(device) == []
+
+
 def test_stop_leaves_the_originals_of_a_recursive_bind_mount(node: Node, image: Path) -> None:
     device = node.connect(image)
     node.run("mount --make-shared /run; mkdir -p /run/other/pts; mount -t tmpfs original /run/other/pts")

@@ -44,6 +44,7 @@ class SpaceInspection(Inspection):
         with suppress(ServiceError):  # the service's monitor reports a failed disk
             self._answers[mount] = now_s(), self._measure(sid, mount)
         if mount not in self._answers:
+            yield self._warn_of_missing_answer(mount)
             return
         _, output = self._answers[mount]
         shares = output.replace("%", "").split()[-2:]
@@ -51,6 +52,16 @@ class SpaceInspection(Inspection):
             if share.isdigit() and int(share) >= FULL_PERCENT:  # Btrfs has "-" for its inodes
                 yield warn_of_full_disk(sid, self.node.name, mount.point, int(share), resource)
                 return
+
+    def _warn_of_missing_answer(self, mount: Mount) -> Finding:
+        """Return the warning without which a full disk would seem to have room again."""
+        return WarningCode.SAFETY_TASK_FAILED(
+            self.node.name,
+            f"{self.node.name} fails to measure the free space of {mount.point}",
+            "search `dmesg` there for errors of that disk",
+            cause="`df` fails or hangs",
+            item=mount.point,
+        )
 
     def _measure(self, sid: str, mount: Mount) -> str:
         """Return the output of `df`. Raises :class:`ServiceError` without an answer."""

@@ -34,11 +34,15 @@ def test_pool_needs_the_host_id_of_each_node_that_has_run(cluster: FakeCluster, 
     cluster.write(**report_fact("node2", POOLS, {"host_id": 7}))
     assert "has not reported" not in cluster.run(*ADD_POOL.split()).output
     cluster.write(**fault)
-    assert "node2 has not reported its host id" in cluster.run_refused(ADD_POOL)
+    refusal = cluster.run_refused(ADD_POOL)
+    assert "node2 has not reported its host id" in refusal
+    assert "try again in some seconds" in refusal
+    assert "`hacore node remove node2`" in refusal
 
 
+@pytest.mark.parametrize("report", [{}, report_fact("node2", DISK_NAMES, {})], ids=["none", "from before the start"])
 def test_unstable_name_is_not_replaced_without_the_report_of_its_node(
-    cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, report: dict[str, object]
 ) -> None:
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
     parameters = {"device": "/dev/sdx", "directory": "/srv/db", "fstype": "ext4"}
@@ -47,5 +51,9 @@ def test_unstable_name_is_not_replaced_without_the_report_of_its_node(
     cluster.put(RESOURCES, {SID: {"node": "node2", "config": config}})
     cluster.settle(rounds=8)
     changed = cluster.run_ok("export").replace("/dev/sdx", OTHER_DISK)
-    assert f"node2 has not reported {DISK_NAMES.description}" in cluster.apply_refused(changed)
+    cluster.write(**report)
+    refusal = cluster.apply_refused(changed)
+    assert f"node2 has not reported {DISK_NAMES.description}" in refusal
+    assert "try again in some seconds" in refusal
+    assert "--restart now" in refusal
     assert "--allow-disk-removal" in cluster.apply_refused(changed, "--restart now")

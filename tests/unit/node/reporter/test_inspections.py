@@ -67,7 +67,8 @@ def test_full_disk_outlasts_a_missing_answer_only_for_a_while(
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     assert list(inspection.find(duties)) == [finding]
     monkeypatch.setattr(disk_space, "MAX_ANSWER_AGE_S", 0.0)
-    assert list(inspection.find(duties)) == []
+    (failure,) = inspection.find(duties)
+    assert (failure.code, failure.subject, failure.item) == (WarningCode.SAFETY_TASK_FAILED, "node1", "/dev/shm")
 
 
 @pytest.mark.parametrize(("state", "points"), [("freeze", ["/dev/shm"]), ("request_stop", []), ("relocate", [])])

@@ -14,6 +14,7 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS, machine_key
 from hacore.core.documents.findings_report import ADDRESSES, has_inspection_failed
+from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, FINDINGS_REPORT
 from hacore.core.findings.codes import Finding, Findings, WarningCode
@@ -208,13 +209,17 @@ def test_new_process_has_no_pulse_while_it_only_repeats_earlier_findings(node: N
     assert node.list_findings() == [FULL, SOFTDOG]
 
 
-def test_boot_ends_the_findings_but_not_the_facts(node: Node) -> None:
+def test_boot_ends_the_findings_but_not_the_facts(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     node.run()
     node.disks.answer = node.addresses.answer = node.hang
     node.boot("second")
     assert node.list_findings() == []
     node.run(node.disks, node.addresses)
-    assert node.list_findings() == [SOFTDOG]
+    assert not is_from_this_boot(node.read(), KEY, "node1"), "a partial report would show that the disk has room"
+    monkeypatch.setattr(inspection_runner, "OVERDUE_S", 0.0)
+    node.watchdogs.interval_s = 1000.0
+    node.run(node.disks, node.addresses)
+    assert [finding.item for finding in node.list_findings()] == [Disks.purpose, Addresses.purpose, SOFTDOG.item]
     assert ADDRESSES.read(node.read(), "node1") == OWN_ADDRESS
 
 
@@ -230,17 +235,26 @@ def test_removed_node_writes_nothing(node: Node) -> None:
     assert node.read()[KEY].value is None
 
 
-def test_failing_collector_of_another_report_is_published(node: Node) -> None:
+def test_failure_of_a_collector_is_published_until_it_works_even_after_a_reload(node: Node) -> None:
     class Starters(Collector):
         report = BOOT_STARTERS_REPORT
         interval_s = 0.0
 
-        def collect(self, _duties: NodeDuties) -> list:
-            return fail()
+        def __init__(self, answer: Callable[[], list]) -> None:
+            self._answer = answer
 
-    node.start(search=Starters())
+        def collect(self, _duties: NodeDuties) -> dict:
+            return dict(self._answer())
+
+    node.start(search=Starters(fail))
     node.run()
     assert has_inspection_failed(node.read(), "node1", BOOT_STARTERS_REPORT.prefix)
+    node.start(search=Starters(node.hang))
+    node.reporter.run_round()
+    assert has_inspection_failed(node.read(), "node1", BOOT_STARTERS_REPORT.prefix)
+    node.may_end.set()
+    node.run()
+    assert not has_inspection_failed(node.read(), "node1", BOOT_STARTERS_REPORT.prefix)
 
 
 def test_many_findings_displace_no_others_and_are_counted(node: Node) -> None:

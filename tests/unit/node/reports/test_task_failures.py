@@ -39,3 +39,17 @@ def test_failure_is_published_until_the_task_succeeds(
     if is_restarted:
         publisher = TaskFailurePublisher(KEY, connect)
     assert run_and_publish(publisher) == {}
+
+
+def test_new_process_keeps_a_failure_until_its_task_has_a_result(tmp_path: Path) -> None:
+    create(tmp_path, ["node1"], {})
+
+    def publish(**failures: str | None) -> dict[str, str]:
+        publisher = TaskFailurePublisher(KEY, partial(open_store, tmp_path, 30.0))
+        publisher.observe({purpose: Mock(failure=failure) for purpose, failure in failures.items()})
+        wait_for_threads(KEY)
+        return TASK_REPORTS["crm"].read(read_documents(tmp_path, KEY), "node1")
+
+    assert publish(report="TimeoutError", search="") == {"report": "TimeoutError"}
+    assert publish(report=None, search=None) == {"report": "TimeoutError"}
+    assert publish(report="", search=None) == {}

@@ -1,6 +1,5 @@
 """The main process keeps a reporter running without depending on it, and the LRM notices its silence."""
 
-import os
 import signal
 import subprocess
 import threading
@@ -14,9 +13,9 @@ from hacore.node.runtime import reporter_process
 from hacore.node.runtime.reporter_process import (
     MAX_SILENCE_S,
     RESTART_PAUSE_S,
+    Pulse,
     ReporterProcess,
     ReporterWatch,
-    send_pulse,
 )
 from hacore.node.runtime.supervisor import NodeSupervisor
 from tests.support.waiting import wait_for, wait_for_threads
@@ -69,26 +68,49 @@ def test_death_of_the_reporter_concerns_no_daemon(tmp_path: Path, capfd: pytest.
 
 
 def test_silence_is_a_failure_until_the_next_pulse(clock: Clock) -> None:
-    ends = ReporterProcess(os.getpid).pipe_ends
-    watch = ReporterWatch(ends["lrm"])
+    pulse = Pulse.create()
+    watch = ReporterWatch(pulse)
     clock.now_s += MAX_SILENCE_S + 1
     watch.observe(has_store=True)
     assert watch.failure
-    for _ in range(100_000):  # more than the pipe holds, as while no LRM runs
-        send_pulse(ends["reporter"])
+    pulse.send()
     watch.observe(has_store=True)
-    assert not watch.failure
+    assert watch.failure == ""
     clock.now_s += MAX_SILENCE_S + 1
     watch.observe(has_store=True)
     assert watch.failure
 
 
-def test_outage_of_the_store_is_no_silence(clock: Clock) -> None:
-    watch = ReporterWatch(None)
+def test_silence_is_counted_across_crashes_of_the_lrm(clock: Clock) -> None:
+    pulse = Pulse.create()
+    pulse.send()
+    failures = []
+    for _ in range(3):
+        clock.now_s += 0.4 * MAX_SILENCE_S
+        watch = ReporterWatch(pulse)
+        watch.observe(has_store=False)
+        watch.observe(has_store=True)
+        failures.append(watch.failure)
+    assert failures == ["", "", "TimeoutError"]
+
+
+def test_reporter_has_no_result_before_its_first_pulse(clock: Clock) -> None:
+    watch = ReporterWatch(Pulse.create())
+    clock.now_s += 1
+    watch.observe(has_store=True)
+    assert watch.failure is None
+
+
+@pytest.mark.parametrize(("silence_s", "failure"), [(0, ""), (MAX_SILENCE_S + 1, "TimeoutError")])
+def test_outage_of_the_store_neither_is_nor_ends_a_silence(clock: Clock, silence_s: float, failure: str) -> None:
+    pulse = Pulse.create()
+    pulse.send()
+    clock.now_s += silence_s
+    watch = ReporterWatch(pulse)
     clock.now_s += MAX_SILENCE_S + 1
     watch.observe(has_store=False)
     watch.observe(has_store=True)
-    assert not watch.failure
+    assert watch.failure == failure
 
 
 def test_lrm_detects_a_hanging_disk_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
