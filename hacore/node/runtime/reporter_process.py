@@ -7,6 +7,7 @@ keeps that memory, so a new LRM continues to count a silence. It loads this modu
 
 from __future__ import annotations
 
+import ctypes
 import os
 import signal
 import struct
@@ -24,6 +25,7 @@ RESTART_PAUSE_S = 10.0
 """The shortest time between two starts of a reporter."""
 MAX_SILENCE_S = 120.0
 """This leaves a new reporter the time to find that one of its inspections hangs."""
+_MFD_CLOEXEC = 1
 _TIME = struct.Struct("d")
 _TIME_AND_FLAG = struct.Struct("d?")
 
@@ -36,8 +38,11 @@ class Pulse:
 
     @classmethod
     def create(cls) -> Pulse:
-        """Return a new one, whose silence begins now."""
-        descriptor = os.memfd_create("pulse")
+        """Return a new one, whose silence begins now. Raises OSError."""
+        # Portable builds of Python lack os.memfd_create.
+        descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"pulse", _MFD_CLOEXEC)
+        if descriptor < 0:
+            raise OSError(ctypes.get_errno(), "cannot create a file in memory")
         os.write(descriptor, _TIME_AND_FLAG.pack(now_s(), False))
         return cls(descriptor)
 

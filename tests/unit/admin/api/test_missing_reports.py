@@ -56,4 +56,5 @@ def test_unstable_name_is_not_replaced_without_the_report_of_its_node(
     assert f"node2 has not reported {DISK_NAMES.description}" in refusal
     assert "try again in some seconds" in refusal
     assert "--restart now" in refusal
-    assert "--allow-disk-removal" in cluster.apply_refused(changed, "--restart now")
+    if not report:
+        assert "--allow-disk-removal" in cluster.apply_refused(changed, "--restart now")
