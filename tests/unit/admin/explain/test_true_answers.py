@@ -181,13 +181,16 @@ def test_full_disk_does_not_explain_the_loss_of_a_node() -> None:
     assert [problem.id for problem in problems] == ["machine/node1", f"disk_nearly_full/{WEB}//srv"]
 
 
-def test_nearly_full_disk_begins_and_ends_apart_from_a_failure() -> None:
+def test_nearly_full_disk_begins_apart_from_a_failure_and_ends_once_it_is_mounted() -> None:
     failing = replace(FAILS_BESIDE_DISK, documents={})
     assert list_titles(failing, FAILS_BESIDE_DISK, failing, Example()) == [
         [f"CRITICAL: {WEB} has failed on node1"],
         [f"WARNING: a disk of {WEB} is nearly full"],
-        [f"RESOLVED (was WARNING): a disk of {WEB} is nearly full"],
-        [f"RESOLVED (was CRITICAL): {WEB} has failed on node1; {WEB} is now running on node1"],
+        [],
+        [
+            f"RESOLVED (was CRITICAL): {WEB} has failed on node1; {WEB} is now running on node1",
+            f"RESOLVED (was WARNING): a disk of {WEB} is nearly full",
+        ],
     ]
 
 
