@@ -1,7 +1,9 @@
 """The main process keeps a reporter running without depending on it, and the LRM notices its silence."""
 
+import os
 import signal
 import subprocess
+import sys
 import threading
 from pathlib import Path
 from unittest.mock import patch
@@ -92,6 +94,15 @@ def test_silence_is_counted_across_crashes_of_the_lrm(clock: Clock) -> None:
         watch.observe(has_store=True)
         failures.append(watch.failure)
     assert failures == ["", "", "TimeoutError"]
+
+
+def test_pulse_of_another_process_arrives() -> None:
+    pulse = Pulse.create()
+    program = f"from {reporter_process.__name__} import Pulse; Pulse.inherit().send()"
+    environment = os.environ | {reporter_process.PULSE_VARIABLE: str(pulse.descriptor)}
+    subprocess.run([sys.executable, "-c", program], pass_fds=[pulse.descriptor], env=environment, check=True)
+    _, was_sent = pulse.read()
+    assert was_sent
 
 
 def test_reporter_has_no_result_before_its_first_pulse(clock: Clock) -> None:
