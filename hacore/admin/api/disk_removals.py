@@ -18,7 +18,7 @@ from hacore.admin.api.file_text import Mistakes, Refusals
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.disk_names import is_unstable, split_disk
-from hacore.core.documents.findings_report import DISK_NAMES, read_stable_names
+from hacore.core.documents.findings_report import are_disk_names_missing, read_stable_names
 from hacore.core.documents.names import join_names
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.resources import STORAGE_HOLDS
@@ -206,7 +206,7 @@ def _is_kept(view: ClusterView, sid: str, old: _Storage, kept: Sequence[_Storage
 def _fails_to_report_names(view: ClusterView, sid: str) -> bool:
     """Whether the service runs on a node that should have reported which disks it uses."""
     record = view.manager.services.get(sid)
-    return record is not None and record.running and DISK_NAMES.is_missing(view.snapshot, record.node)
+    return record is not None and are_disk_names_missing(view.snapshot, record)
 
 
 def _is_same_or_corrected(view: ClusterView, sid: str, old: str, new: str) -> bool:

@@ -53,6 +53,7 @@ def test_unstable_name_is_not_replaced_without_the_report_of_its_node(
     changed = cluster.run_ok("export").replace("/dev/sdx", OTHER_DISK)
     assert "--allow-disk-removal" in cluster.apply_refused(changed, "--restart now")
     cluster.write(**report)
+    assert "--allow-disk-removal" in cluster.apply_refused(changed, "--restart now")
     refusal = cluster.apply_refused(changed)
     assert f"node2 has not reported {DISK_NAMES.description}" in refusal
     assert "try again in some seconds" in refusal
