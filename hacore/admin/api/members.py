@@ -185,7 +185,7 @@ class NodeEditor(StoreConnection):
         running but cut off, its services will run twice and may corrupt data. Also raises RefusedError if this machine
         is another node.
 
-        If the hardware differs, the old machine's fence devices, drain and reports are dropped.
+        If the hardware differs, the old machine's fence devices, drain, reports and failed starts are dropped.
         """
         self.check_member(node)
         own = load_config(self.directory).node

@@ -9,6 +9,7 @@ A failed start counts against its node until the service has run there, or until
 - **The configuration was changed,** or an operator has dismissed the failure: see ``Resource.standby_version``. A
   changed health check ends only the failures of a health check.
 - **The node has reported a lack** that explains the failure, because that report ends with the repair.
+- **The node has other hardware:** `hacore node add --replace` has deleted the reports of the old machine.
 
 No safety property depends on this module.
 """
@@ -18,6 +19,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from hacore.core.documents.manager_status import FailureContext, Outage, ServiceRecord
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.standbys import Prospect, select_failed_starts
 from hacore.core.protocol.reasons import Cause, Reason
@@ -30,6 +32,7 @@ def update(state: RoundState) -> None:
     """Record the new failed starts, and remove those that no longer count. Precedes the steps of the services."""
     _forget_removed(state)
     _note_failures(state)
+    _forget_replaced(state)
     _forget_corrected(state)
     _forget_explained(state)
 
@@ -160,6 +163,16 @@ def _add_failure(state: RoundState, sid: str, node: str, reason: Reason) -> None
         state.status.failed_starts = failed | {sid: failures | {node: reason if has_room else None}}
     elif last and _name_fault(last, node) != fault and node in new_nodes:
         state.status.failed_starts = failed | {sid: failures | {node: reason}}
+
+
+def _forget_replaced(state: RoundState) -> None:
+    """Remove the failed starts of the nodes that are offline, and whose reports a command has deleted."""
+    for sid, failures in state.status.failed_starts.items():
+        for node in failures:
+            has_report = state.snapshot[PREREQUISITES_REPORT.key(node)].value is not None
+            # A node that is online may just not have published its first checks.
+            if not has_report and node not in state.observations.online:
+                state.forget_failed_start(sid, node)
 
 
 def _forget_corrected(state: RoundState) -> None:

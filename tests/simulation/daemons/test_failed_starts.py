@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from hacore.admin.api.config_versions import forget_failed_starts, note_change
 from hacore.admin.api.service_options import count_change
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.document_catalog import list_report_keys
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.resources import Resource
 from hacore.core.manager.queries import read_state
@@ -154,6 +155,22 @@ def test_dismissal_needs_no_outage_and_the_next_failure_counts_again() -> None:
     cluster.assert_nothing_is_left()
     cluster.try_start("n2")
     assert cluster.list_unready() == ["n2"]
+
+
+@pytest.mark.parametrize(("has_new_hardware", "unready"), [(True, ["n3"]), (False, ["n2", "n3"])])
+def test_failure_ends_with_the_hardware_of_its_node(has_new_hardware: bool, unready: list[str]) -> None:
+    cluster = FailingCluster()
+    cluster.try_start("n2")
+    cluster.try_start("n3")
+    cluster.sim.power_off("n2", "power")
+    cluster.wait_until(60, lambda: cluster.status["nodes"]["n2"] != "online")
+    if has_new_hardware:  # `hacore node add --replace` deletes the reports
+        cluster.sim.store.transact({}, dict.fromkeys(list_report_keys("n2")))
+    cluster.run(3)
+    cluster.sim.boot("n2")
+    cluster.wait_until(60, lambda: cluster.status["nodes"]["n2"] == "online")
+    cluster.run(5)
+    assert cluster.list_unready() == unready
 
 
 @pytest.mark.parametrize("delay_s", [0.0, 1.0, 2.0, 5.0])
