@@ -109,6 +109,8 @@ class ProblemWatch:
         self._outage_since_s = inf
         self._outage_notice: Notice | None = None
         """What this node has reported without the store. The sender reports its end."""
+        self._unrecorded: list[Entry] = []
+        """The outages that this node has reported, until the history has them."""
 
     def step(self) -> None:
         """Do what is due. Raises ConfigError."""
@@ -163,6 +165,7 @@ class ProblemWatch:
         self._notices = read_if_valid(snapshot, NOTICES, Notices) or Notices()
         self._revision = snapshot[NOTICES].revision
         self._register(store)
+        self._record_outages(store)
         if self._notices.sender != self._node:
             self._timer = ChangeTimer()
             if not self._may_become_sender(snapshot):
@@ -201,26 +204,30 @@ class ProblemWatch:
         problems = build_status(view).problems
         history = read_history(reader.store) if problems else ClusterHistory()
         new = replace(self._notices, by_problem=assign_notices(self._notices.by_problem, problems))
+        worse = []
         if due := self._timer.select_due(find_changes(view, problems, history, new.by_problem), self._clock()):
             outbox = [*new.outbox, compose_message(due.values(), self._node, view.time_of_day_s)][-MAX_OUTBOX:]
             new = replace(new, by_problem=record_changes(new.by_problem, due, view.time_of_day_s), outbox=outbox)
             worse = [problem for problem in problems if problem.id in due and due[problem.id].is_worse]
-            self._record_outages(reader.store, view, worse)
         if new != self._notices:
             self._write(reader.store, new)
+        self._note_outages(worse, view.snapshot.revision)
+        self._record_outages(reader.store)
 
-    def _record_outages(self, store: Store, view: ClusterView, problems: Iterable[ClusterProblem]) -> None:
-        """Add these problems to the history of the services that they interrupt. A stalled daemon records nothing."""
-        base = Entry(round(view.time_of_day_s, 3), self._node, REPORTED_OUTAGE_EVENT, view.snapshot.revision)
-        entries = []
+    def _note_outages(self, problems: Iterable[ClusterProblem], revision: int) -> None:
+        """Keep these problems for the history of the services that they interrupt. A stalled daemon records nothing."""
+        base = Entry(round(time_of_day_s(), 3), self._node, REPORTED_OUTAGE_EVENT, revision)
         for problem in problems:
             about = {"problem": shorten(problem.headline)}
             for first in range(0, len(problem.services), MAX_SERVICES):
                 services = problem.services[first : first + MAX_SERVICES]
-                entries.append(replace(base, services=services, about=about))
-        if entries:
-            with suppress(StoreError):  # the message matters more than its record
-                append(store, base.document, entries)
+                self._unrecorded.append(replace(base, services=services, about=about))
+
+    def _record_outages(self, store: Store) -> None:
+        if self._unrecorded:
+            with suppress(StoreError):  # the message matters more than its record, and the next step tries again
+                append(store, self._unrecorded[0].document, self._unrecorded)
+                self._unrecorded = []
 
     def _deliver(self, store: Store) -> None:
         while self._notices.outbox:
@@ -267,13 +274,16 @@ class ProblemWatch:
         if any(node in outage.peers and outage.peers[node].addresses for node in earlier):
             return
         problem = outage.problem
+        revision = self._revision
         with suppress(StoreError), closing(open_as_operator(self._directory)) as store:  # it may refuse only writes
             view = _read_without_output(StatusReader(self._directory, store))
             problem = next(iter(build_status(view).problems), problem)
+            revision = view.snapshot.revision
         change = describe_beginning(problem)
         message = compose_message([change], self._node, time_of_day_s())
         if self._try_sending(message):
             self._outage_notice = change.notice
+            self._note_outages([problem], revision)
 
 
 def watch_problems(directory: Path, node: str, wait: Callable[[float], bool]) -> None:

@@ -209,6 +209,33 @@ def test_outage_that_was_notified_is_in_the_history_of_its_service(site: Site, c
     assert json.loads(post)["title"].startswith(f"CRITICAL: {headline}")
 
 
+def test_outage_that_was_notified_while_the_store_refused_writes_is_recorded_afterwards(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site.run(10)
+    site.cluster.write(**EXAMPLES[WarningCode.REPORT_OUTDATED].build_documents())
+    with monkeypatch.context() as outage:
+        outage.setattr(SqliteStore, "transact", lambda *_: Unavailable("it is full"))
+        peers = {node: PeerStatus(1, ["10.0.0.1"], []) for node in NODES}
+        outage.setattr("hacore.admin.api.store_outage.ask_peers", lambda *_: peers)
+        site.run(120)
+    (post,) = site.posts
+    site.cluster.write(**Example().build_documents())
+    site.run(60)
+    (entry,) = report_history(read_history(site.cluster.store), WEB, 0.0, None).entries
+    headline = entry.text.removeprefix(f"hacore on node1 reported an outage of {WEB}: ")
+    assert json.loads(post)["title"] == f"CRITICAL: {headline}"
+
+
+def test_outage_is_recorded_even_if_the_first_attempt_fails(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    site.cluster.write(**EXAMPLES[WarningCode.NO_ROOM].build_documents())
+    with monkeypatch.context() as conflicts:
+        conflicts.setattr("hacore.node.history.history_store.MAX_ATTEMPTS", 0)
+        site.run(120)
+    site.run(10)
+    assert (len(site.posts), len(read_history(site.cluster.store).entries)) == (1, 1)
+
+
 def test_warning_is_no_outage_in_the_history(site: Site) -> None:
     site.cluster.write(**report_findings("node1", warn_of_full_disk(WEB, "node1", "/srv/data", 95)))
     site.run(60)
