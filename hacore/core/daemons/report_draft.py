@@ -100,14 +100,16 @@ class ReportDraft(Struct):
             if outcome.started or job.state in {"new", "watch", "request_stop", "stopped"}:
                 self.change(problem=None)
         elif outcome.problem and not outcome.is_aborted:
-            tries = job.tries + 1 if outcome.code == "retry" else 0
+            tries = job.tries + 1 if outcome.code == "retry" and not outcome.has_left else 0
             self.change(problem=replace(outcome.problem, tries=tries, is_for_shutdown=job.purpose is Purpose.SHUTDOWN))
             self.is_problem_obsolete = False
 
     def _record_start(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
         """Keep the version that was started, and that a required service or a member of it has begun a new run."""
-        if outcome.code == "success" and (outcome.started or job.state == "new"):
+        if outcome.code == "success" and outcome.started:
             self.change(version=job.version)
+        elif outcome.code == "success" and job.state == "new":
+            self.change(version=_choose_adopted_version(job, outcome, duties))
         is_repaired = (outcome.failed_member and outcome.code != "held") or (
             job.is_known_down and outcome.code == "success"
         )
@@ -210,3 +212,16 @@ class ReportDraft(Struct):
         elif request_id == self.stopped_request:
             answer = replace(answer, is_not_running=True)
         return answer if is_local else replace(answer, health={}, wait=None)
+
+
+def _choose_adopted_version(job: Job, outcome: Outcome, duties: NodeDuties) -> int:
+    """Return the version for a service that was started earlier, or on another node.
+
+    An old configuration counts as the version before the job's, unless that would make the LRM restart the service.
+    """
+    record = duties.status.services.get(job.sid)
+    has_old_config = outcome.has_old_config or (record is not None and record.has_old_config)
+    restart_version = duties.resource_or_default(job.sid).restart_version
+    if has_old_config and not outcome.is_absent and restart_version < job.version:
+        return job.version - 1
+    return job.version

@@ -90,12 +90,14 @@ class Worker(StateMachine):
             side_effects=self.observation.side_effects,
             is_aborted=self.observation.is_aborted,
             has_start_timed_out=self.observation.has_start_timed_out,
+            has_left=self.observation.has_left,
             holds=self.observation.holds,
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
         is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.is_end_known}
         follows_start = last_state in {"starting", "undoing"} or self.observation.has_start_timed_out
+        has_only_left = self.observation.has_left and self.state in {"down", "failed"}
         if self.observation.is_aborted:
             yield from self._emit("start_aborted")
         elif follows_start and self.state in {"retry", "failed"}:
@@ -104,7 +106,7 @@ class Worker(StateMachine):
                 yield from self._emit("start_retried", tries=self.job.tries + 1)
             else:
                 yield from self._emit("start_given_up", tries=self.job.tries)
-        elif self.state == "down" and is_expected.get(last_state):
+        elif (self.state == "down" and is_expected.get(last_state)) or has_only_left:
             return
         elif self.state == "success" and self._is_start_complete(last_state):
             yield from self._emit("service_started")

@@ -71,6 +71,8 @@ class ServiceRecord(Struct, omit_defaults=True):
     """See the worker's fact RECOVERED."""
     followed: bool = False
     """In new: the service was moved to its node without hacore."""
+    has_old_config: bool = False
+    """In new: the service was last started with another configuration, which it keeps if it has moved live."""
     handed_over: bool = False
     """In freeze: operators may move the service, during a disarm in the mode ignore."""
 

@@ -139,6 +139,8 @@ def _note_failures(state: RoundState) -> None:
             record = state.records.get(sid)
             if not (record and record.node == node) or record.request_id == _get_outage(state, sid).outdated_request_id:
                 continue
+            if lrm.get_answer(record.request_id).holder:
+                continue  # the service was moved without hacore, so its start had to be refused
             has_given_up = record.state == "started" and state.get_answer(record) == "failed"
             has_failed = has_given_up or (problem.tries > 0 and not record.running)
             # A reported lack explains the failure, and unlike this record it ends with the repair.

@@ -305,6 +305,8 @@ def _move_to(case: ServiceStep, node: str) -> None:
     case.new.node = node
     if node != case.old.node:
         case.new.has_moved = True
+    if node != case.old.node and case.old.state != "new" and case.new.state == "new":
+        case.new.has_old_config = not case.resource.has_config_of(case.lrm.get_report(case.sid).version)
     case.new.released_by = [other for other in case.old.released_by if other != node]
     if case.old.state in {"fence", "recovery"}:
         case.new.recovered = True

@@ -39,6 +39,7 @@ from hacore.core.operations.driver import (
     NotInstalledError,
     Packaged,
     Part,
+    Registered,
     Replicated,
     ServiceDriver,
     ServiceError,
@@ -141,6 +142,13 @@ class Service:
                 yield cast("D", driver), part
 
     # --------------------------------------------------------------------------------------------------- observing
+
+    def has_left(self, released_by: Collection[str]) -> bool:
+        """Whether the service is known to be registered with another node. Only for reports."""
+        with suppress(ServiceError):
+            parts = self.select(Registered)
+            return any(driver.read_registration(part.sid, part.config, released_by).holder for driver, part in parts)
+        return False
 
     def observe(self, context: Context = Context()) -> list[Judgement]:  # noqa: B008 - immutable
         """Return the verdicts about all parts. In a group, the record of each part shows whether it was started."""

@@ -144,6 +144,10 @@ class Outcome(Immutable, omit_defaults=True):
     """See the worker's fact START_TIMED_OUT. That is a failed start and no crash, even if a check has found it."""
     has_only_restored: bool = False
     """Added by the host: whether the job has put an address back, and has started no other part."""
+    has_left: bool = False
+    """The :attr:`Observation.has_left` of the last probe."""
+    has_old_config: bool = False
+    """Added by the host, for a new service: whether it was started here with another configuration than the job's."""
     holds: HoldsReport = NO_HOLDS
     """The :attr:`Observation.holds` of the last probe."""
     kills: tuple[StopKill, ...] = ()

@@ -38,6 +38,8 @@ class Observation(Immutable):
     """Whether it counts as running, although a part is still being started, or waits for an earlier one."""
     completes_start: bool = False
     """Whether this is the first probe since the service's start that finds all parts running."""
+    has_left: bool = False
+    """Only if it should run by now, but does not: whether it was moved away without hacore, which is no failure."""
     holds: HoldsReport = NO_HOLDS
     """It counts only if ``side_effects`` is known."""
 

@@ -74,6 +74,8 @@ class JobOperations:
         """The parts whose stop this worker has requested."""
         self._were_restorable: set[bool] = set()
         """For the parts whose start this worker has requested."""
+        self._has_old_config = False
+        """See :attr:`Outcome.has_old_config`."""
         self._kills: list[StopKill] = []
         self.failure: ServiceError | None = None
         """Why an operation has failed. Later probes find only the consequences."""
@@ -108,6 +110,7 @@ class JobOperations:
             detection_s=detection_s,
             unstarted_parts=tuple(sorted(unstarted)),
             has_only_restored=self._were_restorable == {True},
+            has_old_config=self._has_old_config,
             kills=tuple(self._kills),
         )
 
@@ -205,6 +208,10 @@ class JobOperations:
         if job.config and not self._is_current(config) and self._has_taken_change(supervisor, found):
             self._host.started.write(self._sid, split_config(job.config)[0])
             return (yield from self._probe_unlocked())
+        self._has_old_config = job.state == "new" and not self._is_current(config)
+        is_expected_to_run = job.state == "watch" or (job.wants_running and self._has_changed)
+        if is_expected_to_run and found.state != "running":
+            found = replace(found, has_left=supervisor.service.has_left(job.released_by))
         side_effects = supervisor.service.update_side_effects([part.last_seen for part in supervisor.parts])
         starter = supervisor.service.footprints.find_undeclared_starter(side_effects or ())
         report = HoldsReport(holds.states, holds.is_adopted, starter) if holds.states or starter else NO_HOLDS

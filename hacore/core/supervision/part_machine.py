@@ -323,11 +323,16 @@ class PartMachine(StateMachine):
             supervisor.has_start_timed_out = True
         self.is_answered = True
         self.was_tried = self.state == "stuck" or not supervisor.is_ending  # a stop includes parts that fail meanwhile
-        is_old_end = supervisor.job.is_end_known and not (supervisor.request or supervisor.is_start_unfinished)
+        is_old_end = not (supervisor.request or supervisor.is_start_unfinished) and self._is_end_explained()
         if not (supervisor.is_ending or is_old_end):  # a stop of the whole service raises the problem
             if self.problem and self.state == "failed" and self.event != "refused":
                 self.problem = supervisor.examine_failure(self.part, self.problem)
             supervisor.report_problem(self.problem)
+
+    def _is_end_explained(self) -> bool:
+        """Whether the part's end is known already, or its service was moved away without hacore."""
+        job = self.supervisor.job
+        return job.is_end_known or (job.wants_running and self.supervisor.service.has_left(job.released_by))
 
     # ------------------------------------------------------------------------------------------------------ events
 

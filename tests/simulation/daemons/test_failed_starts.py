@@ -173,6 +173,18 @@ def test_failure_ends_with_the_hardware_of_its_node(has_new_hardware: bool, unre
     assert cluster.list_unready() == unready
 
 
+def test_start_of_a_guest_that_was_moved_by_hand_is_no_failure_of_its_old_node() -> None:
+    guest = "guest:vm1"
+    cluster = SimulatedCluster(guest)
+    cluster.disarm("freeze")
+    cluster.stop_by_hand(guest, "n1")
+    cluster.services.owners[guest] = "n2"
+    cluster.start_by_hand(guest, "n2")
+    cluster.give_command("arm-ha")
+    cluster.wait_for_start(guest, "n2")
+    assert status_of(cluster.snapshot).failed_starts == {}
+
+
 @pytest.mark.parametrize("delay_s", [0.0, 1.0, 2.0, 5.0])
 def test_restart_is_needed_exactly_if_the_start_has_used_the_change_that_was_taken_back(delay_s: float) -> None:
     cluster = FailingCluster()

@@ -114,3 +114,18 @@ def test_services_that_return_after_a_drain_have_the_same_cause(tmp_path: Path) 
     simulate(tmp_path, combine(add_services, 4.0, drain, 6.0, resume), 8.0, healthy_s=HEALTHY_S)
     causes = [line.partition(" to n2: ")[2] for line in list_lines(tmp_path, "") if " to n2: " in line]
     assert causes == 4 * ["n2 was resumed after a drain"]
+
+
+def test_migration_by_hand_is_no_failure(tmp_path: Path) -> None:
+    guest = "guest:vm7"
+
+    def migrate_by_hand(sim: Simulator) -> None:
+        Operator(sim).configure(guest, Resource("n2"))
+        sim.run(6.0)
+        sim.nodes["n2"].running.remove(guest)
+        sim.services.owners[guest] = "n3"
+        sim.nodes["n3"].running.add(guest)
+
+    simulate(tmp_path, migrate_by_hand, 8.0, healthy_s=HEALTHY_S)
+    moved = f"{guest} moved from n2 to n3: it was moved without hacore"
+    assert list_lines(tmp_path, guest) == [f"{guest} started on n2", moved]

@@ -1,5 +1,6 @@
 """When the parts of a service start and stop, and when the service counts as ended."""
 
+from collections.abc import Collection
 from typing import Any
 from unittest.mock import Mock
 
@@ -7,7 +8,15 @@ import pytest
 
 from hacore.core.documents.checks import LONG_START_S
 from hacore.core.evidence.observations import Leftover, Observations, PendingStart, Processes, Unknown
-from hacore.core.operations.driver import MoveFailedError, NotInstalledError, ServiceError, StartRefusedError
+from hacore.core.operations.driver import (
+    Config,
+    MoveFailedError,
+    NodeTies,
+    NotInstalledError,
+    Registered,
+    ServiceError,
+    StartRefusedError,
+)
 from hacore.core.operations.service import Service
 from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.service_results import Busy
@@ -577,3 +586,35 @@ def test_start_names_such_a_part_only_if_it_has_stopped_that_part() -> None:
     node = ScriptedNode("disk", "db", disk=RUNS)
     node.make_fail("start db")
     assert node.run("started").unstarted_parts == ("ocf:disk",)
+
+
+@Registered.register
+class GuestNode(ScriptedNode):
+    """Its service is registered with ``holder``, if that is not "". None: the registration cannot be read."""
+
+    holder: str | None = ""
+
+    def read_registration(self, sid: str, _config: Config, _released_by: Collection[str]) -> NodeTies:
+        if self.holder is None:
+            raise ServiceError("the registration cannot be read", sid)
+        return NodeTies(self.holder)
+
+
+@pytest.mark.parametrize(("crash_looping", "code"), [(False, "down"), (True, "failed")])
+@pytest.mark.parametrize(("holder", "is_reported"), [("n2", False), ("", True), (None, True)])
+def test_end_is_reported_as_a_failure_unless_the_guest_was_moved_by_hand(
+    holder: str | None, is_reported: bool, crash_looping: bool, code: str
+) -> None:
+    node = GuestNode()
+    node.launch()
+    node.shown["db"] = ABSENT
+    node.holder = holder
+    assert node.work("watch", crash_looping=crash_looping) == (code, "stop db")
+    assert (bool(node.problems), bool(node.events)) == (is_reported, is_reported)
+
+
+@pytest.mark.parametrize(("config", "has_old_config"), [({}, False), ({"name": "other"}, True)])
+def test_adoption_reports_a_start_with_another_configuration(config: dict[str, str], has_old_config: bool) -> None:
+    node = ScriptedNode().launch()
+    node.config = config
+    assert node.run("new").has_old_config == has_old_config
