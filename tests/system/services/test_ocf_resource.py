@@ -110,7 +110,10 @@ def test_agent_that_has_lost_sight_of_its_process_is_not_believed(sleeper: Servi
 @pytest.mark.parametrize(
     ("config", "message"),
     [
-        ({"agent": "heartbeat:IPaddr2"}, "heartbeat:IPaddr2 requires the parameter 'ip'"),
+        (
+            {"agent": "heartbeat:IPaddr2"},
+            "heartbeat:IPaddr2 requires the parameter 'ip'; give it with the key parameters.ip",
+        ),
         (
             {"agent": "heartbeat:Dummy", "parameters": {"stat": "x"}},
             "heartbeat:Dummy has no parameter 'stat' (known: fake, state)",
