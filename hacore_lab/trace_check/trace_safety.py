@@ -35,6 +35,7 @@ from hacore.core.documents.lrm_status import PROPOSAL_PREFIX
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.job_requests import Purpose
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
+from hacore.core.protocol.previous_release import undo_conversion
 from hacore.core.protocol.properties import (
     ACK_ONCE,
     ACTIVE_ONLY_ARMED,
@@ -202,7 +203,7 @@ class TraceSafetyChecker(LineChecker):
             elif revision < known_revision <= line.read_revision:
                 text = f"'{key}' is shown as of revision {revision}, though {known_revision} had been written"
                 self.report(STORE_CONSISTENCY, text, shown)
-            elif revision == known_revision and value != known_value:
+            elif revision == known_revision and undo_conversion(key, value) != undo_conversion(key, known_value):
                 self.report(STORE_CONSISTENCY, f"'{key}' has two values at revision {revision}", shown)
 
     def _check_transaction(self, process: _Process, line: Line) -> None:

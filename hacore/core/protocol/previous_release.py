@@ -114,6 +114,16 @@ def convert_for_writing(key: str, value: JSON) -> JSON:
     return value
 
 
+def undo_conversion(key: str, value: JSON) -> JSON:
+    """Return a stored status of the master or an LRM as its daemon has written it, which is what a trace has."""
+    if key == "manager/status":
+        return convert_status(value)
+    if key.startswith("lrm/") and isinstance(value, dict) and "services" in value:
+        added = {*_REPORT_COLLECTIONS.values(), *_ANSWER_COLLECTIONS.values(), "not_running"}
+        return {field: entry for field, entry in value.items() if field not in added}
+    return value
+
+
 def _gather_reports(status: dict[str, JSON]) -> dict[str, JSON]:
     """Return the reports by service, from the status of an LRM with 0.4.0.
 

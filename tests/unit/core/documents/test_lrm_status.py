@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.lrm_status import NO_ANSWER, NO_SERVICE_REPORT, LrmStatus, lrm_of
 from hacore.core.documents.validation import DocumentFilter
-from hacore.core.protocol.previous_release import convert_for_writing
+from hacore.core.protocol.previous_release import convert_for_writing, undo_conversion
 from hacore.core.protocol.requests import JSON
 from tests.support.lrm_reports import add_report, list_reported, list_results, make_full_status
 from tests.support.old_formats import FIXTURES, RELEASES
@@ -113,3 +113,10 @@ def test_statuses_that_old_releases_have_written_are_read_whole(release: str) ->
         waits = {request_id: dump(answer.wait) for request_id, answer in status.answers.items() if answer.wait}
         assert waits == unread.pop("waits", {})
         assert not any(unread.values())
+
+
+def test_stored_status_can_be_compared_with_the_one_in_a_trace() -> None:
+    written = dump(make_full_status())
+    stored = convert_for_writing(KEY, written)
+    assert stored != written
+    assert undo_conversion(KEY, stored) == written
