@@ -87,10 +87,11 @@ def test_stored_service_needs_only_the_share_that_it_has_had(cluster: Cluster) -
 
 def test_host_ids_of_all_nodes_are_compared(cluster: Cluster) -> None:
     a, b = cluster.both
-    cluster.run_on_both("printf same > /etc/hostid")
-    a.operator.replace_document(
-        "resources", "disk:old", value={"node": "a", "state": "stopped", "config": {"disk": "zfs:old"}}
-    )
+    a.run_ok("printf same > /etc/hostid")
+    b.run_ok("printf else > /etc/hostid")
+    entry = {"node": "a", "state": "stopped", "config": {"disk": "zfs:old"}}
+    cluster.retry(lambda: a.operator.replace_document("resources", "disk:old", value=entry))
+    b.run_ok("printf same > /etc/hostid")
     cluster.wait_for_warning(a, WarningCode.POOL_UNPROTECTED, "disk:old", SAME_ID)
     with pytest.raises(CommandError, match=SAME_ID):
         a.operator.add("disk:new", disk="zfs:new", no_wait=True)
