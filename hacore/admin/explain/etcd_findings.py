@@ -19,7 +19,7 @@ from hacore.core.evidence.etcd_verdicts import (
 )
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.findings.codes import Finding, Findings, WarningCode
-from hacore.core.findings.phrases import format_age
+from hacore.core.findings.phrases import IF_OWN_ETCD, format_age
 from hacore.core.findings.traits import Source
 
 FAULT_TOLERANT_ETCD_MEMBERS = 3
@@ -34,7 +34,6 @@ CLOCK_OR_RENEWAL_ADVICE = (
 MAKE_ROOM_ADVICE = "make room: run `hacore cluster repair`"
 SLOW_STORE_ADVICE = "check whether the disks of etcd are overloaded, and then the network: see `journalctl -u etcd`"
 SLOW_CONTACTS = frozenset({EtcdContact.STALLED, EtcdContact.NO_LEADER})
-IF_OWN_ETCD = "if hacore has set etcd up"
 _CLOCK_ADVICE = "run `timedatectl` on both machines, and correct the wrong clock"
 _MEMBER_TEXTS = {
     EtcdMemberVerdict.UNREACHABLE: (

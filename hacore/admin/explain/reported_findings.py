@@ -12,7 +12,6 @@ from shlex import quote
 from hacore.admin.explain.cluster_view import (
     ClusterView,
 )
-from hacore.admin.explain.etcd_findings import IF_OWN_ETCD
 from hacore.admin.explain.storage_findings import check_pools
 from hacore.core.documents.disk_names import list_unstable_names
 from hacore.core.documents.findings_report import (
@@ -35,7 +34,7 @@ from hacore.core.documents.operator_documents import dismissed_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.unowned import list_unowned_autostarts
 from hacore.core.findings.codes import Finding, Findings, WarningCode
-from hacore.core.findings.phrases import Remedy, advise_command, join_remedies
+from hacore.core.findings.phrases import IF_OWN_ETCD, Remedy, advise_command, join_remedies
 from hacore.core.manager.node_lifecycle import machine_of
 from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.store_requests import Snapshot

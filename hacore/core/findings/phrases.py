@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+IF_OWN_ETCD = "if hacore has set etcd up"
+
 
 class Remedy(Struct, frozen=True):
     """Advice for an operator, with its :attr:`Finding.commands`."""
