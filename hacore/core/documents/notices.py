@@ -25,7 +25,7 @@ class Notice(Struct, frozen=True, omit_defaults=True):
     absence: int = 0
     """For a lost node whose failover was reported as complete: the revision of its last heartbeat."""
     is_from_inspection: bool = True
-    """Whether only a node's reporter can show its end. That is assumed for the notices of release 0.4.0."""
+    """Whether only a node's reporter can show its end. A stored notice without this field needs that evidence, too."""
 
 
 class Notification(Struct, frozen=True):
