@@ -1,5 +1,6 @@
 """What the start of a unit activates, with a real systemd: units that can start it again, and several daemons."""
 
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -187,7 +188,10 @@ def test_unit_that_never_becomes_active_fails(machine: UnitMachine, order: str) 
     for name, more in (("it-before.service", ""), ("it.service", order)):
         machine.write_unit(name, f"Type=notify\nTimeoutStartSec=infinity\n{SERVER}", more)
     machine.run_shell("systemctl start --no-block it-before it")
+    if not order:  # the time of a queued start begins anew when its command does
+        machine.wait_for_state("it", "activating")
     assert machine.is_running()
+    time.sleep(0.001)
     impatient = machine.open("unit:it", {"start_timeout_s": 0.001})
     with fails(r"it\.service is still starting after start_timeout"):
         impatient.probe()
