@@ -42,7 +42,7 @@ from hacore.node.history.cluster_history import (
     read_heartbeat_s,
     shorten,
 )
-from hacore.node.history.silent_outages import SilentOutages, list_active_services, list_needing_services
+from hacore.node.history.silent_outages import LrmStalls, SilentOutages, list_active_services, list_needing_services
 
 SILENCE = "stopped answering"
 _REQUESTED = Reason(Cause.REQUESTED, "", "an operator requested it")
@@ -265,6 +265,7 @@ class DaemonObserver:
         """By service: its last entry, if that is a failed operation."""
         self._is_lrm = not boot
         self._silent_outages = SilentOutages(node)
+        self._lrm_stalls = LrmStalls(node)
 
     def observe(self, request: Request[Any], answer: object, at_s: float) -> Iterable[Entry]:
         """Return the entries for a request; a false value if it has none. ``at_s`` is the time of day.
@@ -293,9 +294,8 @@ class DaemonObserver:
             (decision, decided_s), self._unconfirmed = self._unconfirmed, None
             if decision.status == status.value:
                 return self._describe(decision, decided_s, status.revision)
-        if not self._is_lrm:
-            return ()
-        return self._silent_outages.observe_read(snapshot, self._make_entry("", at_s, node=self._node))
+        watch = self._silent_outages if self._is_lrm else self._lrm_stalls
+        return watch.observe_read(snapshot, self._make_entry("", at_s, node=self._node))
 
     def _observe_row(self, fired: RowFired, at_s: float) -> list[Entry]:
         self._rows = fired.decisions or self._rows

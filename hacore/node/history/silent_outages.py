@@ -1,7 +1,7 @@
 """Find the outages of services for which no daemon emits an event, in the documents from which `status` shows them.
 
-hacore neither stops nor starts a service that a package upgrade or a backup has locked, and a worker that hangs emits
-nothing. This does no input or output.
+hacore neither stops nor starts a service that a package upgrade or a backup has locked, and a worker or an LRM that
+hangs emits nothing. This does no input or output.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from hacore.core.documents.document_keys import STATUS, lrm_key
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import HANGS_REPORT, describe_hang, hangs_of
+from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT, describe_hang, hangs_of
+from hacore.core.documents.progress import name_stall
 from hacore.core.documents.rule_compiler import compile_rules
 from hacore.core.documents.rules import rules_of
 from hacore.core.protocol.job_requests import HangingJob, HangSubject
@@ -100,3 +101,22 @@ class SilentOutages:
                 about = {"problem": shorten(describe_hang(hang))}
                 yield replace(base, event=UNOBSERVED_EVENT, services=sids[:MAX_SERVICES], about=about)
         self._hangs = hangs
+
+
+class LrmStalls:
+    """Follows the defects of one node, as its CRM reads them."""
+
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._problem: str | None = None
+        """The LRM's stall at the last read, or ""; None before the first one."""
+
+    def observe_read(self, snapshot: Snapshot, base: Entry) -> list[Entry]:
+        """Return an entry like ``base`` if a stall of the LRM has begun to hide services."""
+        earlier = self._problem
+        with suppress(DocumentError):  # the daemon reports that
+            self._problem = DEFECTS_REPORT.read(snapshot, self._node).get(name_stall("lrm"), "")
+        if earlier == "" and self._problem and (sids := list_active_services(snapshot, self._node)):
+            about = {"problem": shorten(self._problem)}
+            return [replace(base, event=UNOBSERVED_EVENT, services=sids[:MAX_SERVICES], about=about)]
+        return []

@@ -1,7 +1,8 @@
 """Which events of a daemon become entries of the history."""
 
 from hacore.core.documents.document_keys import STATUS
-from hacore.core.documents.node_reports import HANGS_REPORT
+from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
+from hacore.core.documents.progress import describe_stall, name_stall
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.store_requests import Document, Read, Snapshot
 from hacore.node.history.cluster_history import UNOBSERVED_EVENT
@@ -35,3 +36,18 @@ def test_hang_is_recorded_once_for_the_services_that_it_hides() -> None:
     assert read(1, {}) == []
     assert read(2, {"disk": False}) == [(UNOBSERVED_EVENT, ["proc:a"])]
     assert read(3, {"disk": True}) == []
+
+
+def test_crm_records_once_that_a_stalled_lrm_hides_services() -> None:
+    documents = {STATUS: Document({"services": {"proc:a": {"node": "n1", "state": "started"}}}, 1)}
+    observer = DaemonObserver("n1", "boot")
+
+    def read(revision: int, *daemons: str) -> list[tuple[str, list[str]]]:
+        defects = Document({name_stall(daemon): describe_stall(daemon) for daemon in daemons}, revision)
+        snapshot = Snapshot(documents | {DEFECTS_REPORT.key("n1"): defects}, revision)
+        return [(entry.event, entry.services) for entry in observer.observe(Read(()), snapshot, revision)]
+
+    assert read(1) == [("node_started", [])]
+    assert read(2) == read(3, "crm") == []
+    assert read(4, "lrm") == [(UNOBSERVED_EVENT, ["proc:a"])]
+    assert read(5, "lrm") == []
