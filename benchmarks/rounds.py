@@ -38,8 +38,8 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import simulate_round
 from hacore.core.manager.round_state import NodeObservations
-from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.store_requests import Document, Snapshot
+from hacore.interlock.locks import Lock, agent_lock_key
 from hacore.services.registry import describe_service
 
 SIZES = ((3, 1000), (20, 5000), (50, 20000))

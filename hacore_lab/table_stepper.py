@@ -6,7 +6,7 @@ from collections.abc import Collection
 from functools import cache
 from typing import TypeVar
 
-from hacore.core.daemons.state_machine import StateMachine, Stepper
+from hacore.core.protocol.state_machine import StateMachine, Stepper
 from hacore.core.protocol.table import Fact, Row, Table
 
 M = TypeVar("M", bound=StateMachine)

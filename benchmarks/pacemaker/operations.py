@@ -26,7 +26,7 @@ from benchmarks.availability import TIMINGS
 from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster
 from benchmarks.pacemaker.usage import count_memory, count_work
 from hacore.core.documents.resources import Resource
-from hacore.core.protocol.locks import agent_lock_key
+from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.faults.fault_injection import assign_round_robin
 from hacore_lab.sim.simulator import Simulator
 from tests.support.bmc import attach_bmcs

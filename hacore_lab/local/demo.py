@@ -26,8 +26,8 @@ from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import OperationFailedError, RefusedError
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import own_command
 from hacore.linux.procfs import descendants

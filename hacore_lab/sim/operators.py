@@ -12,9 +12,9 @@ from hacore.core.documents.operator_documents import Commands
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.unowned import add_dismissals, unowned_of
 from hacore.core.manager import commands
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
+from hacore.interlock.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore_lab.sim.cluster_state import GUEST_LOCKS, LoadStats, MemoryStore, Services
 
 

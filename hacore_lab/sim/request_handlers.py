@@ -40,7 +40,6 @@ from hacore.core.protocol.job_requests import (
     StopCopy,
 )
 from hacore.core.protocol.lease_requests import AskPeers, CollectAgreements, CollectLeaseRequests, SendAgreement
-from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, RowFired, RowsDecided, WallClock
 from hacore.core.protocol.service_results import Problem
@@ -75,6 +74,7 @@ from hacore.core.protocol.worker_requests import (
 )
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import Waiting
+from hacore.interlock.locks import Lock
 from hacore.node.trace.format import ROUTINE_ROWS
 from hacore_lab.sim.node_links import FenceDevices, PeerNetwork
 from hacore_lab.sim.node_state import (

@@ -28,7 +28,6 @@ from msgspec.structs import replace
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.turns import time_to_turn_s
-from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import FORMAT_KEY, MEMBERS, RESOURCES, SETTINGS
@@ -44,6 +43,7 @@ from hacore.core.protocol.round_requests import Sleep
 from hacore.core.protocol.service_results import Problem
 from hacore.core.protocol.store_requests import Transact
 from hacore.core.protocol.table import Table
+from hacore.interlock.multiplexer import WatchdogMux
 from hacore_lab.sim.node_links import Clones
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.request_handlers import RequestHandler

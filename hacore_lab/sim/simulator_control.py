@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Protocol
 
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY
 from hacore.core.protocol.requests import JSON, Request
 from hacore.core.protocol.store_requests import Committed, Conflict, Transact
 from hacore.core.protocol.table import Table
+from hacore.interlock.locks import MANAGER_LOCK_KEY
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator_core import Args, SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker

@@ -12,8 +12,8 @@ from typing import Any, TypeAlias, TypeVarTuple
 from msgspec import Struct
 
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY
 from hacore.core.protocol.store_requests import Transact, Votes
+from hacore.interlock.locks import MANAGER_LOCK_KEY
 from hacore_lab.sim.cluster_state import LoadStats, MemoryStore, Services
 from hacore_lab.sim.node_state import BOOT_S, Deferral, Node, SimProcess
 

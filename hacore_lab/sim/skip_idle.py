@@ -19,7 +19,8 @@ from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.manager.remedies import find_retry_wait_s
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key
+from hacore.core.protocol.heartbeats import has_departed, heartbeat_key
+from hacore.interlock.locks import Lock, agent_lock_key
 from hacore_lab.sim.simulated_parts import PROBE_GIVE_UP_S
 from hacore_lab.sim.simulator import Simulator
 

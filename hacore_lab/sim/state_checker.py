@@ -27,7 +27,6 @@ from hacore.core.daemons.local_service import is_retried
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.job_requests import Job, Outcome, Purpose
-from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.properties import (
     ACK_ONCE,
     ACTIONS_GUARDED,
@@ -47,6 +46,7 @@ from hacore.core.protocol.properties import (
     PropertyDeclaration,
 )
 from hacore.core.protocol.requests import JSON
+from hacore.interlock.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
 from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator_core import SimulatorCore

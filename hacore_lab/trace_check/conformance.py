@@ -18,8 +18,8 @@ from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.documents.progress import mark_key, progress_key
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.job_requests import Purpose
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
 from hacore.core.protocol.properties import (
     CLIENT_CONFORMANCE,
     ONLY_COPIES_STOPPED,
@@ -31,6 +31,7 @@ from hacore.core.protocol.table import FactSource, Row, Table
 from hacore.core.protocol.tables import HEARTBEAT
 from hacore.core.protocol.tables.copy_table import COPY, STOP_COPY
 from hacore.core.protocol.tables.gate_table import GATE
+from hacore.interlock.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key
 from hacore_lab.trace_check.decoding import ROUNDING_S, read_valid, select_outcomes
 from hacore_lab.trace_check.reader import LOCK_PREFIX, Line, LineChecker, ProcessRun, TraceProblem
 

@@ -15,8 +15,9 @@ from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.properties import NO_NEEDLESS_RESET
+from hacore.interlock.locks import agent_lock_key
 from hacore_lab.trace_check.reader import (
     DAEMONS,
     NODE_DOWN_EVENTS,

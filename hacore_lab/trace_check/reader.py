@@ -32,8 +32,8 @@ from msgspec import Struct
 
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
-from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key
 from hacore.core.protocol.properties import STORE_ORDER, WELL_FORMED, PropertyDeclaration
+from hacore.interlock.locks import FENCING_OWNER, agent_lock_key
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE
 from hacore_lab.trace_check.decoding import SeriesExpander
 

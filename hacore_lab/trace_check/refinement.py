@@ -16,8 +16,8 @@ from msgspec import Struct
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.job_requests import Purpose
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.tables.lrm_table import CLOSE_WATCHDOG, LRM
+from hacore.interlock.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore_lab.trace_check.decoding import read_result
 from hacore_lab.trace_check.reader import NODE_DOWN_EVENTS, Line, LineChecker, MergedTrace, Traces
 

@@ -34,7 +34,6 @@ from hacore.core.documents.instructions import ConfirmOff, find_instruction
 from hacore.core.documents.lrm_status import PROPOSAL_PREFIX
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.job_requests import Purpose
-from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 from hacore.core.protocol.previous_release import undo_conversion
 from hacore.core.protocol.properties import (
     ACK_ONCE,
@@ -52,6 +51,7 @@ from hacore.core.protocol.properties import (
 )
 from hacore.core.protocol.store_requests import Document
 from hacore.core.protocol.watchdog_requests import NO_ANSWER
+from hacore.interlock.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 from hacore_lab.trace_check.decoding import ROUNDING_S, read_result, read_valid, select_outcomes
 from hacore_lab.trace_check.reader import (
     LOCK_PREFIX,

@@ -8,7 +8,7 @@ any time, so replies are delayed and lost. Nodes join and leave at any time. Wit
 fields of this module are constant.
 
 Two more rules let a lock expire for a master that it does not list, without a report of a listed CRM: the end of its
-grace period (:mod:`hacore.core.protocol.locks`), and the report that a takeover writes.
+grace period (:mod:`hacore.interlock.locks`), and the report that a takeover writes.
 """
 
 from __future__ import annotations

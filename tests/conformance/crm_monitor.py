@@ -14,13 +14,13 @@ from hacore.core.documents.operator_documents import commands_of
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.lease_requests import CollectLeaseRequests, SendAgreement
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key
 from hacore.core.protocol.power_requests import CollectPowerOutcomes, PowerOff
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import RowFired
 from hacore.core.protocol.table import CompiledTable, DecisionNode, Match, build_tree
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, node_table
 from hacore.core.protocol.tables import crm_table as protocol
+from hacore.interlock.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key
 from hacore_lab.sim.node_state import SimProcess
 from model_check.language.model import Action
 from model_check.models.fields import PLANNED_TABLES

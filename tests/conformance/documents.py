@@ -10,8 +10,8 @@ from hacore.core.documents.document_keys import RESOURCES, STATUS, lrm_key
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.resources import resources_of
-from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.store_requests import Snapshot
+from hacore.interlock.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
 from tests.conformance.formulas import Values
 
 

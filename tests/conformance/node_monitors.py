@@ -8,7 +8,6 @@ from typing import Any
 
 from hacore.core.documents.document_keys import lrm_key
 from hacore.core.protocol.job_requests import CollectOutcomes, EndOrphans, Job, KillServices, Outcome, Purpose, Spawn
-from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import RowFired
 from hacore.core.protocol.tables import lrm_table as protocol
@@ -25,6 +24,7 @@ from hacore.core.protocol.watchdog_requests import (
     SaveDeadlines,
 )
 from hacore.core.protocol.worker_requests import Flush, Probe, Stop
+from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.node_state import SimProcess
 from model_check.models.lrm import JOB_KIND_BY_STATE
 from tests.conformance.documents import Documents, is_listed

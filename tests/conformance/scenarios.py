@@ -12,8 +12,8 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
 from hacore.core.evidence.observations import Observations, PendingStart
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key, expiry_key
 from hacore.core.protocol.power_requests import PowerOutcome
+from hacore.interlock.locks import FENCING_OWNER, agent_lock_key, expiry_key
 from hacore_lab.sim.cluster_state import GROUP_PARTS, RESTORABLE_ADDRESS, name_part
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import TIMING

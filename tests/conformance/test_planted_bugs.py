@@ -9,20 +9,22 @@ from typing import Any
 import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.crm import Crm, PowerOffs
+from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.job_queue import JobQueue
-from hacore.core.daemons.leases import Lease, LeaseExtension
 from hacore.core.daemons.lrm import Lrm, Publication
 from hacore.core.daemons.node_watch import NodeWatch
+from hacore.core.daemons.power_switching import PowerOffs
 from hacore.core.daemons.takeover import confirm_others_off
-from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.manager import services
 from hacore.core.operations.service import Service
 from hacore.core.operations.write_barrier import postpone_barrier
-from hacore.core.protocol.locks import ChangeTracker
 from hacore.core.protocol.tables import FENCED, service_table, worker_table
 from hacore.core.supervision.part_machine import PartMachine
+from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.extension import LeaseExtension
+from hacore.interlock.lease import Lease
+from hacore.interlock.multiplexer import WatchdogMux
 from tests.conformance import scenarios
 from tests.conformance.compared_run import compare_run
 from tests.conformance.comparison import Comparison, DisagreementError

@@ -18,7 +18,7 @@ class Driver:
 '''
 CALL_AND_DIE = """
 import os, threading
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 thread = threading.Thread(target=heartbeat_key, args=("a",))
 thread.start()
 thread.join()
@@ -45,7 +45,7 @@ def test_exception_must_be_needed(tmp_path: Path) -> None:
 
 def test_call_is_seen_in_a_thread_of_a_child_that_is_killed() -> None:
     code, calls = run_traced(["sh", "-c", '"$0" -c "$1"; exit 3', sys.executable, CALL_AND_DIE])
-    functions = list_functions(ROOT / "hacore/core/protocol/locks.py")
+    functions = list_functions(ROOT / "hacore/interlock/locks.py")
     assert (code, [name for place, name in functions.items() if place in calls]) == (3, ["heartbeat_key"])
 
 

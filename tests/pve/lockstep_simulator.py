@@ -24,14 +24,15 @@ from hacore.core.documents.service_facts import collect_facts
 from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol import properties
 from hacore.core.protocol.description_requests import DescribeServices
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.job_requests import CanMigrate, CollectOutcomes, FindCopies, Job, Outcome, Purpose, Spawn
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.core.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
 from hacore.core.protocol.requests import JSON, Request, RequestGenerator, run_requests
 from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, RowFired, RowsDecided, WallClock
 from hacore.core.protocol.store_requests import Committed, Conflict, Document, Read, Snapshot, Transact, Unavailable
 from hacore.core.protocol.watchdog_requests import Accepted, CloseWatchdog, KeepAlive, OpenWatchdog, Refused
 from hacore.core.protocol.worker_requests import Migrate, Observation, Probe, Start, Stop
+from hacore.interlock.locks import MANAGER_LOCK_KEY
 from hacore_lab.sim.cluster_state import MemoryStore, Services
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.scenario_format import (

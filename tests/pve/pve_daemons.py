@@ -17,8 +17,6 @@ from msgspec.structs import replace
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.gate import Gate
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.daemons.state_machine import Evaluators, performs
-from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents.instructions import MigrateService, RelocateService, ServiceInstruction, parse_instruction
 from hacore.core.documents.lrm_status import STALE_LOCKS
@@ -35,10 +33,11 @@ from hacore.core.manager.round import MASTER_TABLES, NO_DECISION, Decision, run_
 from hacore.core.manager.round_state import Event, PendingCommand, RoundState
 from hacore.core.manager.services import ServiceStep
 from hacore.core.protocol.description_requests import ServiceFacts
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.job_requests import CanMigrate
-from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import Sleep
+from hacore.core.protocol.state_machine import Evaluators, performs
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Action, CompiledTable, Fact
 from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED
@@ -50,6 +49,8 @@ from hacore.core.protocol.tables.watchdog_table import ACCEPT
 from hacore.core.protocol.tables.worker_table import MOVE_SERVICE, SEND_DATA
 from hacore.core.protocol.watchdog_requests import Accepted, Reply
 from hacore.core.protocol.worker_requests import Migrate
+from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.multiplexer import WatchdogMux
 from hacore_lab.sim.cluster_state import GUEST_LOCKS
 from model_check.pve_rows import substitution
 from tests.pve.pve_variant import PVE_TABLES

@@ -24,10 +24,10 @@ from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.manager.node_lifecycle import timing_key
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import WHOLE
 from hacore.core.protocol.store_requests import Document, Snapshot
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
 from hacore.node.reporter.inspections.hanging_mounts import warn_of_hanging_mounts
 from hacore.node.reporter.inspections.pinned_disks import warn_of_pin

@@ -16,8 +16,8 @@ from unittest.mock import patch
 
 from msgspec import Struct
 
-from hacore.core.daemons.state_machine import Stepper
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.state_machine import Stepper
 from hacore.core.protocol.table import CompiledTable, Fact, Table
 from hacore_lab.sim.faults.campaign import OPERATION_PROPERTIES
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError

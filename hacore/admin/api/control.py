@@ -48,8 +48,9 @@ from hacore.core.findings.codes import Finding
 from hacore.core.findings.phrases import format_age
 from hacore.core.manager import commands
 from hacore.core.manager.queries import choose_move_target, find_move_rejection
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
+from hacore.interlock.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.linux.clock import now_s, time_of_day_s
 
 if TYPE_CHECKING:

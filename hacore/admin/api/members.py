@@ -25,7 +25,7 @@ from hacore.core.findings.codes import Finding, refuse_failures
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration, machine_of
 from hacore.core.membership.machine_requests import RemoveEtcdMember
 from hacore.core.membership.shape_changes import remove_voter
-from hacore.core.protocol.locks import agent_lock_key
+from hacore.interlock.locks import agent_lock_key
 from hacore.node.config.directory import read_node_names, read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.node.history.history_store import record_command

@@ -16,7 +16,7 @@ from hacore.admin.api.store_access import read
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.settings_document import FenceDevice, Settings, settings_of
 from hacore.core.errors import HacoreError, NotFoundError
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import PeerMessage, PeerSocket

@@ -43,8 +43,9 @@ from hacore.core.documents.settings_document import timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import HacoreError, StoreError, StoreUnavailableError
 from hacore.core.findings.traits import Source
-from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
+from hacore.interlock.expiry import ChangeTracker
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.node.config.machine import URLS_FILE, state_path
 from hacore.node.history.cluster_history import MAX_SERVICES, REPORTED_OUTAGE_EVENT, ClusterHistory, Entry, shorten

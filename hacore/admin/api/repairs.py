@@ -35,9 +35,9 @@ from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol import previous_release
-from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Committed, Snapshot, Unavailable
+from hacore.interlock.locks import agent_lock_key
 from hacore.linux.clock import time_of_day_s
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend

@@ -23,7 +23,7 @@ from hacore.core.findings.codes import Finding
 from hacore.core.findings.phrases import join_texts
 from hacore.core.manager.node_checks import NO_REPORT
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.linux.clock import time_of_day_s
 
 OLD_ATTEMPT_S = 5.0

@@ -49,8 +49,9 @@ from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.findings.codes import Finding
 from hacore.core.findings.traits import Severity
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.core.protocol.store_requests import Snapshot, Votes
+from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S

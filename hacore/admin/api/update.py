@@ -45,8 +45,8 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.store_requests import Committed, Document, Snapshot, Unavailable
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock
 from hacore.linux import procfs
 from hacore.linux.external_programs import run_program
 from hacore.linux.file_locks import ProcessLock

@@ -55,9 +55,10 @@ from hacore.core.manager.remedies import explain_quorum_cost
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.standbys import Standby
 from hacore.core.protocol.durations import Timing, TimingError
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.store_requests import Snapshot, Votes
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 
 OFFLINE_STATES = frozenset({"unknown", "gone"})
 

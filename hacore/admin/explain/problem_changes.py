@@ -25,7 +25,7 @@ from hacore.admin.explain.vocabulary import ServiceState, find_service_state
 from hacore.core.documents.notices import Notice, NoticeLevel, Notification
 from hacore.core.findings.phrases import format_age, join_texts
 from hacore.core.findings.traits import Source
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.node.history.cluster_history import FAILOVERS, ClusterHistory
 
 SHORT_DELAY_S = 10.0

@@ -27,8 +27,8 @@ from hacore.core.documents.node_reports import (
 from hacore.core.documents.progress import progress_key, read_progress
 from hacore.core.findings.phrases import join_texts
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.job_requests import Facility, HangingJob
-from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import Health
 

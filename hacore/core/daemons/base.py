@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from math import inf
 from typing import Any, ClassVar
 
-from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.progress import LastRound, make_progress_writes, progress_key
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.protocol.durations import CallTimeout, Timing
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, Sleep, WallClock
+from hacore.core.protocol.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Transact, Unavailable
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE, RESTART_REQUESTED, SHUTDOWN_REQUESTED

@@ -13,11 +13,10 @@ from hacore.core.daemons.assignments import NodeDuties, is_check
 from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.defects import WATCHDOG, DefectReporter
 from hacore.core.daemons.job_queue import JobQueue
-from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, WatchdogDeadline
 from hacore.core.daemons.local_service import LocalServices
+from hacore.core.daemons.peer_selection import PeerSelection
 from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.core.daemons.shutdown import LrmShutdown
-from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.disk_records import IDENTITIES
 from hacore.core.documents.document_cache import DocumentCache
@@ -58,15 +57,20 @@ from hacore.core.documents.settings_document import settings_of
 from hacore.core.evidence.hold_rules import list_unseen
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.job_requests import CollectOutcomes, FindServices, ListStarted, Outcome, Spawn
 from hacore.core.protocol.lease_requests import CollectAgreements
-from hacore.core.protocol.locks import Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock, EmitEvent, RowsDecided, Sleep
+from hacore.core.protocol.state_machine import Evaluators, performs, store_checks
 from hacore.core.protocol.store_requests import Committed, Document, Read, Snapshot, Unavailable
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED
 from hacore.core.protocol.tables import lrm_table as protocol
+from hacore.interlock.deadline import WatchdogDeadline
+from hacore.interlock.kill import FinalKill, KillOrder
+from hacore.interlock.lease import Lease
+from hacore.interlock.locks import Lock, agent_lock_key
 
 _MODE_BY_ACTION = {
     protocol.SET_MODE_ACTIVE: "active",
@@ -142,7 +146,8 @@ class Lrm(Daemon):
         self.duties = self._read_duties(self.snapshot)
         self.publication = Publication(self.duties.lrm_status)
         self.round = LrmRound()
-        self.lease = Lease(node, timing)
+        self.lease = Lease(timing)
+        self.peer_selection = PeerSelection(node, timing)
         self.deadline = WatchdogDeadline(timing)
         self.kill = FinalKill()
         self.defects = DefectReporter(timing)
@@ -552,7 +557,8 @@ class Lrm(Daemon):
     @performs(protocol.LIST_PEERS)
     def _list_peers(self) -> None:
         if self._has_documents:  # otherwise this node would seem to be the only one
-            self.lease.select_peers(self.snapshot, self._read_s)
+            self.lease.peers = self.peer_selection.select(self.snapshot, self._read_s)
+            self.lease.grace_s = self.peer_selection.grace_s
 
     def _write_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
         self.lease.sent_s = yield from ask(Clock())
@@ -583,12 +589,14 @@ class Lrm(Daemon):
     def _kill_services(self) -> RequestGenerator[None]:
         self.jobs.record_kill()
         order = KillOrder(
-            self.duties,
-            self.jobs.stops.stopped,
+            self.duties.kill_jobs(self.jobs.stops.stopped),
+            self.duties.list_stopped_jobs(),
+            self.duties.list_reset_reasons(self.jobs.stops.stopped),
             self.deadline.at_s,
             self.lease.extension.missing,
             has_documents=self._has_documents,
             is_shutting_down=self.is_shutting_down,
+            is_marked=self.duties.is_fence_requested(),
             have_stops_failed=self.is_shutting_down and self.jobs.stops.have_failed(self.duties),
         )
         yield from self.kill.kill_services(order)

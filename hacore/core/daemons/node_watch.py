@@ -23,17 +23,10 @@ from hacore.core.manager.remedies import (
 )
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.durations import Timing, start_pause_s
-from hacore.core.protocol.locks import (
-    MANAGER_LOCK_KEY,
-    ChangeTracker,
-    Lock,
-    agent_lock_key,
-    expiry_key,
-    has_departed,
-    heartbeat_key,
-    is_switched_off,
-)
+from hacore.core.protocol.heartbeats import has_departed, heartbeat_key, is_switched_off
 from hacore.core.protocol.store_requests import Snapshot
+from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 
 ABSENCE_TIMEOUT_S = 3600.0
 """A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""

@@ -16,18 +16,13 @@ from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.evidence.reset import DeviceSettings, list_crash_levels, shows_power_loss
 from hacore.core.protocol.durations import Timing, min_offline_s
-from hacore.core.protocol.locks import (
-    MANAGER_LOCK_KEY,
-    ChangeTracker,
-    Lock,
-    agent_lock_key,
-    has_departed,
-    heartbeat_key,
-)
+from hacore.core.protocol.heartbeats import has_departed, heartbeat_key
 from hacore.core.protocol.power_requests import CollectPowerReports, PowerReport, QueryPower
 from hacore.core.protocol.requests import RequestGenerator, ask
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.store_requests import Snapshot
+from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 
 MIN_QUERY_INTERVAL_S = 1.5
 """Each query costs a process here, and one of the few sessions of a BMC."""

@@ -11,7 +11,6 @@ from itertools import count
 from math import inf
 from typing import ClassVar
 
-from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs, store_checks
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import (
     ReplicaReport,
@@ -22,6 +21,7 @@ from hacore.core.documents.node_reports import (
 )
 from hacore.core.errors import RefusedError
 from hacore.core.protocol.requests import Request, RequestGenerator, ask
+from hacore.core.protocol.state_machine import Evaluators, StateMachine, performs, store_checks
 from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Transact, Unavailable
 from hacore.core.protocol.table import Fact, Table
 from hacore.core.protocol.tables import GRANTED, QUORATE

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.local_service import LocalServices
-from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents.lrm_status import CopyReport, advice_entry, reason_entry
 from hacore.core.protocol.job_requests import FindCopies, Job, Outcome, StopCopy
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock, EmitEvent, RowDecision, RowsDecided, WallClock
+from hacore.core.protocol.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.table import Row, Table
 from hacore.core.protocol.tables import copy_table as protocol
 

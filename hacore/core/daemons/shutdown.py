@@ -13,10 +13,11 @@ from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.lrm_status import ServiceReport, lrm_of
 from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.heartbeats import has_departed
 from hacore.core.protocol.job_requests import HangingJob, HangSubject, Job
-from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
+from hacore.interlock.locks import Lock, agent_lock_key
 
 MAX_GUARD_ATTEMPTS = 3
 """For how many rounds an unguarded LRM that shuts down tries to reach the store, its watchdog and its lock."""

@@ -9,7 +9,6 @@ from typing import ClassVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import COMMANDS
 from hacore.core.documents.instructions import ConfirmOff
@@ -22,12 +21,14 @@ from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.reset import find_switch_time_s
 from hacore.core.manager import commands
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import DEPARTED, SWITCHED_OFF, agent_lock_key, expiry_key, has_departed, heartbeat_key
+from hacore.core.protocol.heartbeats import DEPARTED, SWITCHED_OFF, has_departed, heartbeat_key
 from hacore.core.protocol.requests import JSON, Request, RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock
+from hacore.core.protocol.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import takeover_table as protocol
+from hacore.interlock.locks import agent_lock_key, expiry_key
 
 TURN_MARGIN_S = 10.0
 """What a turn has in addition to the agents' timeouts: for a round, the hold, and the last question to the peer."""

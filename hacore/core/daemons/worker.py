@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import ClassVar
 
-from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.job_requests import CanMigrate, Job, Outcome, Purpose
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import worker_table as protocol
 from hacore.core.protocol.worker_requests import (

@@ -51,13 +51,14 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.documents.stored_format import StoredFormat, explain_newer_format
 from hacore.core.documents.timer_records import TimerRecord, timer_key
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key, heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import HISTORY
 from hacore.core.protocol.tables.disarm_table import DISARM
 from hacore.core.protocol.tables.node_table import NODE
 from hacore.core.protocol.tables.power_table import POWER
 from hacore.core.protocol.tables.service_table import SERVICE
 from hacore.core.protocol.tables.worker_table import WORKER
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 
 
 class Repair(Enum):

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from hacore.core.documents.document_codec import read_if_valid
 from hacore.core.documents.document_keys import LISTENERS
-from hacore.core.protocol.locks import heartbeat_key, is_switched_off
+from hacore.core.protocol.heartbeats import heartbeat_key, is_switched_off
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
 

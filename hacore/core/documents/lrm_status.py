@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from hacore.core.documents.document_codec import parse
 from hacore.core.documents.document_keys import lrm_key, machine_key
 from hacore.core.documents.manager_status import CrashLoop, list_obsolete_services
-from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.service_results import NO_HOLDS, Busy, Health, HoldsReport, Problem, StopKill
 from hacore.core.protocol.store_requests import Snapshot
+from hacore.interlock.locks import Lock, agent_lock_key
 
 RELEASE_MODES = frozenset({"restart", "disarm"})
 """Modes by which an LRM requests release from guarding its services; each request has its own generation."""

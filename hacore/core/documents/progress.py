@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.document_codec import dump, read_if_valid
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
 

@@ -25,7 +25,7 @@ from collections.abc import Collection
 from hacore.core.documents.document_codec import read_if_valid
 from hacore.core.documents.document_keys import PAIR_KEY, PEERS
 from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
-from hacore.core.protocol.locks import is_switched_off
+from hacore.core.protocol.heartbeats import is_switched_off
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
 

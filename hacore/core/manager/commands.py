@@ -41,8 +41,9 @@ from hacore.core.manager import disarm_steps
 from hacore.core.manager.placement.filters import APART
 from hacore.core.manager.round_state import PendingCommand, RoundState
 from hacore.core.manager.start_order import find_dependents, start_orders_of
-from hacore.core.protocol.locks import agent_lock_key, is_switched_off
+from hacore.core.protocol.heartbeats import is_switched_off
 from hacore.core.protocol.store_requests import Snapshot, Transact
+from hacore.interlock.locks import agent_lock_key
 
 _STOPPABLE_STATES = frozenset({"started", "request_stop", "migrate", "relocate", "freeze"})
 _PAUSED = "the cluster is paused; run `hacore cluster resume` first"

@@ -58,9 +58,9 @@ from hacore.core.manager.remedies import select_faults
 from hacore.core.manager.round import decide
 from hacore.core.manager.round_state import Event, NodeObservations, RoundState
 from hacore.core.manager.standbys import Prospect, Readiness, Standby
-from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Document, Snapshot
+from hacore.interlock.locks import FENCING_OWNER, agent_lock_key
 
 MAX_DECISIONS = 200
 """Per round. Beyond that, the simulation is stopped."""

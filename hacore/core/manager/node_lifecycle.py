@@ -46,8 +46,10 @@ from hacore.core.protocol.durations import (
     min_pause_watchdog_s,
     min_watchdog_s,
 )
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import Snapshot, Transact
+from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 
 _STATES_AWAITING_NODE = frozenset({"request_start", "recovery"})
 STABLE_STATES = _STATES_AWAITING_NODE | {"started", "stopped"}

@@ -8,10 +8,10 @@ from msgspec import Struct
 
 from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.manager.round_state import RoundState
-from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED
 from hacore.core.protocol.tables import node_table as table
+from hacore.interlock.locks import agent_lock_key
 
 
 class NodeStep(Struct, frozen=True):

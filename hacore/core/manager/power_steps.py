@@ -13,7 +13,7 @@ from hacore.core.documents.power_cuts import PowerCut, find_cut_level, power_cut
 from hacore.core.documents.progress import read_progress
 from hacore.core.documents.unowned import has_other_starter
 from hacore.core.manager.round_state import RoundState
-from hacore.core.protocol.locks import heartbeat_key, is_switched_off
+from hacore.core.protocol.heartbeats import heartbeat_key, is_switched_off
 from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import node_table
 from hacore.core.protocol.tables import power_table as table

@@ -40,12 +40,12 @@ from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.manager.round_state import OWN_COMMAND_ID, Event, NodeObservations, RoundState
 from hacore.core.manager.timer_waits import find_awaited_job
 from hacore.core.protocol.description_requests import UNKNOWN_USE, ServiceFacts
-from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.round_requests import RowDecision
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import CompiledTable, Table
 from hacore.core.protocol.tables import disarm_table, node_table, power_table, service_table
+from hacore.interlock.locks import agent_lock_key
 
 _BINDINGS = {"service": services, "node": nodes, "disarm": disarm_steps, "power": power_steps}
 """By table: the module with its facts and actions."""

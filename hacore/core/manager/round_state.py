@@ -42,12 +42,12 @@ from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, Ski
 from hacore.core.manager.placement.capacity import Budget
 from hacore.core.manager.placement.filters import Placement
 from hacore.core.protocol.description_requests import ServiceFacts
-from hacore.core.protocol.locks import FENCING_OWNER
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.round_requests import RowDecision
 from hacore.core.protocol.store_requests import Snapshot, Votes
 from hacore.core.protocol.table import CompiledTable, Match
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
+from hacore.interlock.locks import FENCING_OWNER
 
 MAX_REFUSALS = 10
 NO_LRM = LrmStatus()

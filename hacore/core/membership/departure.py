@@ -34,7 +34,7 @@ from hacore.core.membership.machine_requests import (
 )
 from hacore.core.membership.takeover_steps import TakeoverSteps
 from hacore.core.membership.unit_control import control_unit
-from hacore.core.protocol.locks import has_departed
+from hacore.core.protocol.heartbeats import has_departed
 from hacore.core.protocol.requests import Request, RequestGenerator
 from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Transact
 from hacore.core.protocol.tables import takeover_table as protocol

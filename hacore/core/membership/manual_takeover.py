@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.membership.machine_requests import LoadConfig, TakeoverCause
 from hacore.core.membership.takeover_steps import BY_HAND, TakeoverSteps, read_note
 from hacore.core.protocol.requests import RequestGenerator
+from hacore.core.protocol.state_machine import Evaluators
 from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables import takeover_table as protocol
 

@@ -51,8 +51,8 @@ from hacore.core.membership.machine_requests import (
     TakeoverCause,
     WriteFile,
 )
+from hacore.core.protocol.heartbeats import has_departed, heartbeat_key
 from hacore.core.protocol.job_requests import WORKED_FILE
-from hacore.core.protocol.locks import has_departed, heartbeat_key
 from hacore.core.protocol.requests import JSON, Request, RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock, RowFired
 from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Transact

@@ -12,7 +12,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import is_check
-from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents import checks
 from hacore.core.evidence.observations import LinkDown, Observations, PendingStart, Report, Unknown
 from hacore.core.evidence.verdicts import NO, Context, Judgement, judge
@@ -28,6 +27,7 @@ from hacore.core.operations.service import Service
 from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import WHOLE, Health, RunningAction
+from hacore.core.protocol.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import part_table as protocol
 

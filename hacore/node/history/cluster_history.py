@@ -15,7 +15,7 @@ from typing import Annotated, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.reasons import Cause, make_printable
 from hacore.core.protocol.store_requests import HISTORY, Snapshot
 

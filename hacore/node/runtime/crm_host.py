@@ -24,7 +24,7 @@ from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.evidence.reset import DeviceSettings, PowerHistory
 from hacore.core.protocol.description_requests import DescribeServices
-from hacore.core.protocol.locks import Lock, has_departed, heartbeat_key
+from hacore.core.protocol.heartbeats import has_departed, heartbeat_key
 from hacore.core.protocol.power_requests import (
     CollectPowerOnOutcomes,
     CollectPowerOutcomes,
@@ -37,6 +37,7 @@ from hacore.core.protocol.power_requests import (
     QueryPower,
 )
 from hacore.core.protocol.store_requests import CountVotes, Snapshot
+from hacore.interlock.locks import Lock
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.linux.tasks import BackgroundTask, Task, TaskRunner, map_in_parallel

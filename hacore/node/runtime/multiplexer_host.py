@@ -15,7 +15,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Handlers, Request, run_requests
@@ -29,6 +28,7 @@ from hacore.core.protocol.watchdog_requests import (
     SaveDeadlines,
     ShortenTimeout,
 )
+from hacore.interlock.multiplexer import WatchdogMux
 from hacore.linux.background_writer import BackgroundWriter
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.error_log import ErrorLog

@@ -21,10 +21,10 @@ from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import RowFired
 from hacore.core.protocol.store_requests import Transact
+from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS
 from hacore_lab.sim.faults.guest_faults import GuestFaults
 from hacore_lab.sim.faults.operation_checker import SETTLING_S, OperationChecker

@@ -17,7 +17,7 @@ from hacore.core.documents.generation import generation_of
 from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.progress import progress_key
 from hacore.core.findings.codes import WarningCode
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import RowFired
 from hacore_lab.sim.faults.fault_actions import EXTRA_SIDS

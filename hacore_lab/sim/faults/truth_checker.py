@@ -25,10 +25,11 @@ from hacore.core.documents.node_reports import hangs_of
 from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.findings.traits import Severity, Subject
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.job_requests import Facility, HangingJob
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.core.protocol.properties import TRUTH
 from hacore.core.protocol.requests import Request
+from hacore.interlock.locks import MANAGER_LOCK_KEY
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.observer import DaemonObserver
 from hacore_lab.sim.faults.real_state import RealState

@@ -27,8 +27,8 @@ from hacore.core.membership.etcd_member import (
 )
 from hacore.core.membership.generation_guards import NoticeReceiver
 from hacore.core.membership.machine_requests import CLIENT_PORT, MachineConfig
+from hacore.core.protocol.heartbeats import is_switched_off
 from hacore.core.protocol.job_requests import WORKED_FILE
-from hacore.core.protocol.locks import is_switched_off
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, TRUE_CONFIRMATION
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk

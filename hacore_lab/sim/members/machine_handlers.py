@@ -56,8 +56,8 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.membership.takeover_steps import ROUND_S
+from hacore.core.protocol.heartbeats import has_departed, heartbeat_key
 from hacore.core.protocol.job_requests import WORKED_FILE
-from hacore.core.protocol.locks import has_departed, heartbeat_key
 from hacore.core.protocol.properties import CALM
 from hacore.core.protocol.requests import Handlers, RequestGenerator
 from hacore.core.protocol.round_requests import Clock, RowFired, WallClock

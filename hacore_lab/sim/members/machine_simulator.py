@@ -62,7 +62,7 @@ from hacore.core.membership.machine_requests import (
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.membership.unit_control import start_unit
-from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
+from hacore.core.protocol.heartbeats import SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.properties import NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
 from hacore.core.protocol.requests import JSON, RequestGenerator
 from hacore.core.protocol.store_requests import Committed, Conflict, Read, Snapshot, Transact, Votes

@@ -10,8 +10,8 @@ from hacore.core.documents.document_keys import STATUS, lrm_key
 from hacore.core.documents.lrm_status import RELEASE_MODES
 from hacore.core.protocol import properties
 from hacore.core.protocol.job_requests import Purpose
-from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON
+from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator_core import SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker

@@ -9,8 +9,8 @@ from typing import Any
 
 from hacore.core.documents.document_keys import MEMBERS
 from hacore.core.protocol.lease_requests import AskPeers
-from hacore.core.protocol.locks import agent_lock_key, expiry_key
 from hacore.core.protocol.store_requests import Transact
+from hacore.interlock.locks import agent_lock_key, expiry_key
 from hacore_lab.sim.node_state import Node, SimProcess
 from tests.simulation.daemons.rare_interleavings import CheckedCluster
 

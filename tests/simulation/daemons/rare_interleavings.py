@@ -13,9 +13,9 @@ from unittest.mock import patch
 
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore.core.protocol.store_requests import Transact
+from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.node_state import Deferral, SimProcess
 from hacore_lab.sim.state_checker import SafetyChecker

@@ -15,7 +15,7 @@ from random import Random
 from typing import Any, cast
 
 from hacore.core.protocol.catalog import TABLES, flatten
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import RowFired
 from hacore.core.protocol.store_requests import Transact

@@ -6,9 +6,9 @@ import pytest
 
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables.worker_table import BROKEN, RUNNING, WORKER
+from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates

@@ -27,10 +27,10 @@ from hacore.core.documents.document_keys import (
 )
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.validation import find_invalid_parts
-from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, Request
 from hacore.core.protocol.round_requests import Clock, EmitEvent
 from hacore.core.protocol.store_requests import Document, Snapshot
+from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import SafetyChecker

@@ -13,7 +13,6 @@ from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.defects import PROBATION_S
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.resources import Resource, admitted_of
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, StartOrder
@@ -21,6 +20,7 @@ from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.reasons import Cause, Reason
+from hacore.core.protocol.state_machine import Evaluators
 from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE, STOPS_FAILED
 from hacore.core.protocol.tables.part_table import HAS_FAILED, PART, SEEN_RUNNING
 from hacore.core.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from hacore.core.daemons.crm import Crm, PowerOffs
+from hacore.core.daemons.crm import Crm
+from hacore.core.daemons.power_switching import PowerOffs
 from hacore.core.protocol.power_requests import PowerOff
 from hacore.core.protocol.tables import crm_table
 from hacore_lab.sim import node_links

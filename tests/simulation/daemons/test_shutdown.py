@@ -12,10 +12,10 @@ from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.settings_document import SHUTDOWN_POLICIES
 from hacore.core.manager.remedies import STUCK_AFTER_S
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.worker_requests import Start, Stop
+from hacore.interlock.locks import Lock, agent_lock_key
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, Symptom

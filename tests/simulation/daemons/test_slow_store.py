@@ -9,9 +9,9 @@ import pytest
 
 from hacore.core.protocol.durations import CALLS_PER_ROUND, PRESETS, Timing
 from hacore.core.protocol.job_requests import CollectOutcomes, ProgressNotice
-from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.service_results import Health
 from hacore.core.protocol.store_requests import Transact
+from hacore.interlock.locks import agent_lock_key
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator

@@ -10,19 +10,16 @@ from msgspec.structs import force_setattr, replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.crm import Crm
-from hacore.core.daemons.leases import LeaseExtension
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.node_watch import NodeWatch
-from hacore.core.daemons.state_machine import performs
-from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.lease_requests import LeaseMessage
-from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock
+from hacore.core.protocol.state_machine import performs
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import ALWAYS, Fact, Row, Table
 from hacore.core.protocol.tables import (
@@ -36,6 +33,9 @@ from hacore.core.protocol.tables.crm_table import CRM
 from hacore.core.protocol.tables.lrm_table import LRM
 from hacore.core.protocol.tables.replica_table import REPLICA
 from hacore.core.protocol.tables.service_table import SERVICE
+from hacore.interlock.extension import LeaseExtension
+from hacore.interlock.locks import Lock, agent_lock_key
+from hacore.interlock.multiplexer import WatchdogMux
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from model_check.mutants.operators import builtin_mutants

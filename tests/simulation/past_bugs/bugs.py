@@ -15,12 +15,13 @@ from msgspec.structs import replace
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.locks import ChangeTracker, Lock
+from hacore.core.protocol.state_machine import Evaluators
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import ALWAYS, Row, State, Table
 from hacore.core.protocol.tables import GRANTED, RESTART_REQUESTED, lrm_table, service_table
+from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.locks import Lock
 from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
 from model_check.pve_rows.substitution import STOP_UNTRIED, RowReplacements, apply_substitutions
 from tests.pve.pve_daemons import PveLrm

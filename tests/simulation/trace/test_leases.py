@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.locks import agent_lock_key, expiry_key
+from hacore.interlock.locks import agent_lock_key, expiry_key
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.trace_writer import write_traces
 from hacore_lab.trace_check.checker import check

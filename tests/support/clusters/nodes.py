@@ -18,8 +18,8 @@ from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.findings.codes import WarningCode
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.store_requests import Snapshot
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock
 from hacore.linux.procfs import descendants
 from hacore.node.stores import Store
 from hacore_lab.local import overlap_detector

@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing, contextmanager
 import pytest
 
 from hacore.admin.web.http_server import MAX_CONNECTIONS
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.needs import needs
 from tests.support.repository import ROOT

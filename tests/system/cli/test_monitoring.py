@@ -12,7 +12,7 @@ from hacore.admin.api.metrics import METRICS
 from hacore.admin.api.status_reader import build_status
 from hacore.core.documents.document_keys import RESOURCES, STATUS
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.finding_examples import EXAMPLES
 from tests.support.needs import needs
 from tests.support.processes import run_captured

@@ -17,7 +17,8 @@ from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.stored_format import make_format_documents
 from hacore.core.protocol import previous_release
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
+from hacore.interlock.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.linux.external_programs import try_program
 from tests.support.cluster_operator import CommandError
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster

@@ -15,7 +15,7 @@ from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY
 from hacore.core.membership import etcd_member
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.departure import leave_pair
-from hacore.core.protocol.locks import DEPARTED, heartbeat_key
+from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key
 from hacore.core.protocol.requests import JSON, Handlers
 from hacore.core.protocol.store_requests import Committed, Read, Transact
 from hacore.node.runtime.member_host import run_steps

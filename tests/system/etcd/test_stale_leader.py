@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from urllib.parse import urlsplit
 
-from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.store_requests import Committed, Conflict, Unavailable
+from hacore.interlock.locks import Lock, agent_lock_key
 from tests.support.etcd.cluster import EtcdCluster, call_member, commit, list_others, read_snapshot
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces

@@ -14,7 +14,7 @@ import pytest
 from hacore.admin.explain.vocabulary import NodeState
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.settings_document import settings_of
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.power_requests import CollectPowerOutcomes, CollectPowerReports, PowerOff, QueryPower
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.clock import now_s

@@ -12,7 +12,7 @@ import pytest
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.settings_document import FenceDevice
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.power_requests import (
     CollectPowerOnOutcomes,
     CollectPowerOutcomes,

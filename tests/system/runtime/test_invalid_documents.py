@@ -6,7 +6,7 @@ import sqlite3
 from contextlib import closing
 
 from hacore.core.documents.document_keys import RESOURCES, SETTINGS, STATUS
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY
+from hacore.interlock.locks import MANAGER_LOCK_KEY
 from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.running_clusters import (

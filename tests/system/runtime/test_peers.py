@@ -32,7 +32,7 @@ from hacore.core.protocol.lease_requests import (
     LeaseMessage,
     SendAgreement,
 )
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock
 from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import MAX_DATAGRAM_BYTES, Endpoint, PeerKeys, PeerMessage, PeerSocket
 from hacore.node.config.machine import Config, ConfigError, parse_config

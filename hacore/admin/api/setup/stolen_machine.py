@@ -32,7 +32,7 @@ from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, find_host
 from hacore.core.errors import ArgumentError, HacoreError, NotFoundError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import SETTINGS_FILE, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
-from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.interlock.locks import Lock, agent_lock_key
 from hacore.linux.external_programs import run_program
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.node.config.directory import read_documents, read_node_names

@@ -11,9 +11,9 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.documents.resources import Resource
 from hacore.core.manager.dry_run import with_documents
-from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import WHOLE, Health, Problem
+from hacore.interlock.locks import Lock, agent_lock_key
 from tests.support.reasons import make_reason
 from tests.unit.core.manager.cluster_state import WEB, ClusterState
 

@@ -9,7 +9,7 @@ from hacore.admin.api.setup.join import _choose_vote
 from hacore.core.documents.document_keys import MEMBERS
 from hacore.core.errors import RefusedError
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.clock import time_of_day_s

@@ -20,7 +20,7 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.notices import NOTICES
 from hacore.core.findings.codes import WarningCode
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.store_requests import Unavailable
 from hacore.node.config.machine import URLS_FILE, Config, load_config

@@ -23,7 +23,7 @@ from hacore.core.errors import (
     StoreError,
     WaitTimeoutError,
 )
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.services.local_host import StartedConfigs
 from tests.support.repository import ROOT
 from tests.unit.admin.cli.fake_cluster import (

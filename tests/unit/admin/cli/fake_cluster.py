@@ -31,9 +31,9 @@ from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, checked_entry
 from hacore.core.documents.progress import LastRound, progress_key
 from hacore.core.manager.round_state import NodeObservations
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Committed, Snapshot
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.cluster_operator import Operator
 from tests.support.json_answers import decode_answer

@@ -11,7 +11,8 @@ import pytest
 from hacore.admin.api.node_queries import DeviceStatus
 from hacore.core.documents.document_keys import PAIR_KEY, SETTINGS, STATUS
 from hacore.core.findings.codes import WarningCode
-from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
+from hacore.interlock.locks import agent_lock_key
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
 from tests.unit.admin.cli.fake_cluster import FakeCluster, run_hacore

@@ -11,8 +11,9 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS, STATUS, lrm_key, machine_key
 from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
-from hacore.core.protocol.locks import SWITCHED_OFF, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.store_requests import Unavailable
+from hacore.interlock.locks import Lock, agent_lock_key
 from hacore.node.runtime.joining import identify_machine
 from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster, make_record, make_stored_rule, resource

@@ -8,7 +8,7 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, RULES, STATIC_STATS, STATUS, UPDATE, lrm_key
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.node_reports import COPIES_REPORT, PREREQUISITES_REPORT
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.service_results import Problem
 from tests.support.reasons import make_reason
 from tests.unit.admin.cli.fake_cluster import FakeCluster

@@ -12,8 +12,9 @@ import pytest
 from hacore.admin.api import status_reader
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.findings.phrases import format_age
-from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import Unavailable
+from hacore.interlock.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore
 from tests.unit.admin.cli.fake_cluster import (

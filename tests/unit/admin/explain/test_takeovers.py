@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from hacore.admin.explain.incidents import explain_fencing, explain_service_past
 from hacore.admin.explain.wording import describe_entry
 from hacore.core.membership.machine_requests import RecordTakeover, TakeoverCause
-from hacore.core.protocol.locks import DEPARTED, heartbeat_key
+from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.history_store import read_history, record_takeover
 from tests.unit.admin.cli.conftest import cluster

@@ -8,7 +8,6 @@ from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.manager_status import Status
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import CollectCheckResults, EndOrphans, KillServices
-from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.requests import Request, RequestGenerator
 from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, Sleep, WallClock
 from hacore.core.protocol.store_requests import Read, Snapshot, Transact, Unavailable
@@ -21,6 +20,7 @@ from hacore.core.protocol.watchdog_requests import (
     OpenWatchdog,
     ResumeWatchdog,
 )
+from hacore.interlock.locks import Lock
 from hacore_lab.sim.cluster_state import MemoryStore
 from tests.unit.core.daemons.drive import drive, select
 

@@ -8,17 +8,17 @@ from msgspec.structs import replace
 from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.daemons.state_machine import performs, store_checks
-from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.requests import Request, RequestGenerator
 from hacore.core.protocol.round_requests import Clock, EmitEvent, PendingSignals, RowFired, Sleep, WallClock
+from hacore.core.protocol.state_machine import performs, store_checks
 from hacore.core.protocol.store_requests import Committed, Conflict, Transact, Unavailable
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.interlock.multiplexer import WatchdogMux
 from tests.unit.core.daemons.drive import A, drive, fired_rows, select
 
 DARK = Fact("DARK", FactSource.READ, "It is dark.")

@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.daemons.crm import CUT_REPORT_S, Crm
+from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.node_watch import EXPIRY_DELAY_S
+from hacore.core.daemons.power_switching import CUT_REPORT_S
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import COMMANDS, MEMBERS, PAIR_KEY, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.core.documents.lrm_status import CheckReport
@@ -23,8 +24,8 @@ from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import Event, NodeObservations
 from hacore.core.protocol.description_requests import DescribeServices, ServiceDescription
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.heartbeats import DEPARTED, SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.lease_requests import CollectLeaseRequests, LeaseMessage, SendAgreement
-from hacore.core.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY, SWITCHED_OFF, Lock, heartbeat_key
 from hacore.core.protocol.power_requests import (
     CollectPowerOnOutcomes,
     CollectPowerOutcomes,
@@ -75,6 +76,7 @@ from hacore.core.protocol.tables.crm_table import (
     TOKEN_CURRENT,
     WRITE_CHANGES,
 )
+from hacore.interlock.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
 from tests.support.lrm_reports import make_lrm_status
 from tests.support.reasons import make_reason
 from tests.unit.core.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench

@@ -6,13 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, LeaseExtension, PeerSelection, WatchdogDeadline
+from hacore.core.daemons.peer_selection import PeerSelection
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS, STATUS
 from hacore.core.documents.manager_status import Status
 from hacore.core.documents.node_reports import DEVICES_REPORT
+from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key
 from hacore.core.protocol.job_requests import EndOrphans, FindResetReasons, KillServices
 from hacore.core.protocol.lease_requests import AskPeers, LeaseMessage
-from hacore.core.protocol.locks import DEPARTED, Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.store_requests import ABSENT
 from hacore.core.protocol.watchdog_requests import (
@@ -25,6 +25,11 @@ from hacore.core.protocol.watchdog_requests import (
     Refused,
     ResumeWatchdog,
 )
+from hacore.interlock.deadline import WatchdogDeadline
+from hacore.interlock.extension import LeaseExtension
+from hacore.interlock.kill import FinalKill, KillOrder
+from hacore.interlock.lease import Lease
+from hacore.interlock.locks import Lock, agent_lock_key
 from tests.unit.core.daemons.scripted_host import TIMING, ScriptedHost
 
 # ------------------------------------------------------------------------------------------------------------ peers

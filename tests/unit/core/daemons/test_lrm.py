@@ -55,7 +55,6 @@ from hacore.core.protocol.job_requests import (
     StopCopy,
 )
 from hacore.core.protocol.lease_requests import AskPeers, CollectAgreements, LeaseMessage
-from hacore.core.protocol.locks import FENCING_OWNER, Lock
 from hacore.core.protocol.requests import RequestGenerator
 from hacore.core.protocol.round_requests import EmitEvent, PendingSignals, RowsDecided, Sleep, WallClock
 from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy, Health, HoldsReport, HoldState, RunningAction
@@ -128,6 +127,7 @@ from hacore.core.protocol.watchdog_requests import (
     OpenWatchdog,
     ResumeWatchdog,
 )
+from hacore.interlock.locks import FENCING_OWNER, Lock
 from tests.support.lrm_reports import add_report, list_results, make_lrm_status
 from tests.unit.core.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 

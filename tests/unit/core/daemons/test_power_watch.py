@@ -11,11 +11,13 @@ from hacore.core.documents.document_keys import STATUS
 from hacore.core.documents.manager_status import Status
 from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import DEPARTED, MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key
 from hacore.core.protocol.power_requests import CollectPowerReports, PowerReport, QueryPower
 from hacore.core.protocol.requests import JSON, Handlers, run_requests
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.store_requests import Document, Snapshot
+from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 
 TIMING = Timing(outage_s=8)
 EXACT_TIMING = Timing(outage_s=8, heartbeat_s=2, call_timeout_s=0.5, offline_s=4.5, offline_delay_s=13.5)

@@ -10,7 +10,6 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
-from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.watchdog_requests import (
     Accepted,
@@ -23,6 +22,7 @@ from hacore.core.protocol.watchdog_requests import (
     SaveDeadlines,
     ShortenTimeout,
 )
+from hacore.interlock.multiplexer import WatchdogMux
 from tests.unit.core.daemons.faulty_host import Fault, FaultyHost, ProcessEndedError, fault_lists, run_random_histories
 
 MIN_WAIT_S = 0.125

@@ -26,14 +26,7 @@ from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.operator_documents import Command, Commands, commands_of
 from hacore.core.documents.settings_document import FenceDevice, Settings
-from hacore.core.protocol.locks import (
-    DEPARTED,
-    Lock,
-    agent_lock_key,
-    expiry_key,
-    heartbeat_key,
-    is_switched_off,
-)
+from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key, is_switched_off
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables.takeover_table import (
     COPY_DATA,
@@ -50,6 +43,7 @@ from hacore.core.protocol.tables.takeover_table import (
     SWITCH_PEER_OFF,
     WITHDRAW,
 )
+from hacore.interlock.locks import Lock, agent_lock_key, expiry_key
 from tests.unit.core.daemons.scripted_host import TIMING, ScriptedHost
 
 DEVICES = [[FenceDevice("fence_ipmilan")]]

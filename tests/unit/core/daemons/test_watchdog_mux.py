@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import Clock, EmitEvent
@@ -26,6 +25,7 @@ from hacore.core.protocol.watchdog_requests import (
     SaveDeadlines,
     ShortenTimeout,
 )
+from hacore.interlock.multiplexer import WatchdogMux
 from tests.unit.core.daemons.drive import drive, fired_rows, select
 
 TIMING = Timing()

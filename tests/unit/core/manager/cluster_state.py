@@ -37,9 +37,9 @@ from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import Plan, with_documents
 from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import NodeObservations
-from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.core.protocol.table import CompiledTable, Match
+from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.services.registry import describe_service
 from tests.support.lrm_reports import add_report
 

@@ -8,8 +8,8 @@ from hacore.core.documents.operator_documents import Command, Commands
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.manager.round_state import NodeObservations
-from hacore.core.protocol.locks import FENCING_OWNER, Lock
 from hacore.core.protocol.tables.service_table import SERVICE
+from hacore.interlock.locks import FENCING_OWNER, Lock
 from tests.unit.core.manager.cluster_state import LAST_REQUEST_ID, MASTER_NODE, NODES, ClusterState
 
 SIDS = ("proc:a", "proc:b", "vm:1")

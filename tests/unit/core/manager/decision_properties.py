@@ -14,9 +14,9 @@ from hacore.core.manager import services
 from hacore.core.manager.queries import read_state
 from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import RoundState
-from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.core.protocol.table import Row
+from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
 from tests.unit.core.manager.cluster_state import (
     LAST_REQUEST_ID,
     MASTER_NODE,

@@ -7,8 +7,8 @@ import pytest
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import Disarm, status_of
 from hacore.core.documents.resources import Resource
-from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.tables.disarm_table import DISARM
+from hacore.interlock.locks import Lock
 from tests.unit.core.manager.cluster_state import (
     NODES,
     VM,

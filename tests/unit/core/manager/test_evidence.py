@@ -21,7 +21,6 @@ from hacore.core.manager.round import _build_decision
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.services import ACTIONS, FACTS, ServiceStep
 from hacore.core.protocol.description_requests import ServiceDescription
-from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import Health
 from hacore.core.protocol.store_requests import Votes
@@ -46,6 +45,7 @@ from hacore.core.protocol.tables.service_table import (
     START_RECORDED,
     SUCCEEDED,
 )
+from hacore.interlock.locks import Lock, agent_lock_key
 from tests.support.lrm_reports import make_lrm_status
 from tests.unit.core.manager.cluster_state import (
     MASTER_NODE,

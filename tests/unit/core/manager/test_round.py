@@ -19,10 +19,10 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round import MASTER_TABLES, can_be_master, has_pending_work
 from hacore.core.manager.round_state import NodeObservations
-from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.table import ALWAYS
 from hacore.core.protocol.tables.node_table import NODE
 from hacore.core.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, NEW_REQUEST_ID, SERVICE, WANT_STOP
+from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
 from tests.unit.core.manager.cluster_state import (
     MASTER_NODE,
     VM,

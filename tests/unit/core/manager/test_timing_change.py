@@ -12,7 +12,7 @@ from hacore.core.documents.operator_documents import Update
 from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.node_lifecycle import TimingChange, can_coexist, timing_key
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock
 from tests.unit.core.manager.cluster_state import make_snapshot
 
 NODES = ["n1", "n2", "n3"]

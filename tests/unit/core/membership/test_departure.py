@@ -11,7 +11,8 @@ from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.departure import CLAIM_KEY, can_leave, is_peer_leaving, leave_pair
 from hacore.core.membership.etcd_member import OUTDATED_DIRECTORY
 from hacore.core.membership.machine_requests import CallStore, Pause
-from hacore.core.protocol.locks import DEPARTED, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key
+from hacore.interlock.locks import Lock, agent_lock_key
 from tests.support.lrm_reports import make_lrm_status
 from tests.unit.core.membership.scripted_machine import (
     LOG_FILE,

@@ -18,7 +18,7 @@ from hacore.core.membership.generation_guards import (
     watch_lost_machines,
 )
 from hacore.core.membership.machine_requests import ReadFile
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import Transact
 from tests.unit.core.membership.scripted_machine import ScriptedMachine
 

@@ -27,7 +27,7 @@ from hacore.core.membership.machine_requests import (
     RecordCommand,
 )
 from hacore.core.membership.recovery import ConfirmOldCopy, CreateStore
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore_lab.sim.cluster_state import MemoryStore
 from tests.unit.core.membership.scripted_machine import (
     ANY_MEMBER,

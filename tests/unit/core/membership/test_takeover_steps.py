@@ -30,8 +30,8 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.membership.takeover_steps import CALL_TIMEOUT_S, MESSAGES, TakeoverSteps, read_note
+from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key, is_switched_off
 from hacore.core.protocol.job_requests import WORKED_FILE
-from hacore.core.protocol.locks import DEPARTED, heartbeat_key, is_switched_off
 from hacore.core.protocol.round_requests import WallClock
 from tests.unit.core.membership.scripted_machine import (
     DEVICE,

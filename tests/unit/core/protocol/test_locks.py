@@ -5,17 +5,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from hacore.core.protocol.locks import (
-    FENCING_OWNER,
-    MANAGER_LOCK_KEY,
-    ChangeTracker,
-    Lock,
-    agent_lock_key,
-    has_departed,
-    heartbeat_key,
-    is_switched_off,
-)
+from hacore.core.protocol.heartbeats import has_departed, heartbeat_key, is_switched_off
 from hacore.core.protocol.store_requests import ABSENT, Document, Snapshot
+from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key
 
 KEY = agent_lock_key("n1")
 LIFETIME_S = 9.0

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.core.daemons.state_machine import Stepper, build_machine
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.state_machine import Stepper, build_machine
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table, TableError
 from hacore_lab.table_stepper import TableStepper
 from tests.model_check.truth_tables import fact_columns, satisfying_cases

@@ -26,7 +26,7 @@ from hacore.core.membership.machine_requests import (
     Systemctl,
     WriteFile,
 )
-from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
+from hacore.core.protocol.heartbeats import SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.requests import JSON, Handlers, RequestGenerator, run_requests
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.peer_socket import PeerKeys

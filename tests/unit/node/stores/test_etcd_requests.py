@@ -12,7 +12,7 @@ import pytest
 from hacore.core.documents.document_keys import PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.protocol.durations import CallTimeout, Timing
-from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
+from hacore.core.protocol.heartbeats import SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.store_requests import Committed, Conflict, Document, Snapshot, Transact, Unavailable
 from hacore.node.stores import StoreError, call_store, etcd, etcd_gateway, etcd_ranking
 from hacore.node.stores.etcd import MAX_BASIS_AGE_S, EtcdStore

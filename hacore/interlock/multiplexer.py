@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import ClassVar
 
-from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock, EmitEvent
+from hacore.core.protocol.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import watchdog_table as protocol
 from hacore.core.protocol.watchdog_requests import (
