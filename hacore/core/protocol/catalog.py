@@ -24,6 +24,7 @@ from hacore.core.protocol.tables import (
     watchdog_table,
     worker_table,
 )
+from hacore.interlock import lease_table, lock_table, owner_table
 
 _MODULES = (
     shared,
@@ -40,6 +41,9 @@ _MODULES = (
     replica_table,
     takeover_table,
     watchdog_table,
+    lease_table,
+    lock_table,
+    owner_table,
 )
 _DECLARED = [value for module in _MODULES for value in vars(module).values()]
 TABLES = {table.name: table for table in _DECLARED if isinstance(table, Table)}
