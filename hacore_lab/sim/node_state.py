@@ -24,6 +24,7 @@ from hacore.core.protocol.watchdog_requests import Message
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.part_machine import PartTask
 from hacore.core.supervision.parts import Supervision
+from hacore.interlock.permits import Permits
 
 
 class SideEffects(SideEffectHost):
@@ -121,6 +122,8 @@ class SimProcess(Struct, eq=False):
     """The same for its stops of second copies."""
     supervision: Supervision = field(default_factory=lambda: Supervision(PartTask.run, HealthTracker(print)))
     """The parts and health checks of an LRM."""
+    permits: Permits = field(default_factory=Permits)
+    """Those that an LRM has given to its workers."""
     resume: Callable[[], None] | None = None
     """Continues a worker that waits for the tasks of its parts."""
     power_outcomes: list[PowerOutcome] = []
@@ -138,7 +141,7 @@ class SimProcess(Struct, eq=False):
     collected_s: float = 0.0
     """When the CRM collected these requests, without skipped time."""
     operations: JobOperations | None = None
-    """Of a worker, from its first request about its service."""
+    """Those of a worker."""
     connection: MuxConnection | None = None
     messages: deque[Message] = field(default_factory=deque)
     receive_number: int = 0

@@ -18,11 +18,13 @@ from hacore.core.documents.service_facts import collect_facts
 from hacore.core.evidence.observations import Processes
 from hacore.core.evidence.reset import find_reset_reasons
 from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.release import search_end
 from hacore.core.operations.searches import CopySearch, explain_outside_starts, is_present
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_service
 from hacore.core.protocol.description_requests import DescribeServices
 from hacore.core.protocol.job_requests import (
     CanMigrate,
+    CheckEnds,
     CollectCheckResults,
     CollectOutcomes,
     EndOrphans,
@@ -34,6 +36,7 @@ from hacore.core.protocol.job_requests import (
     KillServices,
     ListStarted,
     Outcome,
+    Permit,
     Purpose,
     RunCheck,
     Spawn,
@@ -149,7 +152,8 @@ class RequestHandler(PeerNetwork, Replicas):
             ResumeWatchdog: lambda process, _: self._connect(process, "resume", 0.0),
             KeepAlive: lambda process, request: self._call_mux(process, "keepalive", request.deadline_s),
             CloseWatchdog: lambda process, _: self._call_mux(process, "close", 0.0),
-            Spawn: lambda lrm, request: self.spawn(lrm, request.job),
+            Spawn: lambda lrm, request: self.spawn(lrm, request.job, request.permit),
+            CheckEnds: self._check_ends,
             CollectOutcomes: self._collect_outcomes,
             FindServices: self._find_services,
             FindCopies: self._find_copies,
@@ -204,7 +208,7 @@ class RequestHandler(PeerNetwork, Replicas):
     def _emit_event(self, process: SimProcess, request: EmitEvent) -> None:
         self.log_event(process.actor, request.event, request.fields)
 
-    def spawn(self, lrm: SimProcess, job: Job) -> None:
+    def spawn(self, lrm: SimProcess, job: Job, permit: Permit) -> None:
         """Start a worker of an LRM."""
         self.log(lrm, f"spawns {job.state} {job.sid}, request {job.request_id}")
         self._get_copy_search(lrm).forget(job.sid)
@@ -212,6 +216,7 @@ class RequestHandler(PeerNetwork, Replicas):
         node = lrm.node
         worker = use_table_stepper(self.make_worker(node.name, job))
         node.workers.append(process := SimProcess(self.next_number(), "worker", node, worker, lrm, worker.work()))
+        process.operations = JobOperations(self._get_host(node), lrm.supervision, job, lrm.permits.accept(permit))
         self.schedule(self.rng.uniform(0, 0.02) + node.worker_delays_s.pop(job.sid, 0.0), self.answer, process)
 
     def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> object:
@@ -234,6 +239,10 @@ class RequestHandler(PeerNetwork, Replicas):
         ended = lrm.check_results
         lrm.check_results = {}
         return ended
+
+    def _check_ends(self, lrm: SimProcess, request: CheckEnds) -> object:
+        host = self._get_host(lrm.node)
+        return tuple(search_end(host, job, lrm.permits.accept(permit)) for job, permit in request.searches)
 
     def _find_copies(self, lrm: SimProcess, request: FindCopies) -> object:
         search = self._get_copy_search(lrm)
@@ -567,6 +576,7 @@ class RequestHandler(PeerNetwork, Replicas):
         for ended in (node.workers, node.operations, lrm.outcomes):
             ended.clear()
         self.checker.on_workers_ended(lrm)
+        lrm.permits.revoke_all()
         get_supervision(lrm).cancel()
         node.survivors |= sids & node.running & self.services.uncontained
         node.pending_writes |= sids & node.running & self.services.on_shared_storage
@@ -587,8 +597,7 @@ class RequestHandler(PeerNetwork, Replicas):
         return self._finish_later(lrm, self.rng.uniform(0.01, MAX_KILL_S), kill)
 
     def _get_operations(self, worker: SimProcess) -> JobOperations:
-        if worker.operations is None:
-            worker.operations = JobOperations(self._get_host(worker.node), worker.root.supervision, worker.machine.job)
+        assert worker.operations
         return worker.operations
 
     def _await(self, worker: SimProcess, waiting: Waiting[object]) -> object:

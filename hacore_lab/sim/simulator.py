@@ -417,8 +417,8 @@ class Simulator(RequestHandler):
                 )
             elif result.code in {"retry", "failed"} and process.machine.job.state == "started":
                 result = replace(result, problem=Problem(Reason(Cause.OTHER, "", "timed out"), self.now))
-            if process.operations:
-                result = process.operations.finish(process.operations.add_holder(result))
+            operations = self._get_operations(process)
+            result = operations.finish(operations.add_holder(result))
             lrm.outcomes.append(result)
             self.checker.on_outcome(lrm, result)
             if lrm.sleep and lrm.sleep.is_ended_by(result):

@@ -15,9 +15,10 @@ from hacore.core.operations.hold_watch import HoldWatch
 from hacore.core.operations.part_stop import PartStop
 from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
-from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.job_requests import Job, Permit
 from hacore.core.supervision.part_machine import PartsRequest, PartTask
 from hacore.core.supervision.parts import Supervision, Supervisor, Waiting
+from hacore.interlock.permits import Permits
 from hacore.services.execution import OperationThread
 from hacore.services.local_host import LocalHost
 
@@ -40,7 +41,9 @@ class ServiceCalls:
     def _open(self, sid: str, config: Config) -> Service:
         settings = dict(config)
         holds = settings.pop("holds", ())
-        return Service(self._host, sid, settings, holds)
+        service = Service(self._host, sid, settings, holds)
+        service.permit = Permits().accept(Permit(sid, 0, may_start=True))  # there is no other node
+        return service
 
     def probe(self, sid: str, config: Config) -> bool:
         """True if the service runs, False if it has ended. Raises :class:`ServiceBrokenError`, or else if unknown."""

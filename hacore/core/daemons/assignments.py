@@ -133,11 +133,26 @@ class NodeDuties(Struct, frozen=True, dict=True):
         return frozenset(sid for sid, record in self.local_records if record.state == "started")
 
     @cached_property
+    def wanted_services(self) -> frozenset[str]:
+        """The services whose owner records this node should have."""
+        return frozenset(sid for sid, record in self.local_records if record.state in {"new", "started"})
+
+    @cached_property
+    def active_services(self) -> frozenset[str]:
+        """The services that run here, or whose next job or thaw is to be expected here."""
+        return frozenset(
+            sid for sid in self.possibly_running if self.status.services[sid].state not in {"stopped", "recovery"}
+        )
+
+    @cached_property
+    def live_moves(self) -> Sequence[tuple[str, ServiceRecord]]:
+        """The records of the services that must leave this node while they run."""
+        return [(sid, record) for sid, record in self.local_records if record.state == "migrate"]
+
+    @cached_property
     def cancelled_moves(self) -> frozenset[str]:
         """The request ids of the live moves that the host must abort."""
-        return frozenset(
-            record.request_id for _, record in self.local_records if record.state == "migrate" and record.cancellation
-        )
+        return frozenset(record.request_id for _, record in self.live_moves if record.cancellation)
 
     def must_abort_start(self, sid: str) -> bool:
         """Whether an operator waits for the service's stop or move, also as a part of that of a required service."""
@@ -417,13 +432,13 @@ class NodeDuties(Struct, frozen=True, dict=True):
             reasons.append("a node that is marked for fencing is always reset")
         return tuple(reasons)
 
-    def kill_jobs(self, stopped: Collection[str] = ()) -> tuple[Job, ...]:
+    def kill_jobs(self, stopped: Collection[str] = (), owned: Collection[str] = ()) -> tuple[Job, ...]:
         """Jobs for all services that may run here. Without a configuration, the one of the last start is used.
 
-        ``stopped``: the services that were stopped for the shutdown.
+        ``stopped``: the services that were stopped for the shutdown. ``owned``: those that the interlock demands.
         """
-        sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in NOT_RUNNING_STATES]
-        return tuple(self._make_stop_job(Purpose.KILL, sid) for sid in sids if sid not in stopped)
+        sids = {sid for sid in self.possibly_running if self.status.services[sid].state not in NOT_RUNNING_STATES}
+        return tuple(self._make_stop_job(Purpose.KILL, sid) for sid in sorted(sids.difference(stopped).union(owned)))
 
     def list_stopped_jobs(self) -> tuple[Job, ...]:
         """Jobs for the services of this node that should not run."""

@@ -15,7 +15,7 @@ from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.power_switching import PowerOffs, PowerOns
 from hacore.core.daemons.shutdown import Departure
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import SETTINGS, STATUS
+from hacore.core.documents.document_keys import OWNERS, SETTINGS, STATUS
 from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_list import node_names_of
@@ -36,14 +36,15 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.description_requests import DescribeServices, ServiceFacts
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key
-from hacore.core.protocol.lease_requests import CollectLeaseRequests, LeaseMessage, SendAgreement
+from hacore.core.protocol.lease_requests import LeaseMessage
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
-from hacore.core.protocol.round_requests import Clock, EmitEvent, RowDecision, Sleep
+from hacore.core.protocol.round_requests import EmitEvent, RowDecision, Sleep
 from hacore.core.protocol.state_machine import Evaluators, performs, store_checks
-from hacore.core.protocol.store_requests import Committed, CountVotes, Document, Read, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Committed, CountVotes, Document, Snapshot, Unavailable
 from hacore.core.protocol.table import Action, Fact, Row, Table
 from hacore.core.protocol.tables import crm_table as protocol
 from hacore.interlock.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
+from hacore.interlock.master_interlock import MasterInterlock
 
 
 class Crm(Daemon):
@@ -75,6 +76,7 @@ class Crm(Daemon):
         """Whether this process has tried to take that lock."""
         self._elected_round_s = self._observed_round_s = self._collected_round_s = -inf
         """The last rounds in which it became master, observed the nodes as master, and collected lease requests."""
+        self.interlock = MasterInterlock(node, timing, tables)
         self.watch = NodeWatch(node, timing)
         self.lrm_watch = LrmWatch(node, timing)
         self.stall_watch = StallWatch(timing)
@@ -88,11 +90,13 @@ class Crm(Daemon):
         """The inputs of that decision, which is made again only when they change."""
         self.chosen = NO_DECISION
         """The decision that a row has chosen to write."""
+        self._has_lost_write = False
+        """Whether its last decision was not written. A node may have changed the owner records at the same time."""
         self.migration = MigrationPace(timing)
         self._service_facts: Mapping[str, ServiceFacts] = {}
         self._facts_basis: object = None
         self.node_to_fence = ""
-        self.power_offs = PowerOffs(timing.reboot_s)
+        self.power_offs = PowerOffs(self.interlock, timing.reboot_s)
         self.power_ons = PowerOns()
         self.lease_requests: list[LeaseMessage] = []
         """The requests of LRMs to extend their leases, which this round must still answer."""
@@ -120,7 +124,8 @@ class Crm(Daemon):
         # During an outage the time of silence does not grow, so a CRM would wake up again and again.
         watched = self._get_devices() if self.granted else ()
         wake_times_s = self.watch.list_wake_times_s(self.snapshot, watched, self.now_s)
-        return replace(sleep, until_s=min([sleep.until_s, *wake_times_s]))
+        wake_on = (*sleep.wake_on, OWNERS) if self._has_lost_write and self._is_master else sleep.wake_on
+        return replace(sleep, until_s=min([sleep.until_s, *wake_times_s]), wake_on=wake_on)
 
     def on_state_change(self, previous_state: str) -> RequestGenerator[None]:
         if self._is_master:
@@ -133,9 +138,9 @@ class Crm(Daemon):
         if protocol.LEASE_REQUESTED in facts:
             if self._collected_round_s != self.round_start_s:  # once, so that the round ends however many arrive
                 self._collected_round_s = self.round_start_s
-                self.lease_requests = list((yield from ask(CollectLeaseRequests())))
+                self.lease_requests = list((yield from self.interlock.collect_lease_requests()))
                 if self.lease_requests:
-                    self.now_s = yield from ask(Clock())
+                    self.now_s = self.interlock.collected_s
             return
         yield from self._read_documents(facts)
         if self.is_shutting_down and protocol.DEPARTURE_PENDING in facts:
@@ -147,8 +152,8 @@ class Crm(Daemon):
         yield from self.power_offs.collect_outcomes(self.node, self.now_s)
         yield from self.power_ons.collect_outcomes()
         yield from self.watch.power.collect_reports()
-        answer = yield from ask(Read(("",)))
-        self.now_s = yield from ask(Clock())
+        answer = yield from self.interlock.read()
+        self.now_s = self.interlock.read_s
         self.quorate = not isinstance(answer, Unavailable)
         if isinstance(answer, Unavailable):
             return
@@ -219,7 +224,7 @@ class Crm(Daemon):
             self._observed_round_s = self.round_start_s
         rules = self.cache.rules(snapshot, frozenset(node_names_of(snapshot)))
         return replace(
-            self.watch.observe(snapshot, rules, self.now_s),
+            self.watch.observe(snapshot, rules, self.now_s, self.interlock.has_expired),
             elected=self._elected_round_s == self.round_start_s,
             repeated=is_repeated,
             power_off_requested=frozenset(self.power_offs.revisions),
@@ -270,11 +275,7 @@ class Crm(Daemon):
     def _report_expiries(self) -> dict[str, JSON]:
         """Report the expired locks that do not list the master."""
         master = Lock.from_document(self.snapshot[MANAGER_LOCK_KEY]).owner
-        report = {}
-        for node in sorted(self.watch.observations.expired):
-            lock = self.snapshot[agent_lock_key(node)]
-            if not Lock.from_document(lock).is_timed_by(master):
-                report[node] = lock.revision
+        report = self.interlock.report_expiries(sorted(self.watch.observations.expired), master)
         key = expiry_key(self.node)
         return {key: report} if master and report != (self.snapshot[key].value or {}) else {}
 
@@ -282,7 +283,9 @@ class Crm(Daemon):
         **Daemon.evaluators,
         protocol.ELIGIBLE: lambda crm: crm._can_be_master,
         protocol.LOCK_EXPIRED: lambda crm: crm._lock_expired(),
-        protocol.CHANGES_NEEDED: lambda crm: crm.decision.writes or crm._is_migration_due(),
+        protocol.CHANGES_NEEDED: lambda crm: (
+            crm.decision.writes or crm._is_migration_due() or crm.interlock.find_record_change()
+        ),
         protocol.FENCE_LOCK_DUE: lambda crm: crm.decision.node_to_fence in crm.watch.observations.expired,
         protocol.POWERED_OFF: lambda crm: crm.decision.node_to_fence in crm.watch.observations.powered_off,
         protocol.POWER_OFF_DUE: lambda crm: crm.decision.node_to_power_off,
@@ -394,7 +397,7 @@ class Crm(Daemon):
         if self._is_migration_due():
             self.chosen = self.migration.choose_step(self.complete_snapshot, self.round_start_s)
         else:
-            self.chosen = self.decision
+            self.chosen = self.decision if self.decision.writes else NO_DECISION
 
     @performs(protocol.WRITE_CHANGES)
     def _write(self) -> RequestGenerator[None]:
@@ -404,7 +407,11 @@ class Crm(Daemon):
         if not self.chosen.is_migration:
             for key, value in self.chosen.writes.items():
                 writes[key] = keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)
-        yield from self.transact(writes)
+        for node in self.chosen.confirmed_off:
+            self.interlock.accept_confirmation(node)
+        checks = self.expected_revisions()
+        self.granted = checks is not None and (yield from self.interlock.write(checks, writes))
+        self._has_lost_write = not self.granted
         if self.granted:
             for node in self.chosen.confirmed_off:  # as after a power-off, its lock need not expire
                 self.power_offs.record_confirmation(node, self.chosen.basis[agent_lock_key(node)])
@@ -442,8 +449,8 @@ class Crm(Daemon):
     @performs(protocol.TAKE_AGENT_LOCK)
     def _take_agent_lock(self) -> RequestGenerator[None]:
         key = agent_lock_key(self.node_to_fence)
-        taken = Lock.from_document(self.snapshot[key]).acquire(FENCING_OWNER, self.timing.lock_ttl_s)
-        yield from self.transact({key: taken.to_document()})
+        checks = self.expected_revisions()
+        self.granted = checks is not None and (yield from self.interlock.fence(self.node_to_fence, checks))
         if self.granted:
             yield EmitEvent("lock_acquired", {"lock": key})
 
@@ -455,7 +462,7 @@ class Crm(Daemon):
     def _agree(self) -> RequestGenerator[None]:
         request = self.lease_requests.pop(0)
         self.departure.record_lease_request(request.node, self.now_s)
-        yield SendAgreement(request.node, request.number)
+        yield from self.interlock.agree(request)
 
     @performs(protocol.DROP_LEASE_REQUEST)
     def _drop_lease_request(self) -> None:
@@ -471,10 +478,11 @@ def _decisive_revisions(snapshot: Snapshot) -> dict[str, int]:
     """The revisions of all documents on which a decision depends.
 
     Heartbeats and renewals are left out: :class:`NodeObservations` holds what a decision needs of them.
+    Only the interlock uses the owner records.
     """
     return {
         key: document.revision
         for key, document in snapshot.documents.items()
-        if not key.startswith(("heartbeat/", "lock/"))
+        if not key.startswith(("heartbeat/", "lock/", OWNERS))
         or (key.startswith("lock/") and Lock.from_document(document).owner == FENCING_OWNER)
     }

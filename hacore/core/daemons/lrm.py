@@ -15,6 +15,7 @@ from hacore.core.daemons.defects import WATCHDOG, DefectReporter
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.local_service import LocalServices
 from hacore.core.daemons.peer_selection import PeerSelection
+from hacore.core.daemons.record_wishes import EndSearches, make_wishes
 from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.core.daemons.shutdown import LrmShutdown
 from hacore.core.documents.compiled_rules import CompiledRules
@@ -25,6 +26,7 @@ from hacore.core.documents.document_keys import (
     ADMITTED,
     FORMAT_KEY,
     MEMBERS,
+    OWNERS,
     PEERS,
     RESOURCES,
     RULES,
@@ -58,12 +60,11 @@ from hacore.core.evidence.hold_rules import list_unseen
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.heartbeats import heartbeat_key
-from hacore.core.protocol.job_requests import CollectOutcomes, FindServices, ListStarted, Outcome, Spawn
-from hacore.core.protocol.lease_requests import CollectAgreements
+from hacore.core.protocol.job_requests import CollectOutcomes, FindServices, ListStarted, Outcome
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock, EmitEvent, RowsDecided, Sleep
 from hacore.core.protocol.state_machine import Evaluators, performs, store_checks
-from hacore.core.protocol.store_requests import Committed, Document, Read, Snapshot, Unavailable
+from hacore.core.protocol.store_requests import Document, Snapshot, Unavailable
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED
 from hacore.core.protocol.tables import lrm_table as protocol
@@ -71,6 +72,7 @@ from hacore.interlock.deadline import WatchdogDeadline
 from hacore.interlock.kill import FinalKill, KillOrder
 from hacore.interlock.lease import Lease
 from hacore.interlock.locks import Lock, agent_lock_key
+from hacore.interlock.node_interlock import NodeInterlock
 
 _MODE_BY_ACTION = {
     protocol.SET_MODE_ACTIVE: "active",
@@ -146,10 +148,11 @@ class Lrm(Daemon):
         self.duties = self._read_duties(self.snapshot)
         self.publication = Publication(self.duties.lrm_status)
         self.round = LrmRound()
-        self.lease = Lease(timing)
+        self.interlock = NodeInterlock(node, timing, tables)
         self.peer_selection = PeerSelection(node, timing)
-        self.deadline = WatchdogDeadline(timing)
-        self.kill = FinalKill()
+        self.peers: tuple[str, ...] = ()
+        """The nodes to list in the lock."""
+        self.end_searches = EndSearches(self.interlock, timing.monitor_s)
         self.defects = DefectReporter(timing)
         self.shutdown = LrmShutdown(node, timing)
         self.services = LocalServices(timing)
@@ -157,6 +160,18 @@ class Lrm(Daemon):
         self.presence_checks = PresenceChecks(timing.monitor_s)
         self.copies = SecondCopies(tables, self.services, timing.search_s)
         self._reported_exception = ""
+
+    @property
+    def lease(self) -> Lease:
+        return self.interlock.lease
+
+    @property
+    def deadline(self) -> WatchdogDeadline:
+        return self.interlock.deadline
+
+    @property
+    def kill(self) -> FinalKill:
+        return self.interlock.kill
 
     # -------------------------------------------------------------------------------------------------- facts
 
@@ -203,7 +218,10 @@ class Lrm(Daemon):
         if self.round.has_spawned or not self.round.is_spawn_owed:
             outcomes = yield from ask(CollectOutcomes())
             self.jobs.outcomes += self.defects.take_notices(outcomes)
-        answer = yield from ask(Read(self._list_keys()))
+            for outcome in outcomes:
+                if isinstance(outcome, Outcome) and outcome.receipt:
+                    self.interlock.ownership.take_receipt(outcome.receipt)
+        answer = yield from self.interlock.read(self._list_keys())
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
         if isinstance(answer, Unavailable):
@@ -216,11 +234,38 @@ class Lrm(Daemon):
         else:
             self._follow_documents(valid)
         self._record_outcomes()
+        if self.quorate:
+            yield from self._follow_owners()
         if not self.job_facts.isdisjoint(facts):
             self.jobs.select_jobs(self.duties, self.now_s, self.round_start_s)
             yield from self._trace_gate()
-        if self.services.running or self.duties.records:
+        if self._is_at_work() or self.duties.records:
             self.last_busy_s = self.now_s
+
+    def _follow_owners(self) -> RequestGenerator[None]:
+        """Have the interlock take, free and freeze the owner records, before any job or report that depends on them."""
+        is_closing = self._is_closing()
+        if self.public_state == "lost_agent_lock" and not is_closing:
+            return  # the next write must be that of the lock
+        yield from self.end_searches.run(self.duties, self.services, self.now_s)
+        wishes = make_wishes(self.duties, self.services, is_closing=is_closing)
+        is_confirmed = yield from self.interlock.ownership.follow(wishes)
+        if not is_confirmed and (self._holds_lock() or self.is_shutting_down):
+            self.quorate = False
+
+    def _is_closing(self) -> bool:
+        """Whether the master needs nothing guarded here any more, and the LRM would like to close its watchdog."""
+        duties = self.duties
+        if self.services.running:
+            return False
+        is_drained = self.node in duties.status.maintenance and not duties.has_frozen_services()
+        if (self.signals or duties.status.is_disarming() or is_drained or not duties.records) and duties.is_idle():
+            return True
+        return self._must_stop() and self.jobs.stops.has_stopped_all(duties)
+
+    def _is_at_work(self) -> bool:
+        """Whether a worker runs, or the interlock must still verify the end of a service, or freeze its record."""
+        return bool(self.services.running) or not self.interlock.may_close
 
     def _list_keys(self) -> tuple[str, ...]:
         """Return the prefixes of the documents to read."""
@@ -262,7 +307,7 @@ class Lrm(Daemon):
 
     def _read_without_store(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if protocol.PEERS_AGREED in facts:
-            self.lease.extension.record((yield from ask(CollectAgreements())))
+            yield from self.interlock.collect_agreements()
         self.now_s = yield from ask(Clock())
         self.round.retry_s = min(self.round_start_s + self.timing.round_s / 2, self.deadline.kill_at_s)
         if protocol.UPKEEP_READY in facts:
@@ -300,6 +345,8 @@ class Lrm(Daemon):
         due_s = self.now_s if self._has_work_left() else min(self.round.retry_s, self.round.next_check_s)
         # A service moves only when other nodes have answered the failure of a check.
         wake_on = (*sleep.wake_on, CHECKS_REPORT.prefix, UPDATE) if self.jobs.node_checks.checks else sleep.wake_on
+        if not all(map(self.interlock.ownership.may_start, self.duties.wanted_services)):
+            wake_on = (*wake_on, OWNERS)
         # Each publication costs all nodes a round, so a batch is published when its newest job has ended.
         batch = self.jobs.list_running_batch(self.now_s)
         return Sleep(
@@ -427,7 +474,7 @@ class Lrm(Daemon):
         protocol.JOB_READY: lambda lrm: lrm.jobs.ready_job,
         protocol.STOP_READY: lambda lrm: lrm.jobs.stops.next_job,
         protocol.ALL_STOPPED: lambda lrm: lrm.jobs.stops.has_stopped_all(lrm.duties),
-        protocol.WORKER_RUNNING: lambda lrm: lrm.services.running,
+        protocol.WORKER_RUNNING: lambda lrm: lrm._is_at_work(),
         protocol.RESULTS_NEW: lambda lrm: lrm.services.has_news or lrm._has_news_of_shutdown(),
         protocol.IDLE_TIMEOUT: lambda lrm: lrm.now_s - lrm.last_busy_s > lrm.timing.idle_rounds * lrm.timing.round_s,
         protocol.ACCEPTED: lambda lrm: lrm.deadline.was_accepted,
@@ -515,71 +562,64 @@ class Lrm(Daemon):
 
     @performs(protocol.OPEN_WATCHDOG)
     def _open_watchdog(self) -> RequestGenerator[None]:
-        yield from self.deadline.open((yield from ask(Clock())))
+        yield from self.interlock.open()
 
     @performs(protocol.RESUME_WATCHDOG)
     def _resume_watchdog(self) -> RequestGenerator[None]:
-        yield from self.deadline.resume()
+        yield from self.interlock.resume()
 
     @performs(protocol.KEEP_ALIVE)
     def _keep_alive(self) -> RequestGenerator[None]:
-        yield from self.deadline.move(self.lease.sent_s)
-        if self.deadline.was_accepted:
-            self.lease.record_renewal()
+        yield from self.interlock.feed()
 
     @performs(protocol.CLOSE_WATCHDOG)
     def _close_watchdog(self) -> RequestGenerator[None]:
-        self.lease.extension.rely_on(())
         self.jobs.end_upkeep()
-        yield from self.deadline.close()
+        yield from self.interlock.close()
 
     # ------------------------------------------------------------------------------------------------ the lock
 
     @performs(protocol.TAKE_LOCK)
     def _take_lock(self) -> RequestGenerator[None]:
         before = Lock.from_document(self.snapshot[self._lock_key])
-        yield from self._write_lock(self.lease.add_peers(before.acquire(self.node, self.timing.lock_ttl_s)))
+        yield from self._hold_lock(self.snapshot[self._lock_key], {}, is_new_term=True)
         if self.granted:
             yield EmitEvent(before.acquisition_event(self.node), {"lock": self._lock_key})
 
     @performs(protocol.RENEW_LOCK)
     def _renew_lock(self) -> RequestGenerator[None]:
         heartbeat = yield from self.make_heartbeat()
-        renewed = Lock.from_document(self.lease.lock).renew()
-        yield from self._write_lock(self.lease.add_peers(renewed), heartbeat)
+        yield from self._hold_lock(self.lease.lock, heartbeat, is_new_term=False)
         self.has_written_heartbeat = self.granted
 
     @performs(protocol.RELEASE_LOCK)
     def _release_lock(self) -> RequestGenerator[None]:
         yield from self.copies.report_ended_jobs()  # after a shutdown, no further round writes them to the history
-        yield from self._write_lock(Lock.from_document(self.lease.lock).release())
+        checks = self.expected_revisions()
+        self.granted = checks is not None and (yield from self.interlock.release_lock(checks))
 
     @performs(protocol.LIST_PEERS)
     def _list_peers(self) -> None:
         if self._has_documents:  # otherwise this node would seem to be the only one
-            self.lease.peers = self.peer_selection.select(self.snapshot, self._read_s)
-            self.lease.grace_s = self.peer_selection.grace_s
+            self.peers = self.peer_selection.select(self.snapshot, self._read_s)
 
-    def _write_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
-        self.lease.sent_s = yield from ask(Clock())
-        answer = yield from self.transact({self._lock_key: lock.to_document(), **more})
-        if isinstance(answer, Committed):
-            self.lease.lock = Document(lock.to_document(), answer.revision)
+    def _hold_lock(self, basis: Document, more: Mapping[str, JSON], *, is_new_term: bool) -> RequestGenerator[None]:
+        self.granted = False
+        if (checks := self.expected_revisions()) is not None:
+            grace_s = self.peer_selection.grace_s
+            self.granted = yield from self.interlock.hold_lock(
+                basis, checks, self.peers, grace_s, more, is_new_term=is_new_term
+            )
 
     # --------------------------------------------------------------------------------------- without the store
 
     @performs(protocol.ASK_PEERS)
     def _ask_peers(self) -> RequestGenerator[None]:
-        yield self.lease.extension.make_request(self.now_s)
+        yield from self.interlock.ask_peers()
 
     @performs(protocol.EXTEND_DEADLINE)
     def _extend_deadline(self) -> RequestGenerator[None]:
-        asked_s = self.lease.extension.asked_s or 0.0
-        self.lease.extension.close_request()
-        yield from self.deadline.move(asked_s)
-        if self.deadline.was_accepted and not self.lease.is_extended:
-            self.lease.is_extended = True
-            yield EmitEvent("lease_extended", {"peers": sorted(self.lease.extension.needed)})
+        yield from self.interlock.extend()
 
     @performs(protocol.CHOOSE_UPKEEP)
     def _choose_upkeep(self) -> None:
@@ -589,7 +629,7 @@ class Lrm(Daemon):
     def _kill_services(self) -> RequestGenerator[None]:
         self.jobs.record_kill()
         order = KillOrder(
-            self.duties.kill_jobs(self.jobs.stops.stopped),
+            self.duties.kill_jobs(self.jobs.stops.stopped, self.interlock.ownership.list_at_risk()),
             self.duties.list_stopped_jobs(),
             self.duties.list_reset_reasons(self.jobs.stops.stopped),
             self.deadline.at_s,
@@ -599,12 +639,12 @@ class Lrm(Daemon):
             is_marked=self.duties.is_fence_requested(),
             have_stops_failed=self.is_shutting_down and self.jobs.stops.have_failed(self.duties),
         )
-        yield from self.kill.kill_services(order)
+        yield from self.interlock.kill_services(order)
 
     @performs(protocol.END_ORPHANS)
     def _end_orphans(self) -> RequestGenerator[None]:
         self.deadline.is_resume_due = False
-        yield from self.kill.end_orphans()
+        yield from self.interlock.end_orphans()
 
     # ----------------------------------------------------------------------------------- publishing and workers
 
@@ -693,7 +733,9 @@ class Lrm(Daemon):
         self.jobs.further_jobs = []
         is_shutdown = self.is_shutting_down or self.duties.status.shutdown
         for job in jobs:
-            yield Spawn(self.jobs.start(job, self.duties, self.round_start_s, is_shutdown=is_shutdown))
+            yield from self.interlock.spawn(
+                self.jobs.start(job, self.duties, self.round_start_s, is_shutdown=is_shutdown)
+            )
             self.jobs.starting = None
             # On a busy node, 32 spawns have taken 3.8 s, which cost it its lock. The next round selects the rest again.
             if job is jobs[-1] or self._is_renewal_due((yield from ask(Clock()))):

@@ -26,7 +26,7 @@ from hacore.core.protocol.durations import Timing, start_pause_s
 from hacore.core.protocol.heartbeats import has_departed, heartbeat_key, is_switched_off
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.interlock.expiry import ChangeTracker
-from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
+from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 
 ABSENCE_TIMEOUT_S = 3600.0
 """A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""
@@ -109,7 +109,9 @@ class NodeWatch:
             self._last_outage_s = self.outage_since_s
             self.outage_since_s = None
 
-    def observe(self, snapshot: Snapshot, rules: CompiledRules, now_s: float) -> NodeObservations:
+    def observe(
+        self, snapshot: Snapshot, rules: CompiledRules, now_s: float, has_expired: Callable[[str], bool]
+    ) -> NodeObservations:
         """Return what the documents, and their changes up to now, show about the nodes."""
         timing = self.timing
         timer = self._failure_timer
@@ -147,7 +149,7 @@ class NodeWatch:
             lost=silent | switched_off | found_off,
             overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
             gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
-            expired=frozenset(node for node in nodes if self._has_expired(snapshot, node, now_s)),
+            expired=frozenset(filter(has_expired, nodes)),
         )
 
     def _observe_retries(self, status: StatusSummary, now_s: float) -> frozenset[str]:
@@ -172,19 +174,6 @@ class NodeWatch:
         limit_s = timing.max_online_s if read_lrm_heartbeat_s(snapshot, node) > -inf else timing.offline_s
         return self.tracker.has_changed_within(heartbeat_key(node), limit_s, now_s) or (
             now_s - self._last_outage_s < timing.isolation_s and node in self.observations.online and silent_s < limit_s
-        )
-
-    def _has_expired(self, snapshot: Snapshot, node: str, now_s: float) -> bool:
-        """Whether the node's lock is free, or has expired on this clock and, within its grace period, on a peer's."""
-        key = agent_lock_key(node)
-        ttl_s = self.timing.lock_ttl_s
-        lock = Lock.from_document(snapshot[key])
-        reports = (snapshot[expiry_key(peer)].value or {} for peer in lock.peers)
-        is_grace_over = lock.grace_s > 0 and self.tracker.remaining_s(key, lock, ttl_s, now_s) <= -lock.grace_s
-        return self.tracker.is_expired(key, lock, ttl_s, now_s) and (
-            lock.is_timed_by(self.node)
-            or is_grace_over
-            or any(report.get(node) == snapshot[key].revision for report in reports)
         )
 
     def find_remaining_s(self, snapshot: Snapshot, key: str, now_s: float) -> float:

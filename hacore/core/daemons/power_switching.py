@@ -12,11 +12,12 @@ from hacore.core.documents.manager_status import PowerRecord, Status
 from hacore.core.documents.power_cuts import PowerCut, find_cut_level, power_cut_key, power_cut_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.evidence.reset import find_power_off_limit_s
-from hacore.core.protocol.power_requests import CollectPowerOnOutcomes, CollectPowerOutcomes, PowerOff, PowerOn
+from hacore.core.protocol.power_requests import CollectPowerOnOutcomes, PowerOn
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import EmitEvent, WallClock
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.interlock.locks import agent_lock_key
+from hacore.interlock.master_interlock import MasterInterlock
 
 CUT_REPORT_S = 600.0
 """For how long a CRM tries to record a power cut. Later, an operator may have switched the machine on and off again."""
@@ -35,7 +36,8 @@ class PowerOffs:
     An outcome is valid while the node's lock is as it was before the request, and no other CRM has been master.
     """
 
-    def __init__(self, retry_pause_s: float) -> None:
+    def __init__(self, interlock: MasterInterlock, retry_pause_s: float) -> None:
+        self._interlock = interlock
         self._retry_pause_s = retry_pause_s
         self.revisions: dict[str, int] = {}
         """The nodes whose power-off was requested, and the revision of each node's lock before that."""
@@ -55,12 +57,12 @@ class PowerOffs:
         if is_commanded:
             self._commanded[node] = self.revisions[node]
         yield EmitEvent("power_off_asked", {"node": node})
-        yield PowerOff(node, self.revisions[node], until_s, levels)
+        yield from self._interlock.power_off(node, until_s, levels)
 
     def collect_outcomes(self, own_node: str, now_s: float) -> RequestGenerator[None]:
         if not self._pending:
             return
-        outcomes = yield from ask(CollectPowerOutcomes())
+        outcomes = yield from self._interlock.collect_power_outcomes()
         for outcome in outcomes:
             self._pending -= 1
             if outcome.level:  # even if it comes too late to be evidence

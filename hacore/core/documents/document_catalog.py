@@ -24,6 +24,7 @@ from hacore.core.documents.document_keys import (
     FORMAT_KEY,
     LISTENERS,
     MEMBERS,
+    OWNERS,
     PAIR_KEY,
     RESOURCES,
     RULES,
@@ -59,6 +60,7 @@ from hacore.core.protocol.tables.power_table import POWER
 from hacore.core.protocol.tables.service_table import SERVICE
 from hacore.core.protocol.tables.worker_table import WORKER
 from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
+from hacore.interlock.records import Owners
 
 
 class Repair(Enum):
@@ -236,6 +238,7 @@ DOCUMENT_TYPES = (
     DocumentType(
         agent_lock_key("NODE"), Lock, "the node's LRM; the master", "The node's lock, with its token.", Repair.NONE
     ),
+    DocumentType(OWNERS, Owners, "the interlocks", "The node on which each service may run.", Repair.NONE),
     DocumentType(
         expiry_key("NODE"),
         dict[str, int],

@@ -52,7 +52,7 @@ def is_present(host: ServiceHost, job: Job, working: Iterable[Job]) -> bool:
 
     # The other service may have been removed, or be a group that has lost a part. The job's own probe may miss it.
     candidates = list_overlapping(host.started)
-    if any(_is_found(host, *other) for other in candidates) or _is_found(host, job.sid, job.config, job.holds):
+    if any(is_found(host, *other) for other in candidates) or is_found(host, job.sid, job.config, job.holds):
         return True
     kinds = (host.started, host.unflushed)
     if not job.here and any(records.has(job.sid) or list_overlapping(records) for records in kinds):
@@ -69,7 +69,8 @@ def _read_other_records(records: StartRecords, own_sid: str) -> dict[str, Config
     return configs
 
 
-def _is_found(host: ServiceHost, sid: str, config: Config, holds: Sequence[str] = ()) -> bool:
+def is_found(host: ServiceHost, sid: str, config: Config, holds: Sequence[str] = ()) -> bool:
+    """Whether the service is here, as it was started or with this configuration. Raises :class:`ServiceError`."""
     recorded = host.started.read(sid)
     for possible in possible_configs(config, recorded):
         found = Service(host, sid, possible, holds).observe(Context(was_started=recorded is not None))
@@ -191,8 +192,10 @@ class CopySearch:
             if name == NOTHING or name in job.unseen_holds:
                 continue
             with suppress(ServiceError):  # an error shows no copy
-                is_found = not self.shares_machine and machine.is_evident(name)
-                if is_found and not (machine.list_shareable([name]) or self._is_own_hold(name, _list_others(job, own))):
+                is_evident = not self.shares_machine and machine.is_evident(name)
+                if is_evident and not (
+                    machine.list_shareable([name]) or self._is_own_hold(name, _list_others(job, own))
+                ):
                     held.append(name)
         self._held[job.sid] = held
         return held

@@ -55,11 +55,12 @@ from hacore.core.operations.driver import (
 from hacore.core.operations.footprints import Footprints
 from hacore.core.operations.host import ServiceHost
 from hacore.core.operations.part_stop import PartStop
-from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.job_requests import Job, Permit
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.service_results import StopKill
 from hacore.core.protocol.worker_requests import Migrate, Start
+from hacore.interlock.permits import Permits, PermitUse
 
 D = TypeVar("D", bound=ServiceDriver)
 
@@ -116,6 +117,9 @@ class Service:
         self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
         self.kills: list[StopKill] = []
         """Each stop adds its own."""
+        self.permit = PermitUse(Permits(), Permit(sid, 0))
+        """That of the job. This default allows nothing."""
+        self.is_stop_verified = False
 
     @property
     def works_while_alive(self) -> bool:
@@ -185,6 +189,7 @@ class Service:
 
     def record_found(self, part: Part) -> None:
         """Write the start record of a part that was found here, unless it has one. Raises nothing."""
+        self.permit.stopped_parts.discard(part.sid)
         if self.is_recorded(part):
             return
         with suppress(ServiceError):  # a full disk must not prevent a stop, and each probe tries again
@@ -210,6 +215,7 @@ class Service:
     def adopt(self, part: Part) -> None:
         """Treat a part that runs already as started, so that errors of its agent count from now on."""
         driver = self._drivers[part.sid]
+        self.permit.stopped_parts.discard(part.sid)
         if self.is_group:
             self.host.started.write_part(part)
         if isinstance(driver, Claiming):
@@ -224,6 +230,14 @@ class Service:
 
         ``released_by`` is that of a :class:`Job`.
         """
+        with self.permit.permits.starting(self.sid) as is_permitted:
+            if not is_permitted:
+                raise StartRefusedError("this node has no permit to start it", part.sid)
+            self.permit.stopped_parts.discard(part.sid)
+            self.is_stop_verified = False
+            self._start_recorded(part, released_by)
+
+    def _start_recorded(self, part: Part, released_by: Collection[str]) -> None:
         driver = self._drivers[part.sid]
         started = self.host.started
         self._emit("member_starting", part)
@@ -383,9 +397,22 @@ class Service:
         self._emit("member_stopping", part)
         self.stop_alone(part, stop)
         self.require_absence(part)
+        self.permit.stopped_parts.add(part.sid)
         if self.is_group:
             self.host.started.remove_part(part)
         self._emit("member_stopped", part)
+
+    def verify_stop(self, until_s: float) -> None:
+        """Raise :class:`ServiceError` unless each started part was stopped, and the holds end by ``until_s``."""
+        for part in self.parts:
+            if part.sid not in self.permit.stopped_parts and self.is_recorded(part):
+                raise ServiceError("it was not stopped", part.sid)
+        for later in self.parts[1:]:  # an earlier part, which still ran, may have started it again
+            self.require_absence(later)
+        if held := self.await_release(until_s):
+            require_end(self.sid, held)
+        self.require_end_of_joint_holds()
+        self.is_stop_verified = True
 
     def require_absence(self, part: Part) -> None:
         """Record a part that was stopped, and raise :class:`ServiceError`, if the monitor finds anything of it."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import Enum, StrEnum
-from typing import Any, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from hacore.core.protocol.immutable import Immutable
 from hacore.core.protocol.requests import JSON, Request
@@ -107,6 +107,31 @@ class Job(Immutable, omit_defaults=True):
         return self.state in {"started", "watch"}
 
 
+class Permit(Immutable, omit_defaults=True):
+    """What the interlock allows for one job: see :mod:`hacore.interlock.permits`."""
+
+    sid: str
+    number: int
+    may_start: bool = False
+    target: str = ""
+    """The node to which the running service may be moved."""
+    wants_receipt: bool = False
+
+
+MoveResult: TypeAlias = Literal["unused", "failed", "open"]
+"""``open``: the service has moved, or may have."""
+
+
+class Receipt(Immutable):
+    """What the host has found at the end of the job with the permit ``number``."""
+
+    sid: str
+    number: int
+    has_ended: bool
+    """Whether nothing of the service is left or can still start, and its writes are flushed."""
+    move: MoveResult
+
+
 class Outcome(Immutable, omit_defaults=True):
     """The result of a job: a final state of the worker's table. It is ``unknown``, too, if the host could not determine
     whether the service runs."""
@@ -152,6 +177,8 @@ class Outcome(Immutable, omit_defaults=True):
     """The :attr:`Observation.holds` of the last probe."""
     kills: tuple[StopKill, ...] = ()
     """Added by the host: those of the job's stops."""
+    receipt: Receipt | None = None
+    """Added by the host, if the job's permit asks for one."""
 
 
 class ExitNotice(Immutable, tag_field="notice", tag="may_have_ended"):
@@ -212,6 +239,16 @@ class Spawn(Request[None]):
     """Start a worker for a job; it runs in parallel with the daemon's rounds."""
 
     job: Job
+    permit: Permit
+
+
+class CheckEnds(Request[tuple[Receipt, ...]]):
+    """Check in the background whether these services have ended on this node. Nothing is started or stopped.
+
+    Answers the receipts since the last request, each once.
+    """
+
+    searches: tuple[tuple[Job, Permit], ...]
 
 
 class CollectOutcomes(Request[tuple[Outcome | Notice, ...]]):

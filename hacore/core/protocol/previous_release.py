@@ -68,6 +68,17 @@ def lock_out(status: JSON) -> JSON:
     return convert_status(status) | {"outdated_usage": text, "awaited_nodes": text}
 
 
+def is_excluded(stored_format: JSON) -> bool:
+    """Whether the store has this version's format, so that no daemon of 0.4.0 acts any more.
+
+    Only then are there owner records. A master of 0.4.0 would not free those of a node that it has fenced.
+    """
+    match stored_format:
+        case {"number": int(number)}:
+            return number > FORMAT
+    return False
+
+
 def is_locked_out(version: str) -> bool:
     """Whether :func:`lock_out` affects the version for which `hacore --version` prints this text."""
     return version.startswith(("hacore 0.3.", "hacore 0.4."))

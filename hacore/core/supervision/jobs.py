@@ -22,7 +22,6 @@ from hacore.core.operations.driver import (
     Claiming,
     Config,
     Lockable,
-    Migratable,
     MoveFailedError,
     NodeTies,
     Part,
@@ -34,8 +33,9 @@ from hacore.core.operations.driver import (
 )
 from hacore.core.operations.hold_watch import HoldFindings, HoldWatch
 from hacore.core.operations.host import ServerPorts, ServiceHost
+from hacore.core.operations.release import finish_stop, make_receipt, move_away
 from hacore.core.operations.service import Service, is_upgrading, require_end
-from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier, postpone_barrier
+from hacore.core.operations.write_barrier import pass_full_barrier, postpone_barrier
 from hacore.core.protocol.job_requests import Job, Outcome
 from hacore.core.protocol.service_results import NO_HOLDS, PACKAGE_UPGRADE, WHOLE, Busy, HoldsReport, StopKill
 from hacore.core.protocol.worker_requests import (
@@ -52,6 +52,7 @@ from hacore.core.protocol.worker_requests import (
 )
 from hacore.core.supervision.part_machine import PartMachine, PartsRequest
 from hacore.core.supervision.parts import Supervision, Supervisor, Waiting, select_settings
+from hacore.interlock.permits import PermitUse
 
 _LEAVING_JOBS = frozenset({"request_stop", "relocate"})
 
@@ -59,10 +60,11 @@ _LEAVING_JOBS = frozenset({"request_stop", "relocate"})
 class JobOperations:
     """The operations of one worker. Those that wait for the tasks of parts are generators: see :data:`Waiting`."""
 
-    def __init__(self, host: ServiceHost, supervision: Supervision, job: Job) -> None:
+    def __init__(self, host: ServiceHost, supervision: Supervision, job: Job, permit: PermitUse) -> None:
         self._host = host
         self._supervision = supervision
         self._job = job
+        self._permit = permit
         self._sid = job.sid
         self._has_changed = False
         """Whether this worker has started or stopped any part."""
@@ -112,6 +114,7 @@ class JobOperations:
             has_only_restored=self._were_restorable == {True},
             has_old_config=self._has_old_config,
             kills=tuple(self._kills),
+            receipt=make_receipt(self._host, self._job, self._permit),
         )
 
     def add_holder(self, outcome: Outcome) -> Outcome:
@@ -399,14 +402,10 @@ class JobOperations:
             # The instance of a changed configuration may have been started by hand.
             if request.config not in ({}, config) and self._find_states(request.config) & {"running", "broken"}:
                 yield from self._supervise(request.config).stop(request.timeout_s)
-            if request.is_for_restart:
-                pass_restart_barrier(self._host, self._job, config, ports)
-            else:
-                pass_full_barrier(self._host, self._job, ports)
+            finish_stop(service, self._job, ports, is_for_restart=request.is_for_restart)
         except ServiceError as problem:
             self._report(problem)
             return False
-        self._host.started.remove(self._sid)
         return True
 
     def flush(self, _: Flush | None = None) -> bool:
@@ -427,26 +426,22 @@ class JobOperations:
 
     def migrate(self, request: Migrate) -> bool:
         """Move the service; return whether it has left. Raises :class:`ServiceError` if it may be on either node."""
-        config = self._select_config(request.config)
-        if self._open(config).is_group or not isinstance(driver := self._host.get_driver(self._sid), Migratable):
-            return False
+        service = self._open(self._select_config(request.config))
         if not self.flush():  # an earlier instance may have left writes
             return False
         self._supervision.forget(self._sid)  # the answers of its monitor do not outlast a migration
         try:
-            has_moved = driver.migrate(self._sid, config, request.target)
+            return move_away(service, request.target)
         except MoveFailedError as problem:
             self._report(problem)
             return False
-        if has_moved:
-            self._host.started.remove(self._sid)
-        return has_moved
 
     # ----------------------------------------------------------------------------------------------------- helpers
 
     def _open(self, config: Config) -> Service:
         service = Service(self._host, self._sid, config, self._job.holds, self._job.unrelated)
         service.kills = self._kills
+        service.permit = self._permit
         return service
 
     def _supervise(self, config: Config) -> Supervisor:

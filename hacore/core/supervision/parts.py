@@ -36,7 +36,7 @@ from hacore.core.operations.driver import (
     split_config,
 )
 from hacore.core.operations.part_stop import PartStop
-from hacore.core.operations.service import Service, require_end
+from hacore.core.operations.service import Service
 from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.requests import JSON, do_nothing
@@ -231,11 +231,7 @@ class Supervisor:
         for part in reversed(self.parts):
             if not part.has_ended:
                 raise part.problem or ServiceError(part.last_seen.explain())
-        for later in service.parts[1:]:  # an earlier part, which still ran, may have started it again
-            service.require_absence(later)
-        if held := service.await_release(find_end_s()):
-            require_end(service.sid, held)
-        service.require_end_of_joint_holds()
+        service.verify_stop(find_end_s())
 
     def limit_stops(self, duties: NodeDuties, *, is_awaited: bool) -> None:
         """Apply a stop timeout that was set during the stop, and end the extensions if a recovery waits."""

@@ -57,6 +57,12 @@ class EventType(Enum):
         ERROR,
     )
     lrm_resumed = "The LRM was killed, and a new one took over its deadline in time.", "", WARNING
+    interlock_refused = "The interlock refused an unsafe request of its daemon, which is a bug.", "request node", ERROR
+    record_overruled = (
+        "The owner records do not count yet, and one of them would have prevented a start.",
+        "sid state owner target",
+        WARNING,
+    )
     # nodes and fencing
     node_state = "The master changed the state of a node.", "node from to"
     node_check = (

@@ -13,6 +13,7 @@ from hacore.core.documents.findings_report import REPORTER_PURPOSE
 from hacore.core.operations.driver import Part
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import (
+    CheckEnds,
     CollectCheckResults,
     CollectOutcomes,
     EndOrphans,
@@ -52,7 +53,7 @@ from hacore.node.runtime.network_watch import ReachCollector
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
 from hacore.node.runtime.reporter_process import Pulse, ReporterWatch
 from hacore.node.runtime.service_killer import ServiceKiller
-from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
+from hacore.node.runtime.service_searches import CopyFinder, EndFinder, ServiceFinder
 from hacore.node.runtime.timer_keeper import TimerKeeper
 from hacore.node.runtime.workers import Workers
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
@@ -118,6 +119,7 @@ class LrmHost(DaemonHost[Lrm]):
             KillServices: killer.kill,
             EndOrphans: killer.end_orphans,
             FindServices: service_finder.find,
+            CheckEnds: EndFinder(self.workers, self.wake).check,
             FindCopies: copy_finder.find,
             StopCopy: copy_finder.stop,
             RowsDecided: lambda _: None,

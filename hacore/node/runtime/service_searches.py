@@ -15,9 +15,19 @@ from functools import partial
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.evidence.verdicts import UNKNOWN, judge
 from hacore.core.operations.driver import Part, ServiceError, as_service_error
+from hacore.core.operations.release import search_end
 from hacore.core.operations.searches import CopySearch, is_present, shows_copy
 from hacore.core.operations.service import Service
-from hacore.core.protocol.job_requests import FindCopies, FindServices, Job, Outcome, StopCopy
+from hacore.core.protocol.job_requests import (
+    CheckEnds,
+    FindCopies,
+    FindServices,
+    Job,
+    Outcome,
+    Permit,
+    Receipt,
+    StopCopy,
+)
 from hacore.linux.tasks import Task, TaskRunner, start_all
 from hacore.node.reports.collectors import make_problem
 from hacore.node.runtime.workers import Workers
@@ -51,6 +61,24 @@ class ServiceFinder:
         # Whatever the problem is, the service may run.
         self._workers.report_problem(job.sid, problem)
         return Outcome(job.request_id, job.sid, "unknown", problem=make_problem(problem))
+
+
+class EndFinder:
+    """Answers :class:`CheckEnds`. ``wake`` is set when a search has found an end."""
+
+    def __init__(self, workers: Workers, wake: threading.Event) -> None:
+        self._workers = workers
+        self._tasks = TaskRunner[Receipt](wake, lambda receipt: receipt.has_ended)
+
+    def check(self, request: CheckEnds) -> tuple[Receipt, ...]:
+        """See :class:`CheckEnds`."""
+        start_all([self._prepare(job, permit) for job, permit in request.searches])
+        return self._tasks.collect()
+
+    def _prepare(self, job: Job, permit: Permit) -> Task:
+        use = self._workers.permits.accept(permit)
+        search = partial(search_end, self._workers, job, use)
+        return self._tasks.prepare(Task, job.sid, search, lambda _: use.make_receipt(has_ended=False))
 
 
 CANCEL_POLL_S = 0.1

@@ -45,6 +45,7 @@ from hacore.core.protocol.worker_requests import (
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.part_machine import PartTask
 from hacore.core.supervision.parts import Supervision, Waiting
+from hacore.interlock.permits import Permits, PermitUse
 from hacore.linux.clock import now_s
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import Task, drain
@@ -134,6 +135,7 @@ class Workers(LocalHost):
         self.trace, self._emit, self._require_current = trace, emit, require_current
         self._wake, self._finish_job = wake, finish_job
         self._mounts = mounts
+        self.permits = Permits()
         self._errors = ErrorLog("finish a job", expected=(ServiceError,))
         self._exits = ExitWatcher(self._notice_exit)
         health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
@@ -152,7 +154,8 @@ class Workers(LocalHost):
         """By service: the start or migration that is in progress, or was when its worker was cancelled."""
 
     def spawn(self, request: Spawn) -> None:
-        thread = WorkerThread(self.home, request.job, partial(self._run_job, request.job, self._outcomes))
+        permit = self.permits.accept(request.permit)
+        thread = WorkerThread(self.home, request.job, partial(self._run_job, request.job, permit, self._outcomes))
         self._threads = [*self._list_workers(), thread]  # before its start, because its first task may end at once
         thread.start()
 
@@ -188,6 +191,7 @@ class Workers(LocalHost):
 
     def cancel(self) -> list[OperationThread]:
         """Cancel all workers, discard their outcomes, and return their threads, which may not have ended yet."""
+        self.permits.revoke_all()
         self._exits.forget_all()
         self._outcomes = deque()  # the workers keep the old queue
         with self._cancelling:
@@ -206,13 +210,13 @@ class Workers(LocalHost):
     def collect_outcomes(self, _: CollectOutcomes) -> tuple[ServiceNews, ...]:
         return drain(self._outcomes)
 
-    def _run_job(self, job: Job, outcomes: deque[ServiceNews]) -> None:
+    def _run_job(self, job: Job, permit: PermitUse, outcomes: deque[ServiceNews]) -> None:
         if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one
             search.cancelled.set()
             search.wait(None)  # one that has not begun yet ends before its first probe
             self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
-        operations, is_cleanup = JobOperations(self, self.supervision, job), False
+        operations, is_cleanup = JobOperations(self, self.supervision, job, permit), False
         try:
             known_secrets.remember_config(job.config)
             known_secrets.remember_config(job.checks)

@@ -124,7 +124,10 @@ STOP_READY = read_fact("STOP_READY", "A service here is not yet stopped for the 
 IDLE_TIMEOUT = read_fact("IDLE_TIMEOUT", "No record of this node and no worker for more rounds than the limit.")
 
 ACCEPTED = local_fact("ACCEPTED", "The multiplexer has accepted the last request.")
-WORKER_RUNNING = local_fact("WORKER_RUNNING", "A worker is running.")
+WORKER_RUNNING = local_fact(
+    "WORKER_RUNNING",
+    "A worker is running, or the interlock must still verify the end of a service or freeze its record.",
+)
 RELEASE_PUBLISHED = local_fact(
     "RELEASE_PUBLISHED", "This LRM's last attempt to publish was a request for release, and the store has confirmed it."
 )

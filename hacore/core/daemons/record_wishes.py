@@ -1,0 +1,57 @@
+"""What an LRM asks of the owner records. The interlock is safe for any wish, but a wrong one keeps a service down."""
+
+from __future__ import annotations
+
+from math import inf
+
+from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties
+from hacore.core.daemons.local_service import LocalServices
+from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.requests import RequestGenerator
+from hacore.interlock.node_interlock import NodeInterlock
+from hacore.interlock.records import Wishes
+
+
+def make_wishes(duties: NodeDuties, services: LocalServices, *, is_closing: bool) -> Wishes:
+    """Return the wishes that follow from the master's requests."""
+    if is_closing:
+        return Wishes(is_closing=True)
+    moves = {
+        sid: record.target
+        for sid, record in duties.live_moves
+        if not services[sid].report.get_answer(record.request_id).result
+    }
+    return Wishes(duties.wanted_services, moves)
+
+
+class EndSearches:
+    """Has the interlock search for the services that this node owns, although no job for them is to be expected.
+
+    Such records are left by a boot, by an update from a release without them, and by operators who move a service.
+    """
+
+    def __init__(self, interlock: NodeInterlock, monitor_s: float) -> None:
+        self._interlock = interlock
+        self._monitor_s = monitor_s
+        self._began_s: dict[str, float] = {}
+        self._pending: set[str] = set()
+
+    def run(self, duties: NodeDuties, services: LocalServices, now_s: float) -> RequestGenerator[None]:
+        """Begin the searches that are due, and collect those that have ended."""
+        jobs = self._select(duties, services, now_s)
+        if jobs or self._pending:
+            self._pending.update(job.sid for job in jobs)
+            self._pending.difference_update((yield from self._interlock.check_ends(jobs)))
+
+    def _select(self, duties: NodeDuties, services: LocalServices, now_s: float) -> list[Job]:
+        unwanted = self._interlock.ownership.find_unverified() - duties.active_services
+        self._began_s = {sid: self._began_s.get(sid, -inf) for sid in unwanted}
+        due = [
+            sid
+            for began_s, sid in sorted((began_s, sid) for sid, began_s in self._began_s.items())
+            if now_s - began_s >= self._monitor_s and sid in duties.resources
+            if sid not in self._pending and not (sid in services and services[sid].job)
+        ]
+        del due[max(0, MAX_PROBES - len(self._pending)) :]
+        self._began_s.update(dict.fromkeys(due, now_s))
+        return [duties.make_copy_job(sid) for sid in due]

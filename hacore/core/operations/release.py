@@ -1,0 +1,87 @@
+"""How a service leaves a node: the end of a stop, a move, and the receipt that lets the interlock free its record.
+
+Apart from the kill and a refused start, only these functions remove a start record, and only with evidence.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from hacore.core.operations.driver import Migratable, MoveFailedError, ServiceError
+from hacore.core.operations.host import ServerPorts, ServiceHost
+from hacore.core.operations.searches import is_found
+from hacore.core.operations.service import Service
+from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier
+from hacore.core.protocol.job_requests import Job, Receipt
+from hacore.interlock.permits import PermitUse
+
+
+def finish_stop(service: Service, job: Job, server_ports: ServerPorts, *, is_for_restart: bool) -> None:
+    """Wait for the writes of a stopped service, and remove its start record. Raises :class:`ServiceError`."""
+    if not service.is_stop_verified:
+        raise ServiceError("its stop was not verified", service.sid)
+    if is_for_restart:
+        pass_restart_barrier(service.host, job, service.config, server_ports)
+    else:
+        pass_full_barrier(service.host, job, server_ports)
+    service.host.started.remove(service.sid)
+
+
+def move_away(service: Service, target: str) -> bool:
+    """Move a service, or the data of a stopped one, and return whether it has left.
+
+    Raises :class:`MoveFailedError` if it is still here, and another :class:`ServiceError` if it may be on either node.
+    """
+    host = service.host
+    sid = service.sid
+    use = service.permit
+    if service.is_group or not isinstance(driver := host.get_driver(sid), Migratable):
+        return False
+    if host.started.has(sid) and not use.may_move(target):
+        raise MoveFailedError(f"this node has no permit to move it to {target}", sid)
+    use.move = "open"
+    try:
+        has_moved = driver.migrate(sid, service.config, target)
+    except MoveFailedError:
+        use.move = "failed"
+        raise
+    if has_moved:
+        host.started.remove(sid)
+    else:
+        use.move = "failed"
+    return has_moved
+
+
+def make_receipt(host: ServiceHost, job: Job, use: PermitUse) -> Receipt | None:
+    """Return the receipt at the end of a worker; None if its permit asks for none."""
+    if not use.permit.wants_receipt:
+        return None
+    has_ended = False
+    # The records are read after the revocation, because a start writes them while it is in progress.
+    if use.permits.revoke(use.permit) and not _has_record(host, job.sid):
+        with suppress(Exception):  # whatever it is, the service may run, and the worker must deliver its outcome
+            has_ended = _is_absent(Service(host, job.sid, job.config, job.holds, job.unrelated), use)
+    return use.make_receipt(has_ended=has_ended)
+
+
+def _has_record(host: ServiceHost, sid: str) -> bool:
+    return host.started.has(sid) or host.unflushed.has(sid)
+
+
+def _is_absent(service: Service, use: PermitUse) -> bool:
+    """Whether each part was just stopped, or is not found. It may run without a start by hacore."""
+    if use.stopped_parts.issuperset(part.sid for part in service.parts):
+        return True
+    return all(seen.state == "stopped" or seen.sid in use.stopped_parts for seen in service.observe())
+
+
+def search_end(host: ServiceHost, job: Job, use: PermitUse) -> Receipt:
+    """Return the receipt for a service without a worker. An operator may have stopped it, which leaves its records."""
+    has_ended = False
+    with suppress(ServiceError):
+        if use.permit.wants_receipt and use.permits.revoke(use.permit):
+            is_absent = not is_found(host, job.sid, job.config, job.holds)
+            if is_absent and _has_record(host, job.sid):
+                pass_full_barrier(host, job)
+            has_ended = is_absent
+    return use.make_receipt(has_ended=has_ended)

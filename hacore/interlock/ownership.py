@@ -1,0 +1,237 @@
+"""The owner records as one node knows them: which permits it may give, and what needs its watchdog.
+
+:mod:`hacore.interlock.owner_table` has the rules. This module adds what follows from a store that may not answer: a
+transaction without an answer may take effect at any later time, until another one has been confirmed. So a right ends
+before a write is sent, and begins only after the confirmation. For a duty, it is the other way round.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import Struct
+
+from hacore.core.documents.document_keys import MEMBERS, OWNERS, RESOURCES
+from hacore.core.protocol.job_requests import Job, Permit, Receipt
+from hacore.core.protocol.requests import RequestGenerator, ask
+from hacore.core.protocol.round_requests import EmitEvent
+from hacore.core.protocol.store_requests import Committed, Conflict, Document, Read, Snapshot, Transact, Unavailable
+from hacore.core.protocol.table import Table
+from hacore.interlock import records
+from hacore.interlock.locks import Lock, agent_lock_key
+from hacore.interlock.records import Knowledge, OwnerRecord, Owners, Planner, RecordChange, Wishes
+
+MAX_ATTEMPTS = 4
+"""How often a node tries to write the records at once. All nodes write the same document."""
+_INHERITED = 0
+"""Stands for the permits of earlier processes."""
+
+
+class Stay(Struct):
+    """What this process has learned about a service since its record has come to this node."""
+
+    since: int
+    first_number: int
+    """A receipt with a lower number is about an earlier stay, or is older than a permit to start."""
+    open_moves: set[int]
+    """The numbers of the permits by which it may have moved to the target."""
+    has_ended: bool = False
+
+
+class Ownership:
+    """The owner records of one LRM process."""
+
+    def __init__(self, node: str, table: Table) -> None:
+        self._node = node
+        self._table = table
+        self._snapshot: Snapshot | None = None
+        """The last read, with the records as last written."""
+        self._owners = Owners([], {})
+        self._homes: dict[str, str] | None = None
+        self._was_guarding = False
+        """Whether the node has been guarding since before that read."""
+        self._is_current = False
+        """Whether no transaction of this node can still change the records."""
+        self._planned: object = None
+        """The inputs of the last confirmed plan, which need not be made again."""
+        self._startable: set[str] = set()
+        self._movable: dict[str, str] = {}
+        self._guarded: set[str] = set()
+        """The services whose records are guarded here, or may become so."""
+        self._stays: dict[str, Stay] = {}
+        self._last_number = _INHERITED
+
+    # ------------------------------------------------------------------------------------------------- what holds
+
+    @property
+    def has_read(self) -> bool:
+        return self._snapshot is not None
+
+    @property
+    def _is_dormant(self) -> bool:
+        """Whether the cluster keeps no records yet. The protocol between master and LRM then protects the services."""
+        return self._snapshot is not None and not records.has_records(self._snapshot)
+
+    def may_start(self, sid: str) -> bool:
+        return self._is_dormant or sid in self._startable
+
+    def get_record(self, sid: str) -> OwnerRecord:
+        return self._owners.services.get(sid, records.ABSENT)
+
+    def find_unverified(self) -> set[str]:
+        """Return the services whose records name this node, unless their end is verified."""
+        return {sid for sid, stay in self._stays.items() if not stay.has_ended}
+
+    def list_at_risk(self) -> list[str]:
+        """Return the services that must end before this node's lock does."""
+        return sorted(filter(self._may_run, self._guarded))
+
+    @property
+    def is_nothing_at_risk(self) -> bool:
+        return self._is_dormant or (self._is_current and not any(map(self._may_run, self._guarded)))
+
+    def _may_run(self, sid: str) -> bool:
+        return sid not in self._stays or not self._stays[sid].has_ended
+
+    # ------------------------------------------------------------------------------------------------- the store
+
+    def read(self, prefixes: Iterable[str], *, is_guarding: bool) -> RequestGenerator[Snapshot | Unavailable]:
+        """Read these documents together with the records."""
+        answer = yield from ask(Read(tuple(dict.fromkeys((*prefixes, *records.KEYS)))))
+        if isinstance(answer, Snapshot):
+            is_held = Lock.from_document(answer[agent_lock_key(self._node)]).owner == self._node
+            self._was_guarding = is_guarding and is_held
+            self._take_view(answer)
+        return answer
+
+    def end_guarding(self) -> None:
+        """Give no more permits. Other nodes may take any record that is not frozen, once the lock has ended."""
+        self._was_guarding = False
+        self._planned = None
+        self._startable = set()
+        self._movable = {}
+
+    def _take_view(self, snapshot: Snapshot) -> None:
+        earlier = self._snapshot
+        self._snapshot = snapshot
+        if self._is_current and earlier and _list_revisions(earlier) == _list_revisions(snapshot):
+            return
+        self._owners = records.read_owners(snapshot)
+        self._homes = records.read_homes(snapshot)
+        own = self._owners.select(self._node)
+        self._stays = {sid: self._find_stay(sid, record) for sid, record in own.items()}
+        if self._is_current:
+            self._guarded = {sid for sid, record in own.items() if record.state == "guarded"}
+        elif not self._is_dormant:
+            self._guarded.update(self._list_own())
+
+    def _find_stay(self, sid: str, record: OwnerRecord) -> Stay:
+        if (stay := self._stays.get(sid)) and stay.since == record.since:
+            return stay
+        return Stay(record.since, self._last_number + 1, {_INHERITED} if record.target else set())
+
+    def _list_own(self) -> list[str]:
+        """Return the services whose records name this node, and those that count as frozen here without one."""
+        homes = self._homes or {}
+        unrecorded = (sid for sid in homes if homes[sid] == self._node and sid not in self._owners.services)
+        return [*self._stays, *unrecorded]
+
+    def follow(self, wishes: Wishes) -> RequestGenerator[bool]:
+        """Change the records as far as the table allows. Returns whether the store has confirmed the result."""
+        for attempt in range(MAX_ATTEMPTS):
+            if attempt and isinstance((yield from self.read((), is_guarding=self._was_guarding)), Unavailable):
+                break
+            answer = yield from self._attempt(wishes)
+            if not isinstance(answer, Conflict):
+                return isinstance(answer, Committed)
+        return False
+
+    def _attempt(self, wishes: Wishes) -> RequestGenerator[Committed | Conflict | Unavailable]:
+        snapshot = self._snapshot
+        if snapshot is None:
+            return Unavailable("the records have not been read")
+        inputs = _list_revisions(snapshot), self._was_guarding, wishes
+        if self._is_dormant or inputs == self._planned:
+            return Committed(snapshot.revision)
+        planner = Planner(snapshot, self._owners, self._homes, self._gather_knowledge(), wishes)
+        change = planner.plan(self._table, {*self._list_own(), *wishes.run})
+        answer: Committed | Conflict | Unavailable = Committed(snapshot.revision)
+        if change.owners != self._owners or not self._is_current:
+            answer = yield from self._write(snapshot, change)
+        else:
+            self._planned = inputs
+        if isinstance(answer, Committed):
+            self._startable = change.startable
+            self._movable = change.movable
+            for sid, record in change.overruled.items():
+                about = {"sid": sid, "state": record.state, "owner": record.node, "target": record.target}
+                yield EmitEvent("record_overruled", about)
+        return answer
+
+    def _gather_knowledge(self) -> Knowledge:
+        ended = {sid: stay.since for sid, stay in self._stays.items() if stay.has_ended}
+        stayed = {sid: stay.since for sid, stay in self._stays.items() if not stay.open_moves}
+        return Knowledge(self._node, self._was_guarding, ended, stayed)
+
+    def _write(self, snapshot: Snapshot, change: RecordChange) -> RequestGenerator[Committed | Conflict | Unavailable]:
+        was_current = self._is_current
+        guarded = self._guarded
+        self._is_current = False
+        self._planned = None
+        self._startable &= change.startable
+        self._movable = dict(self._movable.items() & change.movable.items())
+        own = change.owners.select(self._node)
+        self._guarded = guarded.union(sid for sid, record in own.items() if record.state == "guarded")
+        writes = change.to_writes()
+        answer = yield from ask(Transact(change.checks, writes))
+        if isinstance(answer, Committed):
+            self._is_current = True
+            written = {OWNERS: Document(writes[OWNERS], answer.revision)}
+            self._take_view(Snapshot({**snapshot.documents, **written}, answer.revision))
+        elif isinstance(answer, Conflict):
+            self._is_current = was_current
+            self._guarded = guarded
+        return answer
+
+    # ---------------------------------------------------------------------------------------- permits and receipts
+
+    def make_permit(self, job: Job, *, can_verify: bool) -> Permit:
+        """Return the permit for a job, which allows no more than the job needs."""
+        self._last_number += 1
+        sid = job.sid
+        may_start = job.wants_running and self.may_start(sid)
+        may_move = job.state == "migrate" and (self._is_dormant or self._movable.get(sid) == job.target)
+        stay = self._stays.get(sid)
+        if stay and (may_start or may_move):
+            stay.first_number = self._last_number
+            self._note_end(stay, has_ended=False)
+        if stay and may_move:
+            stay.open_moves.add(self._last_number)
+        # A service that should run keeps its record in any case, so a search for it would only take time.
+        wants_receipt = can_verify and stay is not None and not (job.wants_running or job.state == "new")
+        return Permit(sid, self._last_number, may_start, job.target if may_move else "", wants_receipt)
+
+    def take_receipt(self, receipt: Receipt) -> None:
+        """Note what the host has found after a job."""
+        stay = self._stays.get(receipt.sid)
+        if stay is None:
+            return
+        is_latest = receipt.number >= stay.first_number
+        if receipt.number in stay.open_moves and receipt.move != "open":
+            self._planned = None
+            if receipt.move == "unused":
+                stay.open_moves.remove(receipt.number)
+            elif is_latest:  # the service was still here, so no earlier attempt has moved it
+                stay.open_moves.clear()
+        if is_latest:
+            self._note_end(stay, has_ended=receipt.has_ended)
+
+    def _note_end(self, stay: Stay, *, has_ended: bool) -> None:
+        if stay.has_ended != has_ended:
+            stay.has_ended = has_ended
+            self._planned = None
+
+
+def _list_revisions(snapshot: Snapshot) -> tuple[object, ...]:
+    """Return a value that changes with the documents on which a node's plan depends."""
+    return records.has_records(snapshot), *(snapshot[key].revision for key in (OWNERS, RESOURCES, MEMBERS))

@@ -1,0 +1,238 @@
+"""The document of all owner records, and the code for the facts and actions of their table.
+
+This module reads the configuration as it is stored. So no mistake in the code that validates or decides can reach it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from functools import cache
+from typing import Literal, cast
+
+import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from hacore.core.documents.document_keys import FORMAT_KEY, MEMBERS, OWNERS, RESOURCES
+from hacore.core.protocol import previous_release
+from hacore.core.protocol.immutable import Immutable
+from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.store_requests import Snapshot
+from hacore.core.protocol.table import Action, CompiledTable, Fact, Table
+from hacore.interlock import owner_table as protocol
+from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
+
+KEYS = (OWNERS, RESOURCES, MEMBERS, FORMAT_KEY, agent_lock_key(""))
+"""The prefixes of the documents that the table depends on."""
+MAX_STEPS = 12
+"""More steps than any record needs. The limit keeps a faulty variant of the table from stalling a daemon."""
+
+RecordState = Literal["absent", "free", "guarded", "frozen"]
+
+
+class OwnerRecord(Immutable, omit_defaults=True):
+    """Where one service may run."""
+
+    state: RecordState
+    node: str = ""
+    target: str = ""
+    """During a live move: the node on which it may run, too."""
+    since: int = 0
+    """Changes whenever the record comes to a node. Evidence about an earlier stay does not count."""
+
+
+ABSENT = OwnerRecord("absent")
+
+
+class Owners(Immutable):
+    """The document."""
+
+    awaited: list[str]
+    """The nodes that have not written it yet. The records count once there is none."""
+    services: dict[str, OwnerRecord]
+
+    def select(self, node: str) -> dict[str, OwnerRecord]:
+        """Return the records that name this node."""
+        return {sid: record for sid, record in self.services.items() if record.node == node}
+
+
+def read_owners(snapshot: Snapshot) -> Owners:
+    """Return the document. One that is absent or invalid has no records, and awaits all nodes."""
+    with suppress(msgspec.ValidationError):
+        return msgspec.convert(snapshot[OWNERS].value, Owners)
+    return Owners(_list_members(snapshot), {})
+
+
+def has_records(snapshot: Snapshot) -> bool:
+    """Whether the cluster keeps owner records."""
+    return previous_release.is_excluded(snapshot[FORMAT_KEY].value)
+
+
+def _list_members(snapshot: Snapshot) -> list[str]:
+    members = snapshot[MEMBERS].value
+    return [*map(str, members)] if isinstance(members, list) else []
+
+
+def read_homes(snapshot: Snapshot) -> dict[str, str] | None:
+    """Return the configured node of each managed service, or "" if that is invalid. None if the document is."""
+    entries = snapshot[RESOURCES].value or {}
+    if not isinstance(entries, dict):
+        return None
+    homes = {}
+    for sid, entry in entries.items():
+        match entry:
+            case {"state": "ignored"}:
+                pass
+            case {"node": str(node)}:
+                homes[sid] = node
+            case _:
+                homes[sid] = ""
+    return homes
+
+
+class Wishes(Immutable):
+    """What an LRM wants. Any wish is safe."""
+
+    run: frozenset[str] = frozenset()
+    """The services that should run on its node."""
+    move: Mapping[str, str] = {}
+    """The target of each service that should move away while it runs."""
+    is_closing: bool = False
+    """Whether it is about to close the watchdog."""
+
+
+class Knowledge(Immutable):
+    """What an interlock knows apart from the documents. That of a master knows only of power-offs."""
+
+    node: str = ""
+    is_guarding: bool = False
+    ended: Mapping[str, int] = {}
+    """By service: the ``since`` of the record whose end is verified here."""
+    stayed: Mapping[str, int] = {}
+    """The same, for services that no permit has moved."""
+    off: Mapping[str, int] = {}
+    """The same, for the records of nodes that were off, and have not written their lock since."""
+
+
+class RecordChange(Struct):
+    """The result of the table for some records."""
+
+    owners: Owners
+    checks: dict[str, int]
+    """The revisions on which it rests."""
+    startable: set[str] = set()
+    movable: dict[str, str] = {}
+    """By service: its target."""
+    overruled: dict[str, OwnerRecord] = {}
+    """By service: the record that would have prevented its start."""
+
+    def to_writes(self) -> dict[str, JSON]:
+        return {OWNERS: msgspec.to_builtins(self.owners)}
+
+
+class Planner(Struct):
+    """Takes records through the table, on the basis of one read."""
+
+    snapshot: Snapshot
+    owners: Owners
+    homes: Mapping[str, str] | None
+    knowledge: Knowledge
+    wishes: Wishes = field(default_factory=Wishes)
+
+    def plan(self, table: Table, sids: Iterable[str]) -> RecordChange:
+        """Step these records until none changes any more."""
+        members = _list_members(self.snapshot)
+        awaited = [node for node in self.owners.awaited if node in members and node != self.knowledge.node]
+        services = dict(self.owners.services)
+        checks = {key: self.snapshot[key].revision for key in (OWNERS, RESOURCES)}
+        change = RecordChange(Owners(awaited, services), checks)
+        for sid in sorted(sids):
+            before = services.get(sid, ABSENT)
+            after = _Case(self, change, sid, before).settle(_compile(table))
+            if after == ABSENT:
+                services.pop(sid, None)
+            else:
+                services[sid] = after
+            if before.node and after.since != before.since:  # that node's lock may have been the evidence
+                checks[agent_lock_key(before.node)] = self.snapshot[agent_lock_key(before.node)].revision
+        if self.knowledge.node:
+            checks[agent_lock_key(self.knowledge.node)] = self.snapshot[agent_lock_key(self.knowledge.node)].revision
+        return change
+
+    def has_lock_owner(self, node: str, owner: str) -> bool:
+        return Lock.from_document(self.snapshot[agent_lock_key(node)]).owner == owner
+
+
+class _Case(Struct):
+    """One record on its way through the table."""
+
+    planner: Planner
+    change: RecordChange
+    sid: str
+    record: OwnerRecord
+
+    def settle(self, table: CompiledTable[_Case]) -> OwnerRecord:
+        for _ in range(MAX_STEPS):
+            before = self.record
+            row = table.find(before.state, self).row
+            for action in row.do:
+                table.actions[action](self)
+            state = cast("RecordState", row.target)
+            self.record = OwnerRecord(state) if state in {"absent", "free"} else replace(self.record, state=state)
+            if self.record == before:
+                break
+        return self.record
+
+    def is_unmanaged(self) -> bool:
+        """A service whose configuration is invalid keeps its record, or its lack of one."""
+        homes = self.planner.homes
+        if self.record == ABSENT:
+            return not (homes and homes.get(self.sid))
+        return homes is not None and self.sid not in homes
+
+    def is_among(self, evidence: Mapping[str, int]) -> bool:
+        return evidence.get(self.sid) == self.record.since
+
+    def assign(self, node: str) -> None:
+        self.record = OwnerRecord(self.record.state, node, since=self.planner.snapshot.revision + 1)
+
+    def set_target(self, target: str) -> None:
+        self.record = replace(self.record, target=target)
+
+    def report_overruled(self) -> None:
+        self.change.overruled[self.sid] = self.record
+
+    def allow_move(self) -> None:
+        self.change.movable[self.sid] = self.record.target
+
+
+_EVALUATORS: dict[Fact, Callable[[_Case], object]] = {
+    protocol.UNMANAGED: _Case.is_unmanaged,
+    protocol.COUNTING: lambda case: not case.planner.owners.awaited,
+    protocol.MINE: lambda case: case.record.node == case.planner.knowledge.node != "",
+    protocol.MOVING: lambda case: case.record.target,
+    protocol.OWNER_FENCED: lambda case: case.planner.has_lock_owner(case.record.node, FENCING_OWNER),
+    protocol.GUARDING: lambda case: case.planner.knowledge.is_guarding,
+    protocol.OWNER_OFF: lambda case: case.is_among(case.planner.knowledge.off),
+    protocol.ENDED_HERE: lambda case: case.is_among(case.planner.knowledge.ended),
+    protocol.STAYED_HERE: lambda case: case.is_among(case.planner.knowledge.stayed),
+    protocol.RUN_WANTED: lambda case: case.sid in case.planner.wishes.run,
+    protocol.MOVE_WANTED: lambda case: case.planner.wishes.move.get(case.sid) not in {None, "", case.record.node},
+    protocol.CLOSE_WANTED: lambda case: case.planner.wishes.is_closing,
+}
+_ACTIONS: dict[Action, Callable[[_Case], None]] = {
+    protocol.RESERVE: lambda case: case.assign((case.planner.homes or {})[case.sid]),
+    protocol.TAKE_RECORD: lambda case: case.assign(case.planner.knowledge.node),
+    protocol.PASS_TO_TARGET: lambda case: case.assign(case.record.target),
+    protocol.OFFER: lambda case: case.set_target(case.planner.wishes.move[case.sid]),
+    protocol.WITHDRAW_OFFER: lambda case: case.set_target(""),
+    protocol.REPORT_OVERRULED: _Case.report_overruled,
+    protocol.ALLOW_START: lambda case: case.change.startable.add(case.sid),
+    protocol.ALLOW_MOVE: _Case.allow_move,
+}
+
+
+@cache
+def _compile(table: Table) -> CompiledTable[_Case]:
+    return CompiledTable(table, _EVALUATORS, _ACTIONS)
